@@ -6,7 +6,7 @@ use crate::format::{ALIGNMENT, HEADER, Kind, RecordHeader, record_bytes};
 
 /// Maximum size of a payload that is copied next to its header. A batch of short entries is then one part of
 /// a write, instead of two for each entry.
-const COPIED: usize = 1_024;
+const MAX_COPIED_PAYLOAD: usize = 1_024;
 
 /// Position and key that all records of a batch share.
 #[derive(Clone, Copy, Debug)]
@@ -71,7 +71,7 @@ impl<'a> EncodedBatch<'a> {
         encoded.entries_at = encoded.length;
         for entry in &batch.entries {
             encoded.record(Kind::Entry, entry.kind as u8, entry.id, entry.time, &entry.payload);
-            if entry.payload.len() <= COPIED {
+            if entry.payload.len() <= MAX_COPIED_PAYLOAD {
                 encoded.own.extend_from_slice(&entry.payload);
             } else {
                 encoded.payloads.push((encoded.own.len(), &entry.payload));

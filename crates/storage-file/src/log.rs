@@ -230,7 +230,7 @@ impl Log {
             return Ok(());
         };
         let log_bytes = self.segments.lock().iter().map(|segment| segment.length).sum();
-        let Some(lacking) = self.spares.lacking_for_snapshot(disk, self.unused(), log_bytes) else {
+        let Some(lacking) = self.spares.snapshot_shortfall(disk, self.unused(), log_bytes) else {
             return Ok(());
         };
         let length = tail.length - lacking;

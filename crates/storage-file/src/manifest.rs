@@ -168,7 +168,7 @@ pub(crate) struct Manifests {
     pub(crate) settled: Settled,
     /// The copy that recovery used, its generation and its content. It is set until that copy is certainly on
     /// the disk: the process that wrote it may have ended before its sync.
-    unsure: Option<(usize, u64, Manifest)>,
+    maybe_unsynced: Option<(usize, u64, Manifest)>,
 }
 
 impl Manifests {
@@ -178,14 +178,14 @@ impl Manifests {
         let Some((generation, manifest)) = copies.newest() else {
             let current = Manifest::default();
             let settled = Settled::default();
-            return Manifests { current, generation: 0, exist, first: 0, settled, unsure: None };
+            return Manifests { current, generation: 0, exist, first: 0, settled, maybe_unsynced: None };
         };
         let newest = |copy: &Copy| matches!(copy, Copy::Whole(of, _) if *of == generation);
         // The copy that recovery has used is overwritten last.
         let first = usize::from(newest(&copies.0[0]));
-        let unsure = Some((1 - first, generation, manifest.clone()));
+        let maybe_unsynced = Some((1 - first, generation, manifest.clone()));
         let settled = Arc::new(Mutex::new(copies.agree().then_some(generation)));
-        Manifests { current: manifest.clone(), generation, exist, first, settled, unsure }
+        Manifests { current: manifest.clone(), generation, exist, first, settled, maybe_unsynced }
     }
 
     pub(crate) fn current(&self) -> &Manifest {
@@ -199,7 +199,7 @@ impl Manifests {
     /// content. Otherwise the device refused.
     pub(crate) fn store(&mut self, disk: &mut dyn Disk, manifest: Manifest) -> Result<(), StorageError> {
         if manifest == self.current && self.settled.lock().is_some() {
-            return self.assure(disk);
+            return self.ensure_durable(disk);
         }
         *self.settled.lock() = None;
         self.write(disk, &manifest)?;
@@ -229,13 +229,13 @@ impl Manifests {
     ///
     /// Writes the same bytes again, because different content in both copies could leave only one valid copy
     /// after a crash.
-    fn assure(&mut self, disk: &mut dyn Disk) -> Result<(), StorageError> {
-        if let Some((_, generation, found)) = &self.unsure {
+    fn ensure_durable(&mut self, disk: &mut dyn Disk) -> Result<(), StorageError> {
+        if let Some((_, generation, found)) = &self.maybe_unsynced {
             for name in names::MANIFESTS {
                 put(disk, name, *generation, found)?;
             }
             disk.sync_dir().map_err(failed("sync", "the data directory"))?;
-            self.unsure = None;
+            self.maybe_unsynced = None;
         }
         Ok(())
     }
@@ -248,13 +248,13 @@ impl Manifests {
     }
 
     fn write(&mut self, disk: &mut dyn Disk, manifest: &Manifest) -> Result<(), StorageError> {
-        if let Some((copy, generation, found)) = &self.unsure {
+        if let Some((copy, generation, found)) = &self.maybe_unsynced {
             // The other copy is about to be overwritten, so this one must be on the disk first. Write the
             // same bytes again: that can't tear anything. A sync alone would not write bytes that a failed
             // sync has left in the system's cache.
             put(disk, names::MANIFESTS[*copy], *generation, found)?;
             disk.sync_dir().map_err(failed("sync", "the data directory"))?;
-            self.unsure = None;
+            self.maybe_unsynced = None;
         }
         // Each content gets a new generation, because recovery may find a partly written copy. The exception
         // is the first generation, which stays until one copy is complete. A later one would mean that there

@@ -97,7 +97,9 @@ impl Spares {
         // A deletion waits behind these entries. Half of the snapshot's space is enough after a large one.
         let short = length.max(self.short_length());
         match Volume::of(disk) {
-            Some(volume) if volume.beside(self.kept_free / 2) >= short => allocate(disk, &name, short),
+            Some(volume) if volume.left_after_snapshot(self.kept_free / 2) >= short => {
+                allocate(disk, &name, short)
+            }
             _ => allocated,
         }
     }
@@ -106,21 +108,17 @@ impl Spares {
     /// Without space for that snapshot, its unused rest is worth more.
     pub(crate) fn may_end_early(&self, disk: &mut dyn Disk, length: u64) -> bool {
         let short = self.short_length();
-        let has_room = |volume: Volume| volume.beside(self.kept_free) >= short;
+        let has_room = |volume: Volume| volume.left_after_snapshot(self.kept_free) >= short;
         length > short && Volume::of(disk).map_or(self.reserve.is_some(), has_room)
     }
 
     /// Returns the bytes that the current segment should give up, so that the next snapshot fits and replaces
     /// the log. The segment has `unused` bytes left, and the whole log has `log_bytes`.
-    pub(crate) fn lacking_for_snapshot(
-        &self,
-        disk: &mut dyn Disk,
-        unused: u64,
-        log_bytes: u64,
-    ) -> Option<u64> {
+    pub(crate) fn snapshot_shortfall(&self, disk: &mut dyn Disk, unused: u64, log_bytes: u64) -> Option<u64> {
         // One short segment follows the current one. As much again is for the small files, and for rounding.
         let short = self.short_length();
-        let lacking = self.kept_free.saturating_add(2 * short).saturating_sub(Volume::of(disk)?.beside(0));
+        let lacking =
+            self.kept_free.saturating_add(2 * short).saturating_sub(Volume::of(disk)?.left_after_snapshot(0));
         // Other files may take the space first, so the log keeps some. And the gain must refill the reserve.
         let is_worth =
             lacking.saturating_add(short) <= unused && log_bytes >= 2 * reserve_bytes(self.segment_bytes);

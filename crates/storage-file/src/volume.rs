@@ -32,13 +32,13 @@ impl Volume {
     }
 
     /// Returns the bytes that remain beside the next snapshot.
-    pub(crate) fn beside(&self, snapshot: u64) -> u64 {
+    pub(crate) fn left_after_snapshot(&self, snapshot: u64) -> u64 {
         self.free.saturating_add(self.unpublished).saturating_sub(snapshot)
     }
 
     /// Returns the bytes that the log may take beside the next snapshot. Some slack remains for the commands
     /// that are on their way when the disk becomes full.
     pub(crate) fn allowance(&self, snapshot: u64, slack: u64) -> u64 {
-        self.beside(snapshot).saturating_sub(slack.min(self.total / SLACK_SHARE))
+        self.left_after_snapshot(snapshot).saturating_sub(slack.min(self.total / SLACK_SHARE))
     }
 }

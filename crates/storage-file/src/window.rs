@@ -28,7 +28,7 @@ pub(crate) struct Window<'a, 'b> {
     /// Bytes of the file from `start` on. Payloads are slices of this buffer, not copies.
     held: Bytes,
     /// The previous buffer, which is reused when no payload refers to it any more.
-    former: Bytes,
+    previous_buffer: Bytes,
 }
 
 /// A record whose checksums match.
@@ -44,7 +44,7 @@ impl<'a, 'b> Window<'a, 'b> {
     /// Creates a window. `expected` is the approximate number of bytes that will be read in total.
     pub(crate) fn new(read: &'a mut Read<'b>, segment: u64, expected: u64) -> Self {
         let ahead = usize::try_from(expected).unwrap_or(WINDOW).clamp(HEADER, WINDOW);
-        Window { read, segment, ahead, start: 0, held: Bytes::new(), former: Bytes::new() }
+        Window { read, segment, ahead, start: 0, held: Bytes::new(), previous_buffer: Bytes::new() }
     }
 
     /// Returns `length` bytes at `offset`, or `None` if the file ends before. Memory grows only with bytes
@@ -70,7 +70,7 @@ impl<'a, 'b> Window<'a, 'b> {
         // Reuse memory to which no payload refers any more: it need not be cleared, and is still in the
         // processor's cache. The last buffer is not free yet, because the current batch continues in the next
         // one.
-        let free = mem::replace(&mut self.former, mem::take(&mut self.held));
+        let free = mem::replace(&mut self.previous_buffer, mem::take(&mut self.held));
         let mut data = free.try_into_mut().unwrap_or_else(|_| BytesMut::zeroed(self.ahead));
         let mut filled = 0;
         loop {

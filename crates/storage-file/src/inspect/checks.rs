@@ -99,7 +99,7 @@ pub(super) fn reason(survey: &Survey) -> String {
             format!("{place}: batch {batch} is incomplete, and nothing shows that it was ever synced")
         }
         Verdict::Foreign | Verdict::Lost | Verdict::Abstain => {
-            survey.findings.get(survey.undeciding).map(Finding::found).unwrap_or_default()
+            survey.findings.get(survey.advisory_findings).map(Finding::found).unwrap_or_default()
         }
     }
 }

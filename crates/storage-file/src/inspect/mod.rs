@@ -39,7 +39,7 @@ use std::path::Path;
 use atomix_protocol::Index;
 use atomix_storage::StorageError;
 
-use self::records::Holds;
+use self::records::SegmentContents;
 // A type alias would break `use Standing::Served`.
 #[deprecated(note = "use `RecordState`")]
 pub use self::records::RecordState as Standing;
@@ -56,7 +56,7 @@ pub struct Inspection {
     disk: Box<dyn Disk>,
     survey: Survey,
     /// Content of each segment.
-    holds: BTreeMap<u64, Holds>,
+    holds: BTreeMap<u64, SegmentContents>,
 }
 
 impl fmt::Debug for Inspection {
@@ -91,7 +91,7 @@ impl Inspection {
     pub fn of(mut disk: Box<dyn Disk>) -> Result<Inspection, StorageError> {
         let mut survey = Survey::without_entries(&mut *disk)?;
         let (mut holds, lowest) = records::summary(&mut *disk, &survey)?;
-        if lowest.is_some_and(|lowest| lowest < survey.lasting) {
+        if lowest.is_some_and(|lowest| lowest < survey.stable_until) {
             // The manifest does not know this truncation, so the result depends on the entries themselves.
             // Read them all into memory, as a starting server does.
             survey = Survey::of(&mut *disk, &mut |_, _| (), &mut |_| ())?;

@@ -104,7 +104,7 @@ impl fmt::Display for RecordState {
 
 /// Content of a segment.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Holds {
+pub(super) struct SegmentContents {
     /// Offset at which the last record ends.
     pub(super) end: u64,
     /// First and last batch.
@@ -117,11 +117,14 @@ pub(super) struct Holds {
 pub(super) fn summary(
     disk: &mut dyn Disk,
     survey: &Survey,
-) -> Result<(BTreeMap<u64, Holds>, Option<Index>), StorageError> {
-    let (mut all, mut lowest): (BTreeMap<u64, Holds>, _) = (BTreeMap::new(), None);
+) -> Result<(BTreeMap<u64, SegmentContents>, Option<Index>), StorageError> {
+    let (mut all, mut lowest): (BTreeMap<u64, SegmentContents>, _) = (BTreeMap::new(), None);
     let served = served(survey);
     for segment in &survey.segments {
-        let mut holds = Holds { end: segment.header().map_or(0, |_| HEADER as u64), ..Holds::default() };
+        let mut holds = SegmentContents {
+            end: segment.header().map_or(0, |_| HEADER as u64),
+            ..SegmentContents::default()
+        };
         walk_segment(disk, survey, &served, segment, &mut |record| {
             holds.end = holds.end.max(record.end());
             let (first, last) = holds.batches.unwrap_or((record.batch, record.batch));

@@ -7,7 +7,7 @@ use atomix_protocol::{Configuration, EntryId, GroupId, HardState, Identity, Inde
 use atomix_storage::StorageError;
 
 use super::checks;
-use super::records::{self, Holds};
+use super::records::{self, SegmentContents};
 use crate::format::{Decoded, Mark};
 use crate::manifest::Copy;
 use crate::recovery::{Finding, Segment, Survey, Verdict};
@@ -211,7 +211,7 @@ impl Report {
     pub(super) fn new(
         disk: &mut dyn Disk,
         survey: &Survey,
-        holds: &BTreeMap<u64, Holds>,
+        holds: &BTreeMap<u64, SegmentContents>,
     ) -> Result<Report, StorageError> {
         let manifest = survey.manifest();
         let catalog = records::served(survey);
@@ -272,7 +272,7 @@ fn snapshots(disk: &mut dyn Disk, survey: &Survey) -> Result<Vec<SnapshotFile>, 
     Ok(snapshots)
 }
 
-fn segments(survey: &Survey, holds: &BTreeMap<u64, Holds>) -> Vec<SegmentFile> {
+fn segments(survey: &Survey, holds: &BTreeMap<u64, SegmentContents>) -> Vec<SegmentFile> {
     let headerless: Vec<u64> = survey.headerless().collect();
     let log = survey.segments.iter().map(|segment| {
         let holds = holds.get(&segment.number).copied().unwrap_or_default();

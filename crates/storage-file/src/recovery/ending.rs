@@ -16,7 +16,7 @@ use crate::window::{Read, Window};
 
 /// How the log ends.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Ending {
+pub(crate) struct LogEnd {
     pub(crate) evidence: Evidence,
     pub(crate) behind: Behind,
     /// End of the invalid batch's remains in the last segment of the log.
@@ -30,7 +30,7 @@ pub(crate) struct Ending {
     /// Later segments that contain records of the invalid batch.
     pub(crate) remains_in: Vec<u64>,
     /// Which batch is invalid, and why it is not torn. Empty if the log ends cleanly or with a torn batch.
-    pub(crate) words: String,
+    pub(crate) explanation: String,
 }
 
 /// Searches behind the valid batches for evidence that a sync followed (D3).
@@ -44,7 +44,7 @@ pub(crate) fn ending(
     mark: Option<Mark>,
     manifest: &Manifest,
     read: &mut Read<'_>,
-) -> Result<Ending, StorageError> {
+) -> Result<LogEnd, StorageError> {
     let (segment, at) = scanned.tail.map_or((0, 0), |tail| (tail.segment, tail.offset));
     let failing = scanned.tail.map_or(1, |tail| tail.next_batch);
     let mut search = Search::new(segment, failing, at);
@@ -73,7 +73,7 @@ pub(crate) fn ending(
     let synced = mark.filter(|mark| mark.batch >= failing);
     let newest = segments.iter().find(|segment| segment.number == manifest.segment);
     let lost = manifest.segment > segment && newest.and_then(Segment::header).is_none();
-    let (evidence, behind, words) = if let Some(mark) = synced {
+    let (evidence, behind, explanation) = if let Some(mark) = synced {
         let there = mark.segment;
         let offset = mark.offset;
         let batch = mark.batch;
@@ -97,7 +97,7 @@ pub(crate) fn ending(
     };
     let marked_index = mark.map_or(Index::ZERO, |mark| mark.last.index);
     let marked_batch = mark.map_or(0, |mark| mark.batch);
-    Ok(Ending {
+    Ok(LogEnd {
         evidence,
         behind,
         remains: search.remains,
@@ -107,7 +107,7 @@ pub(crate) fn ending(
         batches: search.batches.max(marked_batch).max(failing - 1),
         headerless,
         remains_in: search.remains_in,
-        words,
+        explanation,
     })
 }
 

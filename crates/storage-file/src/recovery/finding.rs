@@ -150,8 +150,8 @@ fn of_missing(survey: &Survey) -> Vec<Finding> {
     let follows = format!("the server has no vote until a leader has resent {until}");
     let mut findings = Vec::new();
     let scanned = &survey.scanned;
-    if !survey.ending.words.is_empty() {
-        let what = survey.ending.words.clone();
+    if !survey.ending.explanation.is_empty() {
+        let what = survey.ending.explanation.clone();
         let follows = follows.clone();
         findings.push(match scanned.tail {
             Some(tail) => Finding::of(names::segment(tail.segment), what, follows).at(tail.offset),

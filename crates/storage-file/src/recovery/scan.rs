@@ -63,7 +63,7 @@ pub(crate) struct EntrySink<'a> {
     /// older segments.
     pub(crate) first: u64,
     /// No truncation removes entries up to this index.
-    pub(crate) lasting: Index,
+    pub(crate) stable_until: Index,
     pub(crate) entry: &'a mut dyn FnMut(Entry),
 }
 
@@ -206,7 +206,7 @@ impl Scan {
         if entry.id.index != before.next() {
             return;
         }
-        if entry.id.index <= wanted.lasting && self.kept.is_empty() {
+        if entry.id.index <= wanted.stable_until && self.kept.is_empty() {
             self.returned = entry.id.index;
             (wanted.entry)(entry);
         } else {

@@ -3,7 +3,7 @@
 use atomix_protocol::{Entry, EntryId, Index, Term};
 use atomix_storage::StorageError;
 
-use super::ending::{Ending, ending};
+use super::ending::{LogEnd, ending};
 use super::finding::{self, Finding};
 use super::fit::fit;
 use super::log_segments::{Segment, heads, log_segments};
@@ -19,7 +19,7 @@ use crate::verifying::Consumer;
 use crate::window::Read;
 
 /// An id behind every possible entry.
-const BEYOND: EntryId = EntryId::new(Term(u64::MAX - 1), Index(u64::MAX - 1));
+const MAX_ENTRY_ID: EntryId = EntryId::new(Term(u64::MAX - 1), Index(u64::MAX - 1));
 
 /// The content of a data directory, and the decision that follows from it.
 pub(crate) struct Survey {
@@ -30,18 +30,18 @@ pub(crate) struct Survey {
     /// Segments that form the log. Corrupt segments that only older snapshots need are left out.
     pub(crate) log_segments: Vec<Segment>,
     pub(crate) scanned: Scan,
-    pub(crate) ending: Ending,
+    pub(crate) ending: LogEnd,
     pub(crate) snapshots: Snapshots,
     pub(crate) facts: Facts,
     /// Name of the matching row in the decision table.
     pub(crate) row: &'static str,
     pub(crate) verdict: Verdict,
     /// No truncation in the log removes entries up to this index, according to the manifest.
-    pub(crate) lasting: Index,
+    pub(crate) stable_until: Index,
     /// What is corrupt, where, and what follows from it.
     pub(crate) findings: Vec<Finding>,
     /// Number of findings that do not influence the decision. They come first.
-    pub(crate) undeciding: usize,
+    pub(crate) advisory_findings: usize,
 }
 
 impl Survey {
@@ -59,7 +59,7 @@ impl Survey {
     }
 
     /// Like [`Survey::of`], but without entries, so that memory use does not grow with the log. The result is
-    /// the same, unless a truncation in the log removes entries up to [`Survey::lasting`].
+    /// the same, unless a truncation in the log removes entries up to [`Survey::stable_until`].
     ///
     /// # Errors
     /// Those of [`Survey::of`].
@@ -95,17 +95,17 @@ impl Survey {
             && format == Format::Ours
             && copies.newest().is_some()
             && manifest.repair_until.is_none();
-        let lasting = manifest.truncated.map_or(Index(u64::MAX), |(_, lowest)| lowest);
-        let lasting = if certain { lasting } else { Index::ZERO };
+        let stable_until = manifest.truncated.map_or(Index(u64::MAX), |(_, lowest)| lowest);
+        let stable_until = if certain { stable_until } else { Index::ZERO };
         let mut none = |_| ();
         let start = usable.unwrap_or_default();
         let begins =
             |segment: &&Segment| segment.header().is_some_and(|header| header.base.index <= start.index);
         let first = log_segments.iter().rev().find(begins).map_or(0, |segment| segment.number);
         let mut wanted = match entry {
-            Some(entry) => EntrySink { start, first, lasting, entry },
-            // No entry is behind `BEYOND`, so none is returned or kept.
-            None => EntrySink { start: BEYOND, first, lasting, entry: &mut none },
+            Some(entry) => EntrySink { start, first, stable_until, entry },
+            // No entry is behind `MAX_ENTRY_ID`, so none is returned or kept.
+            None => EntrySink { start: MAX_ENTRY_ID, first, stable_until, entry: &mut none },
         };
         let scanned = scan_needed(&mut log_segments, start, &mut wanted, &mut findings, &mut read)?;
         let ending = ending(&segments, &log_segments, &scanned, mark, &manifest, &mut read)?;
@@ -133,8 +133,8 @@ impl Survey {
             facts,
             row,
             verdict,
-            lasting,
-            undeciding: findings.len(),
+            stable_until,
+            advisory_findings: findings.len(),
             findings,
         };
         survey.findings.extend(finding::of_log(&survey));
@@ -191,7 +191,7 @@ impl Survey {
     /// Returns what is corrupt, for the status of a starting server. The status itself reports the progress
     /// of repairs.
     pub(crate) fn corruption(&self) -> Vec<String> {
-        let (harmless, log) = self.findings.split_at(self.undeciding);
+        let (harmless, log) = self.findings.split_at(self.advisory_findings);
         harmless.iter().map(ToString::to_string).chain(log.iter().map(Finding::found)).collect()
     }
 
