@@ -15,12 +15,12 @@ use crate::version_mark;
 
 /// Number of published snapshots that are kept: the newest, and the previous one in case the newest gets
 /// corrupt.
-const KEPT: usize = 2;
+const RETAINED_SNAPSHOTS: usize = 2;
 
 /// Snapshots as the storage thread and the snapshot writer share them.
 #[derive(Debug, Default)]
 pub(crate) struct SnapshotList {
-    /// Published snapshots, ascending. Invariant: at most [`KEPT`], and equal to those in the database.
+    /// Published snapshots, ascending. Invariant: at most [`RETAINED_SNAPSHOTS`], and equal to those in the database.
     pub(crate) published: Vec<SnapshotMeta>,
     /// A complete and durable snapshot that is not published yet.
     finished: Option<StoredSnapshot>,
@@ -57,7 +57,7 @@ pub(crate) fn publish(
         )));
     }
     published.push(meta.clone());
-    dropped.extend(published.drain(..published.len().saturating_sub(KEPT)));
+    dropped.extend(published.drain(..published.len().saturating_sub(RETAINED_SNAPSHOTS)));
     shared.write(0, |transaction| {
         for meta in &dropped {
             remove(transaction, meta.last, None)?;

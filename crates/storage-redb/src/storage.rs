@@ -23,7 +23,7 @@ use crate::tables::{
 use crate::version_mark;
 
 /// Entries that compaction removes in one transaction. A write waits for at most one such transaction.
-const COMPACTED_AT_ONCE: u64 = 16_384;
+const COMPACTION_BATCH_ENTRIES: u64 = 16_384;
 
 /// A [`Storage`] that keeps all of a server's data in a single redb database file.
 pub struct RedbStorage {
@@ -189,7 +189,7 @@ fn compact_some(
 ) -> Result<EntryId, Problem> {
     let begin = base(transaction)?;
     let mut log = transaction.open_table(LOG)?;
-    let until = through.min(begin.index.plus(COMPACTED_AT_ONCE));
+    let until = through.min(begin.index.plus(COMPACTION_BATCH_ENTRIES));
     if until <= begin.index {
         return Ok(begin);
     }
