@@ -10,7 +10,7 @@ use crate::{Connection, TransportError};
 
 /// Bytes that each connection may hold in any case. So large frames of a client don't end its other
 /// connections.
-const FREE: usize = 16 << 10;
+const GUARANTEED_BYTES: usize = 16 << 10;
 
 /// One connection's share of the memory that its client may use for partially received frames.
 ///
@@ -41,7 +41,7 @@ impl Allowance {
     /// Returns an error if the client exceeded its limit. Your receiver must return that error, which closes
     /// the connection.
     pub fn hold(&mut self, bytes: usize) -> Result<(), TransportError> {
-        let own = if bytes <= FREE || self.inbox.is_exempt() { 0 } else { bytes };
+        let own = if bytes <= GUARANTEED_BYTES || self.inbox.is_exempt() { 0 } else { bytes };
         let before = std::mem::replace(&mut self.own, own);
         if own < before {
             self.total.fetch_sub(before - own, Relaxed);
@@ -74,17 +74,17 @@ pub(crate) struct Allowances {
     pub(crate) limit: Option<usize>,
     totals: BTreeMap<(Option<String>, String), Arc<AtomicUsize>>,
     /// Number of totals after unused ones were last removed.
-    kept: usize,
+    count_after_cleanup: usize,
     refusals: Arc<AtomicU64>,
 }
 
 impl Allowances {
     /// Gives an accepted connection its allowance, if there is a limit.
-    pub(crate) fn give(&mut self, connection: &mut Connection, inbox: &Arc<Inbox>) {
+    pub(crate) fn assign(&mut self, connection: &mut Connection, inbox: &Arc<Inbox>) {
         let Some(limit) = self.limit else { return };
-        if self.totals.len() > 2 * self.kept {
+        if self.totals.len() > 2 * self.count_after_cleanup {
             self.totals.retain(|_, total| Arc::strong_count(total) > 1);
-            self.kept = self.totals.len();
+            self.count_after_cleanup = self.totals.len();
         }
         let host = connection.remote.rsplit_once(':').map_or(&*connection.remote, |(host, _)| host);
         let total = self.totals.entry((connection.peer.clone(), host.into())).or_default().clone();

@@ -51,7 +51,7 @@ impl Queue {
 
 pub(crate) struct Inbox {
     link: u64,
-    room: Semaphore,
+    free_slots: Semaphore,
     state: Mutex<State>,
 }
 
@@ -67,12 +67,12 @@ impl Inbox {
     pub(crate) fn new(link: u64, queue: &Queue) -> Arc<Self> {
         let notifier = queue.notifier.clone();
         let state = State { reports: VecDeque::new(), notifier, preferred: false, exempt: false };
-        Arc::new(Inbox { link, room: Semaphore::new(CAPACITY), state: Mutex::new(state) })
+        Arc::new(Inbox { link, free_slots: Semaphore::new(CAPACITY), state: Mutex::new(state) })
     }
 
     /// Adds a report, and waits while the inbox is full (backpressure). A closed inbox drops the report.
     pub(crate) async fn post(&self, report: Report) {
-        let Ok(room) = self.room.acquire().await else { return };
+        let Ok(room) = self.free_slots.acquire().await else { return };
         room.forget();
         let mut state = self.state();
         state.reports.push_back(report);
@@ -81,7 +81,7 @@ impl Inbox {
 
     pub(crate) fn take(&self) -> Option<Report> {
         let report = self.state().reports.pop_front()?;
-        self.room.add_permits(1);
+        self.free_slots.add_permits(1);
         Some(report)
     }
 
@@ -94,7 +94,7 @@ impl Inbox {
         for _ in &state.reports {
             let _ = state.notifier.send(Notice::Link(self.link));
         }
-        self.room.add_permits(PREFERRED_CAPACITY - CAPACITY);
+        self.free_slots.add_permits(PREFERRED_CAPACITY - CAPACITY);
     }
 
     pub(crate) fn is_preferred(&self) -> bool {
@@ -110,7 +110,7 @@ impl Inbox {
     }
 
     pub(crate) fn close(&self) {
-        self.room.close();
+        self.free_slots.close();
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

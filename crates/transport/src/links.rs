@@ -280,7 +280,7 @@ impl Links {
     /// connection.
     pub fn adopt(&mut self, link: u64, mut connection: Connection) {
         let inbox = Inbox::new(link, &self.ordinary);
-        self.allowances.give(&mut connection, &inbox);
+        self.allowances.assign(&mut connection, &inbox);
         let (reader, reading) = Reader::new(read(connection.receiver, inbox.clone()));
         let task = Task::spawn_on(self.serving.as_ref(), reading);
         self.remove(link);
