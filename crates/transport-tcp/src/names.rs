@@ -67,7 +67,7 @@ impl Names {
             self.note_attempt(name, address);
             connect(address)
         };
-        let known = self.in_turn(name, self.find(name, ask).await?);
+        let known = self.in_dial_order(name, self.find(name, ask).await?);
         let mut to_known = pin!(race::first(&known, &dial));
         let new = tokio::select! {
             result = &mut to_known => return result,
@@ -120,7 +120,7 @@ impl Names {
 
     /// Sorts the addresses of a name: first those that were never dialled, then those that were dialled
     /// longest ago.
-    fn in_turn(&self, address: &str, mut found: Vec<SocketAddr>) -> Vec<SocketAddr> {
+    fn in_dial_order(&self, address: &str, mut found: Vec<SocketAddr>) -> Vec<SocketAddr> {
         let mut names = self.names.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(name) = names.get_mut(address) {
             name.dialled.retain(|dialled| found.contains(dialled));
@@ -220,7 +220,7 @@ mod tests {
         let mut firsts = Vec::new();
         for ports in [[1, 2, 3], [1, 2, 3], [2, 1, 3], [3, 2, 1], [1, 2, 4], [4, 1, 2]] {
             let found = names.find(HERE, |_| ready(Ok(ports.map(addresses).concat()))).await.expect("found");
-            let first = names.in_turn(HERE, found)[0];
+            let first = names.in_dial_order(HERE, found)[0];
             names.note_attempt(HERE, first);
             firsts.push(first.port());
         }
