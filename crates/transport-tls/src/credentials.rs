@@ -27,7 +27,7 @@ pub(crate) struct Credentials {
     pub(crate) verifier: Verifier,
     pub(crate) own: Option<(Holder, Arc<SingleCertAndKey>)>,
     /// Earliest end in the chain of the own certificate, if there is one.
-    pub(crate) chain_end: Option<SystemTime>,
+    pub(crate) chain_expiry: Option<SystemTime>,
 }
 
 impl Credentials {
@@ -51,11 +51,11 @@ impl Credentials {
             .map(|(certificate, key)| check_own(&verifier, ca, certificate, key))
             .transpose()?;
         let Some((holder, pair)) = own else {
-            return Ok(Credentials { verifier, own: None, chain_end: None });
+            return Ok(Credentials { verifier, own: None, chain_expiry: None });
         };
         verifier.cluster = Some(holder.cluster.clone());
         let end = expiry::of_chain(&pair.cert, holder.expires_at, &ca.certificates()?, &verifier.provider);
-        Ok(Credentials { verifier, own: Some((holder, Arc::new(pair.into()))), chain_end: Some(end) })
+        Ok(Credentials { verifier, own: Some((holder, Arc::new(pair.into()))), chain_expiry: Some(end) })
     }
 
     pub(crate) fn holder(&self) -> Option<&Holder> {
@@ -153,8 +153,8 @@ pub(crate) struct Store {
     /// Locked while files are read. `current` has its own lock, so that its readers never wait for a disk.
     origin: Mutex<Origin>,
     pub(crate) current: Mutex<Arc<Credentials>>,
-    /// [`Credentials::chain_end`] of `current`, for listeners.
-    pub(crate) chain_end: watch::Sender<SystemTime>,
+    /// [`Credentials::chain_expiry`] of `current`, for listeners.
+    pub(crate) chain_expiry: watch::Sender<SystemTime>,
 }
 
 struct Origin {
@@ -169,14 +169,14 @@ impl Store {
         files.provider = Some(in_use.provider.clone());
         let current = Arc::new(Credentials::check(&in_use)?);
         let origin = Mutex::new(Origin { files, in_use, warned: None });
-        let chain_end = watch::Sender::new(current.chain_end.unwrap_or(UNIX_EPOCH));
-        let store = Store { origin, current: Mutex::new(current), chain_end };
+        let chain_expiry = watch::Sender::new(current.chain_expiry.unwrap_or(UNIX_EPOCH));
+        let store = Store { origin, current: Mutex::new(current), chain_expiry };
         store.publish_expiry();
         Ok(store)
     }
 
     fn publish_expiry(&self) {
-        if let Some(end) = self.current().chain_end {
+        if let Some(end) = self.current().chain_expiry {
             metrics::describe_gauge!(
                 EXPIRY,
                 "Earliest expiration time in this process's TLS certificate chain, in Unix seconds."
@@ -246,9 +246,9 @@ impl Store {
                 "the new TLS files must also be for the cluster `{cluster}`"
             )));
         }
-        let end = new.chain_end.unwrap_or(UNIX_EPOCH);
+        let end = new.chain_expiry.unwrap_or(UNIX_EPOCH);
         *self.current.lock() = Arc::new(new);
-        self.chain_end.send_replace(end);
+        self.chain_expiry.send_replace(end);
         origin.in_use = contents;
         info!("new connections use the changed TLS certificates");
         Ok(())

@@ -62,7 +62,7 @@ impl Queue {
         &self,
         mut dial: impl Future<Output = Result<T, E>> + Unpin,
     ) -> Result<T, E> {
-        let turn = self.turn().await;
+        let turn = self.wait_for_slot().await;
         let number = self.begun.fetch_add(1, Relaxed) + 1;
         let dialed = loop {
             if let Ok(dialed) = timeout(FIRST_CHECK, &mut dial).await {
@@ -80,7 +80,7 @@ impl Queue {
 
     /// Waits for a free place. While earlier dials succeed, the wait does not count towards the caller's
     /// timeout.
-    async fn turn(&self) -> SemaphorePermit<'_> {
+    async fn wait_for_slot(&self) -> SemaphorePermit<'_> {
         let mut turn = pin!(self.free.acquire());
         let mut pause = FIRST_CHECK;
         loop {

@@ -49,7 +49,7 @@ impl ClientCa {
     }
 
     /// Returns a verifier that accepts these clients beside those of the cluster.
-    pub(crate) fn beside(&self, cluster: Verifier) -> EitherCa {
+    pub(crate) fn combined_with(&self, cluster: Verifier) -> EitherCa {
         let webpki = self.state.lock().1.clone();
         let hints = [cluster.webpki.root_hint_subjects(), webpki.root_hint_subjects()].concat();
         EitherCa { cluster, webpki, hints }

@@ -78,7 +78,7 @@ impl Handshake {
         let first = self.next().await?;
         // A dialer that has given up during its wait is not worth a signature.
         let mut further = Vec::new();
-        if at_once(self.inner.receiver.receive(&mut further)).transpose()? == Some(false) {
+        if now_or_never(self.inner.receiver.receive(&mut further)).transpose()? == Some(false) {
             return Err(Cause::CLOSED.with(""));
         }
         self.received.extend(further);
@@ -112,14 +112,14 @@ impl Handshake {
             }
             cause => notice(cause),
         };
-        at_once(self.inner.sender.send(&mut vec![frame]));
+        now_or_never(self.inner.sender.send(&mut vec![frame]));
     }
 
     /// Tells a dialer that the listener has no room.
-    pub(crate) async fn turn_away(mut self) {
+    pub(crate) async fn reject_as_busy(mut self) {
         let _ = timeout(FIRST_FRAME_STALL, self.inner.sender.send(&mut vec![notice(Cause::BUSY)])).await;
         // A close with unread bytes resets the connection, which may lose the notice.
-        at_once(self.next());
+        now_or_never(self.next());
     }
 
     async fn exchange(
@@ -178,7 +178,7 @@ fn notice(cause: Cause) -> Bytes {
 }
 
 /// Returns the output of a future, if it needs no wait.
-pub(crate) fn at_once<T>(future: impl Future<Output = T>) -> Option<T> {
+pub(crate) fn now_or_never<T>(future: impl Future<Output = T>) -> Option<T> {
     match pin!(unconstrained(future)).poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(output) => Some(output),
         Poll::Pending => None,

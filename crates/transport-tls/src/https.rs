@@ -185,7 +185,7 @@ impl Https {
                 builder.with_client_cert_verifier(match &self.client_ca {
                     Some(ca) => {
                         ca.refresh();
-                        Arc::new(ca.beside(verifier))
+                        Arc::new(ca.combined_with(verifier))
                     }
                     None => Arc::new(verifier),
                 })

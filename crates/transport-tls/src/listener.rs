@@ -25,7 +25,7 @@ use crate::certificate::host;
 use crate::dials::DIALS;
 use crate::failure::{Cause, FailureLog};
 use crate::handshake::{
-    FIRST_FRAME_STALL, HANDSHAKE_TIMEOUT, Handshake, LATER_FRAME_STALL, Waiting, at_once,
+    FIRST_FRAME_STALL, HANDSHAKE_TIMEOUT, Handshake, LATER_FRAME_STALL, Waiting, now_or_never,
 };
 use crate::transport::{BUSY_PAUSES, TlsTransport};
 use crate::workers::Workers;
@@ -35,7 +35,7 @@ use crate::workers::Workers;
 pub(crate) const HANDSHAKES: usize = 256;
 /// Number of unfinished handshakes that count as a backlog even while all of them wait for their dialers. A
 /// process dials only twice as many at once, so thousands of its sessions may wait behind them.
-pub(crate) const CROWD: usize = DIALS / 2;
+pub(crate) const BACKLOG_THRESHOLD: usize = DIALS / 2;
 /// Maximum number of finished handshakes that wait for `accept`. Further ones keep their places.
 pub(crate) const FINISHED: usize = 16;
 /// Time for which connections may wait in the inner listener without a break, before all of them are refused.
@@ -46,7 +46,7 @@ const REFUSALS: usize = 64;
 pub(crate) const HANDSHAKES_PER_HOST: usize = 128;
 /// A host that used up the long wait gets only the short one for this time. Otherwise it could keep the
 /// listener full.
-const DISTRUST: Duration = Duration::from_secs(30);
+const HOST_PENALTY: Duration = Duration::from_secs(30);
 /// Time between two searches for stalled handshakes.
 const SWEEP: Duration = Duration::from_millis(10);
 /// Time between two reads of the files without a new connection. Keeps warnings and the expiry gauge current.
@@ -58,7 +58,7 @@ type Serving = Pin<Box<dyn Future<Output = ()> + Send>>;
 pub(crate) struct TlsListener {
     address: String,
     name: Option<String>,
-    chain_end: watch::Receiver<SystemTime>,
+    chain_expiry: watch::Receiver<SystemTime>,
     accepted: mpsc::Receiver<Accepted>,
     backlog: Arc<OnceLock<AcceptBacklog>>,
     /// Owns the inner listener. `task` only polls it: an aborted task ends later, but a drop must free the
@@ -71,7 +71,7 @@ impl TlsListener {
     pub(crate) fn start(inner: Box<dyn Listener>, transport: TlsTransport) -> Self {
         let address = inner.address();
         let name = transport.store.current().holder().map(|holder| holder.peer.clone());
-        let chain_end = transport.store.chain_end.subscribe();
+        let chain_expiry = transport.store.chain_expiry.subscribe();
         let (ready, accepted) = mpsc::channel(FINISHED);
         // Not the workers of `transport`: a server's own dials must not wait behind its clients.
         let workers = Workers::default();
@@ -87,7 +87,7 @@ impl TlsListener {
         let task = tokio::spawn(poll_fn(move |cx| {
             shared.lock().as_mut().map_or(Poll::Ready(()), |serving| serving.as_mut().poll(cx))
         }));
-        TlsListener { address, name, chain_end, accepted, backlog, serving, task }
+        TlsListener { address, name, chain_expiry, accepted, backlog, serving, task }
     }
 }
 
@@ -117,7 +117,7 @@ impl Listener for TlsListener {
     }
 
     fn certificate_expiry(&self) -> Option<watch::Receiver<SystemTime>> {
-        Some(self.chain_end.clone())
+        Some(self.chain_expiry.clone())
     }
 
     fn address(&self) -> String {
@@ -162,7 +162,7 @@ impl Backlog {
             }
             // Tokio's budget would make a full backlog seem empty, so it is used up separately.
             consume_budget().await;
-            if let Some(accepted) = at_once(self.inner.accept()) {
+            if let Some(accepted) = now_or_never(self.inner.accept()) {
                 return accepted;
             }
             self.since = None;
@@ -194,7 +194,8 @@ async fn serve(
     let mut backlog = Backlog { inner, since: None };
     loop {
         let has_room = tasks.len() < HANDSHAKES;
-        let _crowd = workers.backlog.get().filter(|_| pending.len() >= CROWD).map(AcceptBacklog::enter);
+        let _crowd =
+            workers.backlog.get().filter(|_| pending.len() >= BACKLOG_THRESHOLD).map(AcceptBacklog::enter);
         tokio::select! {
             Some(ended) = tasks.join_next_with_id() => {
                 pending.remove(&ended.map_or_else(|error| error.id(), |(id, ())| id));
@@ -218,7 +219,7 @@ async fn serve(
                     if let Some(backlog) = workers.backlog.get() {
                         backlog.refuse(BUSY_PAUSES[1]);
                     }
-                    refusals.spawn(handshake.turn_away());
+                    refusals.spawn(handshake.reject_as_busy());
                     continue;
                 }
                 let host = host(&handshake.inner.remote).into();
@@ -246,7 +247,7 @@ fn evict(pending: &mut HashMap<Id, Pending>, distrusted: &mut HashMap<String, In
             if distrusted.contains_key(&entry.host) { FIRST_FRAME_STALL } else { stall_timeout };
         let ends = hosts[&entry.host] > share && since + stall_timeout <= now;
         if ends && stall_timeout == LATER_FRAME_STALL {
-            distrusted.insert(entry.host.clone(), now + DISTRUST);
+            distrusted.insert(entry.host.clone(), now + HOST_PENALTY);
         }
         if ends {
             entry.evicted.notify_one();

@@ -44,7 +44,7 @@ impl Session {
 
 /// Returns a random time shortly before the end of a certificate, a minute at most. So the links that began
 /// with one certificate don't all end at once, which followers would take for the loss of their leader.
-fn spread(end: SystemTime) -> SystemTime {
+fn jitter_expiry(end: SystemTime) -> SystemTime {
     let left = end.duration_since(SystemTime::now()).unwrap_or_default();
     let window = (left.as_secs() / 4).min(60) * 1_000;
     end - Duration::from_millis(RandomState::new().hash_one(left) % (window + 1))
@@ -57,7 +57,7 @@ pub(crate) fn wrap(
     sealed: Vec<Bytes>,
     expires_at: Option<SystemTime>,
 ) -> Connection {
-    let expires_at = expires_at.map(spread);
+    let expires_at = expires_at.map(jitter_expiry);
     let session = Arc::new(Session { tls: Mutex::new(tls), expires_at });
     let sender = Box::new(TlsSender { inner: inner.sender, session: session.clone() });
     let receiver = Box::new(TlsReceiver {

@@ -129,7 +129,7 @@ impl TlsTransport {
     /// Certificates that the chain doesn't need are ignored. This method doesn't read any files.
     #[must_use]
     pub fn chain_expires_at(&self) -> Option<SystemTime> {
-        self.store.current().chain_end
+        self.store.current().chain_expiry
     }
 
     /// Returns the `NAME` part of each `atomix://CLUSTER/server/NAME` URI in this transport's certificate.

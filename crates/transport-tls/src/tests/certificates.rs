@@ -15,7 +15,7 @@ fn showing(transport: TlsTransport, certificate: &Issued, key: &Issued) -> TlsTr
     let pair = CertifiedKey::new(pem(certificate).0.certificates().unwrap(), key);
     let own = Some((current.holder().unwrap().clone(), Arc::new(pair.into())));
     *transport.store.current.lock() =
-        Arc::new(Credentials { verifier: current.verifier.clone(), own, chain_end: None });
+        Arc::new(Credentials { verifier: current.verifier.clone(), own, chain_expiry: None });
     transport
 }
 

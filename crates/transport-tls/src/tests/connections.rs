@@ -14,7 +14,7 @@ use tokio::time::{Instant, advance, timeout};
 use super::*;
 use crate::dials::DIALS;
 use crate::handshake::{HANDSHAKE_TIMEOUT, Handshake};
-use crate::listener::{CROWD, FINISHED, HANDSHAKES, HANDSHAKES_PER_HOST};
+use crate::listener::{BACKLOG_THRESHOLD, FINISHED, HANDSHAKES, HANDSHAKES_PER_HOST};
 use crate::records::{FRAME_BYTES, outgoing};
 use crate::transport::BUSY_PAUSES;
 use crate::workers::Workers;
@@ -230,7 +230,7 @@ async fn serving(world: &World) -> Links {
 #[tokio::test(start_paused = true)]
 async fn slow_dialers_count_as_a_backlog_only_in_a_crowd() {
     let wait = HANDSHAKE_TIMEOUT / 2;
-    for (dialers, expected) in [(CROWD - 1, Duration::ZERO), (CROWD, wait)] {
+    for (dialers, expected) in [(BACKLOG_THRESHOLD - 1, Duration::ZERO), (BACKLOG_THRESHOLD, wait)] {
         let world = World::new();
         let links = serving(&world).await;
         let mut silent = Vec::new();
