@@ -30,7 +30,7 @@ pub(super) struct Injection {
     /// Random bits for the fault's own choices.
     pub(super) detail: u64,
     /// For a drawn fault, the time at which all drawn faults must be over.
-    pub(super) drawn_until: Option<Time>,
+    pub(super) random_faults_end: Option<Time>,
 }
 
 /// A crash that waits for the next write of its machine.
@@ -46,7 +46,7 @@ pub(crate) struct PendingPause {
     /// The caller, or the machine that it calls. `None` stands for any machine.
     machine: Option<usize>,
     /// Number of calls that pass first.
-    passing: u64,
+    calls_to_skip: u64,
     time: Time,
     /// Time at which the pause must be over.
     latest: Time,
@@ -58,7 +58,7 @@ fn seconds(time: Time) -> String {
 
 impl World {
     pub(super) fn begin(&mut self, injection: Injection) {
-        let Injection { fault, machine, until, detail, drawn_until } = injection;
+        let Injection { fault, machine, until, detail, random_faults_end } = injection;
         state().journal.has_faults = true;
         let needs_process = matches!(
             fault,
@@ -86,13 +86,13 @@ impl World {
             Fault::PauseAtCall => {
                 let mut state = state();
                 let time = until - state.now;
-                state.pending_pauses.push(match drawn_until {
+                state.pending_pauses.push(match random_faults_end {
                     // The holder of a lock makes the calls, and the seed can't know which machine that is.
-                    Some(latest) => PendingPause { machine: None, passing: detail % 4, time, latest },
-                    None => PendingPause { machine: Some(machine), passing: 0, time, latest: NEVER },
+                    Some(latest) => PendingPause { machine: None, calls_to_skip: detail % 4, time, latest },
+                    None => PendingPause { machine: Some(machine), calls_to_skip: 0, time, latest: NEVER },
                 });
             }
-            Fault::Crash => self.crash(machine, false, until, drawn_until.is_some() && detail & 1 == 0),
+            Fault::Crash => self.crash(machine, false, until, random_faults_end.is_some() && detail & 1 == 0),
             Fault::PowerCut => self.crash(machine, true, until, true),
             Fault::Blackout => {
                 let machines: BTreeSet<usize> = state().servers.iter().copied().chain([machine]).collect();
@@ -126,7 +126,7 @@ impl World {
             | Fault::Restart
             | Fault::LoseInstance
             | Fault::LoseDisk => self.change_instances(injection),
-            Fault::ChangeLeader => self.hand_over(machine, drawn_until.unwrap_or(NEVER)),
+            Fault::ChangeLeader => self.hand_over(machine, random_faults_end.unwrap_or(NEVER)),
         }
     }
 
@@ -231,8 +231,8 @@ impl State {
             pending.machine.is_none_or(|machine| machine == caller || machine == called)
         };
         if let Some(at) = self.pending_pauses.iter().position(concerns) {
-            if self.pending_pauses[at].passing > 0 {
-                self.pending_pauses[at].passing -= 1;
+            if self.pending_pauses[at].calls_to_skip > 0 {
+                self.pending_pauses[at].calls_to_skip -= 1;
             } else {
                 let pending = self.pending_pauses.remove(at);
                 let when = format!(", just before its call of {} leaves", self.machines[called].name);
@@ -264,9 +264,9 @@ impl State {
 
     /// Isolates a machine, or cuts it off from the machines and in the directions that the fault's detail
     /// chooses.
-    fn cut_off(&mut self, Injection { fault, machine, until, detail, drawn_until }: Injection) {
+    fn cut_off(&mut self, Injection { fault, machine, until, detail, random_faults_end }: Injection) {
         // Connections may time out meanwhile. Only then does a server miss entries, and need a snapshot.
-        let breaks = drawn_until.is_some() && detail >> 63 == 1;
+        let breaks = random_faults_end.is_some() && detail >> 63 == 1;
         if fault == Fault::Isolate {
             return self.separate(machine, &[ALL], (true, true), until, breaks);
         }

@@ -7,9 +7,9 @@ use crate::{Source, World};
 
 impl World {
     pub(super) fn change_instances(&mut self, injection: Injection) {
-        let Injection { fault, machine, until, detail, drawn_until } = injection;
+        let Injection { fault, machine, until, detail, random_faults_end } = injection;
         // A script gets what it asks for. A drawn fault must leave a cluster that can recover.
-        let may_lose = move || drawn_until.is_none() || state().survives_a_loss();
+        let may_lose = move || random_faults_end.is_none() || state().survives_a_loss();
         let name = state().machines[machine].name.clone();
         match fault {
             Fault::Restart => self.ask_to_stop(machine, AfterStop::Restart(until)),
@@ -25,17 +25,18 @@ impl World {
                 let names: Vec<String> = (0..=detail % 3).map(|_| self.add_instance()).collect();
                 state().at(until, move |world| {
                     // If the hand-overs fail, the loss of several voters would be the end of the cluster.
-                    let is_safe = drawn_until.is_none() || (may_lose() && state().voters_among(&names) <= 1);
+                    let is_safe =
+                        random_faults_end.is_none() || (may_lose() && state().voters_among(&names) <= 1);
                     for name in names.iter().filter(|_| is_safe) {
                         world.ask_to_stop(world.machine(name), AfterStop::Removal);
                     }
                 });
             }
-            Fault::LoseInstance if state().stays(machine) && may_lose() => {
+            Fault::LoseInstance if state().is_staying_server(machine) && may_lose() => {
                 self.kill_instance(&name);
                 state().at(until, |world| drop(world.add_instance()));
             }
-            Fault::LoseDisk if state().stays(machine) && may_lose() => {
+            Fault::LoseDisk if state().is_staying_server(machine) && may_lose() => {
                 state().say(Some(machine), Source::Fault, "crashes, and loses its disk".into());
                 state().end_process(machine, false);
                 self.drop_process(machine);

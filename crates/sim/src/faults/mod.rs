@@ -226,7 +226,7 @@ impl World {
         let time = random.random_range(longest / 10..longest);
         // A session may never expire, if the cut takes the majority away.
         let until = end.min(now + if fault == Fault::EndSession { EXPIRY } else { time });
-        Some(Injection { fault, machine, until, detail: random.random(), drawn_until: Some(end) })
+        Some(Injection { fault, machine, until, detail: random.random(), random_faults_end: Some(end) })
     }
 
     /// Returns the machines that a drawn fault can hit.

@@ -58,7 +58,7 @@ impl World {
         );
         let until = state().now + micros(time);
         let detail = self.faults.random();
-        self.begin(Injection { fault, machine, until, detail, drawn_until: None });
+        self.begin(Injection { fault, machine, until, detail, random_faults_end: None });
     }
 
     /// Partitions the network between two groups of machines, in both directions, for a duration of `time`.

@@ -43,7 +43,7 @@ pub(crate) enum Body {
     /// A segment for this socket.
     Segment(usize, Segment),
     /// A request to a service, or its answer.
-    Call(Box<dyn FnOnce() + Send>),
+    ServiceMessage(Box<dyn FnOnce() + Send>),
 }
 
 /// Whether the way from one machine to another is among these.

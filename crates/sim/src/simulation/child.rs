@@ -149,7 +149,7 @@ impl Runner {
             return Ok(ChildOutput { run: Run { seed: case.seed, ..run }, printed });
         }
         let last = &printed[printed.ceil_char_boundary(printed.len().saturating_sub(PRINTED_BYTES))..];
-        if !printed.contains(ending::BEGUN) {
+        if !printed.contains(ending::START_MARKER) {
             return Err(format!(
                 "the child process for a seed never reached the simulation. Each seed reruns the test \
                  function, so that function must start the simulation on the test's own thread and follow \
@@ -159,7 +159,7 @@ impl Runner {
         let message = format!(
             "the child process for the seed died with {}:\n{}",
             output.status,
-            last.replace(ending::BEGUN, "")
+            last.replace(ending::START_MARKER, "")
         );
         Ok(ChildOutput {
             run: ending::without_timeline(case.seed, Failure { message, place: None }),

@@ -20,7 +20,7 @@ use crate::shared::{SECOND, State, state, state_after_panic, stream};
 use crate::{Failure, Run, Source, World, events};
 
 /// A child prints this when its run begins.
-pub(super) const BEGUN: &str = "\0atomix-sim begins\0\n";
+pub(super) const START_MARKER: &str = "\0atomix-sim begins\0\n";
 /// Stack of the thread that runs all tasks. The main thread of a real program has as much.
 const STACK_BYTES: usize = 8 << 20;
 /// Number of looks at the progress within the timeout. A machine that suspends the test uses up only one.
@@ -44,7 +44,7 @@ pub(super) fn run(
     report: fn(&Run),
 ) -> ! {
     thread_local!(static ON_EXIT: Cell<Option<OnExit>> = const { Cell::new(None) });
-    eprint!("{BEGUN}");
+    eprint!("{START_MARKER}");
     WATCHER.get_or_init(thread::current);
     state().seed = case.seed;
     PanicHook { prints_panics }.install();

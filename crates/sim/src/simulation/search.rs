@@ -129,7 +129,7 @@ pub(super) fn replay(runner: &Runner, case: &Case) -> Result<Summary, String> {
     }
     println!("seed {case} has the digest {:016x}", ended.run.digest);
     // The test harness of the child prints its first line too.
-    let printed = ended.printed.replace(ending::BEGUN, "").replacen("running 1 test", "", 1);
+    let printed = ended.printed.replace(ending::START_MARKER, "").replacen("running 1 test", "", 1);
     if !printed.trim().is_empty() {
         println!("the run printed:\n{}", printed.trim());
     }

@@ -64,7 +64,7 @@ impl World {
     #[must_use]
     pub fn instance_names(&self) -> Vec<String> {
         let state = state();
-        let staying = state.servers.iter().filter(|machine| state.stays(**machine));
+        let staying = state.servers.iter().filter(|machine| state.is_staying_server(**machine));
         staying.map(|machine| state.machines[*machine].name.clone()).collect()
     }
 
@@ -133,7 +133,7 @@ impl World {
 
     pub(crate) fn ask_to_stop(&mut self, machine: usize, after: AfterStop) {
         let mut locked = state();
-        if !locked.stays(machine) {
+        if !locked.is_staying_server(machine) {
             return;
         }
         locked.journal.has_faults = true;
@@ -185,7 +185,7 @@ impl World {
 
 impl State {
     /// Returns whether a machine runs a server, and is not about to go for good.
-    pub(crate) fn stays(&self, machine: usize) -> bool {
+    pub(crate) fn is_staying_server(&self, machine: usize) -> bool {
         self.servers.contains(&machine) && self.machines[machine].after_stop != Some(AfterStop::Removal)
     }
 
@@ -208,8 +208,12 @@ impl State {
     /// Returns whether the cluster survives if any one instance loses its data now. That needs at least three
     /// voters, and the data of each server that any instance takes for a voter.
     pub(crate) fn survives_a_loss(&self) -> bool {
-        let staying =
-            || self.servers.iter().filter(|machine| self.stays(**machine)).map(|it| &self.machines[*it]);
+        let staying = || {
+            self.servers
+                .iter()
+                .filter(|machine| self.is_staying_server(**machine))
+                .map(|it| &self.machines[*it])
+        };
         let has_data = |voter: &u64| staying().any(|machine| machine.server == Some(*voter));
         let mut views =
             staying().map(|machine| &machine.voters).filter(|voters| !voters.is_empty()).peekable();

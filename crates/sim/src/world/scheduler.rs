@@ -56,7 +56,7 @@ impl World {
         let Some(Packet { to, body, .. }) = state().pass(order, packet) else { return };
         match body {
             Body::Segment(socket, segment) => state().arrive(socket, segment),
-            Body::Call(call) => {
+            Body::ServiceMessage(call) => {
                 let pid = state().pid(to);
                 self.as_process(pid, |_| call());
             }
