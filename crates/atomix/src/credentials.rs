@@ -33,7 +33,7 @@ pub struct Credentials {
     tls: Option<TlsFiles>,
     token: Option<AccessToken>,
     cluster_name: Option<String>,
-    inner: Option<OwnTransport>,
+    inner: Option<CustomTransport>,
 }
 
 /// The parts of a transport whose credentials can be replaced.
@@ -47,9 +47,9 @@ pub(crate) struct Renewal {
 
 /// A program's own transport.
 #[derive(Clone)]
-struct OwnTransport(Arc<dyn Transport>);
+struct CustomTransport(Arc<dyn Transport>);
 
-impl std::fmt::Debug for OwnTransport {
+impl std::fmt::Debug for CustomTransport {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Transport")
     }
@@ -57,7 +57,7 @@ impl std::fmt::Debug for OwnTransport {
 
 impl Credentials {
     #[cfg_attr(not(unix), allow(dead_code, reason = "only servers ask, and they run on Unix"))]
-    pub(crate) fn has_own_transport(&self) -> bool {
+    pub(crate) fn has_custom_transport(&self) -> bool {
         self.inner.is_some()
     }
 
@@ -98,7 +98,7 @@ impl Credentials {
 
     /// Uses a custom transport instead of TCP for the underlying connections.
     pub fn over(mut self, transport: Arc<dyn Transport>) -> Self {
-        self.inner = Some(OwnTransport(transport));
+        self.inner = Some(CustomTransport(transport));
         self
     }
 
@@ -121,7 +121,7 @@ impl Credentials {
             None if self.tls.is_some() => {
                 let mut options = atomix_transport_tcp::TcpOptions::default();
                 options.frame_bytes = 128 << 10;
-                Some(OwnTransport(Arc::new(atomix_transport_tcp::TcpTransport::new(options))))
+                Some(CustomTransport(Arc::new(atomix_transport_tcp::TcpTransport::new(options))))
             }
             inner => inner,
         };

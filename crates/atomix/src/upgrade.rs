@@ -63,7 +63,7 @@ impl Atomix {
     /// # Errors
     /// Fails for the same reasons as [`request_over`].
     pub async fn upgrade(&self, action: UpgradeAction) -> Result<UpgradeStatus, Error> {
-        let (options, transport) = self.reach();
+        let (options, transport) = self.options_and_transport();
         request_over(transport, options.with_present_members().servers, action, options.connect_timeout).await
     }
 }

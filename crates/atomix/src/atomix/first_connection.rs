@@ -101,8 +101,8 @@ async fn end_of_wait(server: &OwnServer, timeout: Duration) -> Status {
         if !status.is_ready() {
             last_unready = Instant::now();
         }
-        let is_over = has_ended(&status) || server.is_stopping.load(Ordering::Relaxed);
-        let since = if is_over { begun } else { last_unready };
+        let has_ended_permanently = has_ended(&status) || server.is_stopping.load(Ordering::Relaxed);
+        let since = if has_ended_permanently { begun } else { last_unready };
         // The margin lets an attempt report its own failure first, which may be a denial.
         if since.elapsed() >= timeout + POLL_INTERVAL {
             return status;

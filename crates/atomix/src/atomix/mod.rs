@@ -88,7 +88,7 @@ impl Atomix {
     }
 
     /// Returns the options and the transport, for requests beside the session.
-    pub(crate) fn reach(&self) -> (&ClientOptions, Arc<dyn Transport>) {
+    pub(crate) fn options_and_transport(&self) -> (&ClientOptions, Arc<dyn Transport>) {
         (&self.inner.options, self.inner.transport.clone())
     }
 
@@ -99,7 +99,7 @@ impl Atomix {
     /// Returns whether the last session has ended for good. A client that has not connected yet returns
     /// `false`.
     #[cfg(unix)]
-    pub(crate) fn is_over(&self) -> bool {
+    pub(crate) fn has_ended_permanently(&self) -> bool {
         self.inner.client.get().is_some_and(|client| {
             let session = client.session();
             session.state().is_final() && session.client().is_none_or(|client| !*client.goes_on().borrow())

@@ -19,7 +19,7 @@ use super::locked_file::LockedFile;
 use crate::{Address, Atomix, ClusterId, Consistency, Error, Index, ResourceError};
 
 /// Maximum number of parts of a snapshot that wait for the disk.
-const WAITING: usize = 4;
+const MAX_QUEUED_CHUNKS: usize = 4;
 /// Timeout of the search for the leader after a backup.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -141,7 +141,7 @@ impl Atomix {
     ) -> Result<(Index, ClusterId), Error> {
         let written = async {
             let through = self.acknowledged().await.map_err(Fault::Cluster)?;
-            let servers = self.reach().0.with_present_members().servers;
+            let servers = self.options_and_transport().0.with_present_members().servers;
             let (server, backup) = self.begin(&mut servers.iter(), through).await?;
             let cluster = backup.meta.configuration.cluster;
             Ok::<_, Fault>((copy(backup, server, stream).await?, cluster))
@@ -150,7 +150,7 @@ impl Atomix {
     }
 
     async fn save(&self, file: &Path) -> Result<(Saved, ClusterId), Fault> {
-        let (options, transport) = self.reach();
+        let (options, transport) = self.options_and_transport();
         let path = file.to_owned();
         let limit = options.connect_timeout;
         // The target is read before the query. So a backup that it has now and that reaches further is of
@@ -193,7 +193,7 @@ impl Atomix {
     /// A failure is only logged, because it doesn't affect the backup itself.
     #[doc(hidden)]
     pub async fn report_backup(&self, cluster: ClusterId) {
-        let (options, transport) = self.reach();
+        let (options, transport) = self.options_and_transport();
         let options = options.with_present_members();
         let report_timeout = options.connect_timeout.min(REPORT_TIMEOUT);
         if let Err(error) =
@@ -219,7 +219,7 @@ impl Atomix {
         servers: &mut std::slice::Iter<'a, Address>,
         through: Index,
     ) -> Result<(&'a Address, Backup), Fault> {
-        let (options, transport) = self.reach();
+        let (options, transport) = self.options_and_transport();
         // A stale address may lead to another cluster than the one that has named the index.
         let cluster = self.session().await.map_err(Fault::Cluster)?.cluster().or(options.cluster);
         let is_ours = |meta: &SnapshotMeta| cluster.is_none_or(|ours| ours == meta.configuration.cluster);
@@ -241,7 +241,7 @@ async fn copy(
     server: &Address,
     mut out: impl Write + Send + 'static,
 ) -> Result<Index, Fault> {
-    let (parts, mut waiting) = mpsc::channel::<Bytes>(WAITING);
+    let (parts, mut waiting) = mpsc::channel::<Bytes>(MAX_QUEUED_CHUNKS);
     let mut unwritten = Some((backup.meta.clone(), SystemTime::now()));
     let write = blocking(move || {
         while let Some(part) = waiting.blocking_recv() {

@@ -13,13 +13,13 @@ use super::words::time;
 use super::{Finding, Severity, Subject};
 
 /// How long a slow call stays a finding.
-const REMEMBERED: Duration = Duration::from_secs(3_600);
+const FINDING_LIFETIME: Duration = Duration::from_secs(3_600);
 
 pub(super) fn examine(evidence: &Evidence, findings: &mut Vec<Finding>) {
     let mut calls = Vec::new();
     for (server, status) in evidence.members() {
         let own = server.setup.iter().flat_map(|setup| &setup.slow_calls);
-        calls.extend(own.filter(|call| call.age < Some(REMEMBERED)).map(|call| (status, call)));
+        calls.extend(own.filter(|call| call.age < Some(FINDING_LIFETIME)).map(|call| (status, call)));
     }
     // Each server reports the same command. While it runs, only the leader knows its client.
     calls.sort_by_key(|(status, call)| {

@@ -12,7 +12,7 @@ use super::words::time;
 use super::{Finding, Severity, Subject};
 
 /// How long a difference stays a finding after its repair.
-const REMEMBERED: Duration = Duration::from_secs(24 * 3_600);
+const FINDING_LIFETIME: Duration = Duration::from_secs(24 * 3_600);
 
 const REPAIR: &str = "don't empty a server's data directory before you know which copy is right, and don't \
     assume that the majority is right; (1) back up each copy with `atomix backup FILE --cluster ADDRESS`, \
@@ -26,7 +26,7 @@ pub(super) fn examine(evidence: &Evidence, findings: &mut Vec<Finding>) {
     // Each server reports what it has found as a leader.
     let mut differences = Vec::new();
     for setup in evidence.members().filter_map(|(server, _)| server.setup.as_ref()) {
-        for difference in setup.differences.iter().filter(|it| it.is_current || it.age < REMEMBERED) {
+        for difference in setup.differences.iter().filter(|it| it.is_current || it.age < FINDING_LIFETIME) {
             differences.push((difference, setup.sides.get(&difference.path).map(Vec::as_slice)));
         }
     }

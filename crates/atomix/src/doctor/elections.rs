@@ -11,14 +11,14 @@ const FREQUENT: u64 = 4;
 struct Cause {
     /// End of the name of its gauge.
     name: &'static str,
-    words: &'static str,
+    description: &'static str,
     remedy: &'static str,
 }
 
 /// What followers assume if the leader has told them nothing.
-const SILENCE: Cause = Cause {
+const UNRESPONSIVE_LEADER: Cause = Cause {
     name: "leader_silent",
-    words: "the leader stopped or was unreachable",
+    description: "the leader stopped or was unreachable",
     remedy: "look for crashes in the servers' logs, and check the network; if servers are pausing or short \
         of CPU, raise `election-timeout`",
 };
@@ -27,34 +27,34 @@ const SILENCE: Cause = Cause {
 const NOTICED: [Cause; 6] = [
     Cause {
         name: "no_winner",
-        words: "the previous election had no winner",
+        description: "the previous election had no winner",
         remedy: "check the network between the servers, or widen the range of `election-timeout`",
     },
     Cause {
         name: "quorum_lost",
-        words: "the leader lost contact with a majority of the voters",
+        description: "the leader lost contact with a majority of the voters",
         remedy: "check the network between the servers; if it is slow, raise `election-timeout`",
     },
     Cause {
         name: "slow_disk",
-        words: "a disk was slow or hung",
+        description: "a disk was slow or hung",
         remedy: "look for warnings about a slow disk in each server's log, and give those servers a faster \
             disk or a dedicated one",
     },
     Cause {
         name: "full_disk",
-        words: "the leader's disk was full",
+        description: "the leader's disk was full",
         remedy: "never delete files in the data directories; enlarge the volumes, or delete data that you no longer need (`atomix list --long --sort bytes` shows the largest)",
     },
     Cause {
         name: "failed_disk",
-        words: "the leader's disk failed",
+        description: "the leader's disk failed",
         remedy: "look up the disk errors in the servers' logs; repair those disks, or replace them one at a \
              time and only while the other servers have a leader",
     },
     Cause {
         name: "hung_resource",
-        words: "a resource's code hung on the leader",
+        description: "a resource's code hung on the leader",
         remedy: "look up the resource and the operation in the servers' logs, then fix that code or raise \
              `resource_timeout`",
     },
@@ -67,12 +67,13 @@ pub(super) fn examine(evidence: &Evidence) -> Option<Finding> {
     let times = |cause: &Cause| highest(&format!("recent_elections_{}", cause.name)).unwrap_or(0);
     // Of equally frequent causes, the later one in the list is nearer to the root.
     let noticed = NOTICED.iter().max_by_key(|cause| times(cause));
-    let cause =
-        noticed.filter(|cause| times(cause) > 0 && times(cause) >= times(&SILENCE)).unwrap_or(&SILENCE);
+    let cause = noticed
+        .filter(|cause| times(cause) > 0 && times(cause) >= times(&UNRESPONSIVE_LEADER))
+        .unwrap_or(&UNRESPONSIVE_LEADER);
     let problem = format!(
         "{recent} elections in the last 10 minutes; {} of them because {}",
         times(cause),
-        cause.words
+        cause.description
     );
     Some(Finding::new(Severity::Warning, Subject::Elections, &problem, cause.remedy))
 }

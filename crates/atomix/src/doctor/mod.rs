@@ -89,7 +89,7 @@ impl Atomix {
     ///
     /// The doctor has the same permissions as this client, but opens its own session.
     pub fn doctor(&self) -> Doctor {
-        let (options, transport) = self.reach();
+        let (options, transport) = self.options_and_transport();
         Doctor::like(options, transport)
     }
 }

@@ -17,7 +17,7 @@ pub(super) async fn find(doctor: &Doctor) -> Result<Vec<ServerReport>, Error> {
     let mut answers = ask(doctor, listed).await;
     let is_expected = |status: &&Status| status.cluster.is_some() && status.cluster == doctor.options.cluster;
     let known = newest(answered(&answers).filter(is_expected)).or_else(|| newest(answered(&answers)));
-    let Some(known) = known else { return Err(why_none(answers)) };
+    let Some(known) = known else { return Err(no_status_error(answers)) };
     let cluster = known.cluster;
     let is_ours = |status: &&Status| status.cluster == cluster;
     let mut members = known.members.clone();
@@ -28,7 +28,7 @@ pub(super) async fn find(doctor: &Doctor) -> Result<Vec<ServerReport>, Error> {
         answers.extend(ask(doctor, unasked).await);
         members = newest(answered(&answers).filter(is_ours)).map_or(members, |status| status.members.clone());
     }
-    Ok(once_each(members, &answers))
+    Ok(deduplicate(members, &answers))
 }
 
 /// Returns the status with the newest configuration.
@@ -38,7 +38,7 @@ pub(super) fn newest<'a>(statuses: impl Iterator<Item = &'a Status>) -> Option<&
 }
 
 /// Merges the answers that one server has given under several names.
-fn once_each(members: Vec<Member>, answers: &[Answer]) -> Vec<ServerReport> {
+fn deduplicate(members: Vec<Member>, answers: &[Answer]) -> Vec<ServerReport> {
     let mut servers = Vec::new();
     for member in members {
         let Some(answer) = answer_of(&member, answers) else { continue };
@@ -117,7 +117,7 @@ async fn ask(doctor: &Doctor, addresses: Vec<Address>) -> Vec<Answer> {
 }
 
 /// Returns the error for answers without any status. A denial says more than a lost connection.
-fn why_none(answers: Vec<Answer>) -> Error {
+fn no_status_error(answers: Vec<Answer>) -> Error {
     let tried = answers.iter().map(|(address, _)| address.clone()).collect();
     let errors = answers.into_iter().filter_map(|(_, status)| status.err());
     match errors.min_by_key(|error| !matches!(error, ClientError::Denied(_))) {

@@ -8,9 +8,9 @@ use super::words::time;
 use super::{Finding, ServerReport, Setup, Severity, Subject, Thresholds};
 
 /// The end of a certificate is critical in this last part of the time in which it is a finding.
-const CRITICAL_PART: u32 = 7;
+const CRITICAL_DIVISOR: u32 = 7;
 /// Age from which on a hold counts as forgotten.
-const FORGOTTEN: Duration = Duration::from_secs(7 * 86_400);
+const STALE_HOLD_AGE: Duration = Duration::from_secs(7 * 86_400);
 
 pub(super) fn examine(evidence: &Evidence, thresholds: &Thresholds, findings: &mut Vec<Finding>) {
     findings.extend(versions(evidence));
@@ -71,7 +71,7 @@ fn hold(evidence: &Evidence) -> Option<Finding> {
 }
 
 fn hold_of_age(age: Duration) -> Finding {
-    let severity = if age < FORGOTTEN { Severity::Advice } else { Severity::Warning };
+    let severity = if age < STALE_HOLD_AGE { Severity::Advice } else { Severity::Warning };
     let problem = format!(
         "upgrades have been held for {}, so the features of newer versions remain disabled",
         time(age)
@@ -106,7 +106,7 @@ fn certificate(end: u64, servers: &[&str], soon: Duration) -> Option<Finding> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).ok()?;
     let (severity, when) = match Duration::from_secs(end).checked_sub(now) {
         None => (Severity::Critical, "has expired".into()),
-        Some(left) if left < soon / CRITICAL_PART => {
+        Some(left) if left < soon / CRITICAL_DIVISOR => {
             (Severity::Critical, format!("expires in {}", time(left)))
         }
         Some(left) if left < soon => (Severity::Warning, format!("expires in {}", time(left))),

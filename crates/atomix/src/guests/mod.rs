@@ -224,7 +224,7 @@ impl Reception {
 
 impl From<&Atomix> for Reception {
     fn from(atomix: &Atomix) -> Self {
-        let (own, transport) = atomix.reach();
+        let (own, transport) = atomix.options_and_transport();
         // The own client id would let a guest's session replace the gateway's.
         let mut options = ClientOptions::new(own.servers.clone());
         options.cluster = own.cluster;

@@ -34,7 +34,7 @@ use crate::{AccessToken, Atomix, AtomixBuilder, Error, Limit};
 /// it. The session then ends by its timeout.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time after which [`Replica::ready`] logs what is missing.
-const SILENCE: Duration = Duration::from_secs(3);
+const NOT_READY_LOG_DELAY: Duration = Duration::from_secs(3);
 
 /// An Atomix server that is embedded in your application, together with its own client.
 ///
@@ -112,7 +112,7 @@ impl Replica {
     pub async fn ready(&self) -> Result<(), Error> {
         tokio::select! {
             ready = self.served() => ready,
-            never = self.say_what_is_missing() => match never {},
+            never = self.log_what_is_missing() => match never {},
         }
     }
 
@@ -133,10 +133,10 @@ impl Replica {
     }
 
     /// Logs what is missing, and again whenever that changes.
-    async fn say_what_is_missing(&self) -> Infallible {
+    async fn log_what_is_missing(&self) -> Infallible {
         let mut said = String::new();
         loop {
-            sleep(SILENCE).await;
+            sleep(NOT_READY_LOG_DELAY).await;
             let status = self.status();
             let missing = what_is_missing(&status);
             if missing != said {

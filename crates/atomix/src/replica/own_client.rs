@@ -25,7 +25,7 @@ impl OwnClient {
     /// Returns the client. If it has ended for good, `successor` makes the next one from it.
     pub(super) fn get(&self, successor: impl FnOnce(&Atomix) -> Atomix) -> Atomix {
         let mut atomix = self.atomix.lock();
-        if atomix.is_over() {
+        if atomix.has_ended_permanently() {
             *atomix = successor(&atomix);
             self.states.send_replace(atomix.states());
         }

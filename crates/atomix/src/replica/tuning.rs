@@ -192,7 +192,7 @@ impl ReplicaBuilder {
 
     /// Returns the name of a setting that a [`Cluster`](crate::Cluster) must make itself, if that is set.
     pub(crate) fn setting_of_cluster(&self) -> Option<&'static str> {
-        let transport = self.credentials.has_own_transport().then_some("transport");
+        let transport = self.credentials.has_custom_transport().then_some("transport");
         transport.or(self.data_dir.as_ref().map(|_| "data_dir"))
     }
 
