@@ -13,7 +13,7 @@ use bytes::Bytes;
 use crate::connector::Connector;
 
 /// The error of a connection without the question, if its server could have answered that.
-pub(crate) const NAME_NOT_TOLD: &str = "the server has not told its cluster's name";
+pub(crate) const NAME_NOT_REPORTED: &str = "the server has not told its cluster's name";
 
 /// The cluster name that a client requires of the servers that it connects to.
 #[derive(Clone, Debug)]
@@ -101,7 +101,7 @@ impl FrameReceiver for EarlierRelease {
         {
             if hello.feature_level >= NAMES {
                 frames.truncate(before);
-                return Err(TransportError::Lost(NAME_NOT_TOLD.into()));
+                return Err(TransportError::Lost(NAME_NOT_REPORTED.into()));
             }
             self.is_checked = true;
         }

@@ -19,7 +19,7 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// Timeout for a server's handshake. Then the next server is tried.
 const HANDSHAKE: Duration = Duration::from_secs(2);
 /// Denials after which the search ends. A follower may not have applied a new rule yet.
-const DENIALS: usize = 8;
+const MAX_DENIALS: usize = 8;
 /// Maximum number of retries of a request that the leader refuses only until its next commits.
 const MAX_RETRIES: usize = 10;
 
@@ -40,7 +40,7 @@ pub(crate) trait Request: Send + Sync {
     }
 
     /// Returns whether an outcome is a refusal that usually ends within milliseconds.
-    fn ends_soon(_outcome: &Self::Outcome) -> bool {
+    fn is_transient(_outcome: &Self::Outcome) -> bool {
         false
     }
 }
@@ -61,7 +61,7 @@ pub(crate) async fn search<R: Request>(
         transport: with_relays(transport, addresses),
         request,
         cluster,
-        is_misled: false,
+        reached_other_cluster: false,
         if_lost: None,
         refusal: None,
         tried: Vec::new(),
@@ -100,7 +100,7 @@ struct Search<R: Request> {
     cluster: Option<ClusterId>,
     /// Whether an address has led to another cluster. Members' addresses may mean something else in this
     /// network.
-    is_misled: bool,
+    reached_other_cluster: bool,
     /// The outcome if the answer is lost, while a request that must not be repeated is sent and not refused.
     if_lost: Option<R::Outcome>,
     /// The latest refusal after which the request was repeated.
@@ -129,7 +129,7 @@ impl<R: Request> Search<R> {
                             self.redirect = Some((address.clone(), leader.clone()));
                             next = leader.filter(|leader| *leader != address);
                         }
-                        Err(Failure::Denied(denial)) if denials == DENIALS => {
+                        Err(Failure::Denied(denial)) if denials == MAX_DENIALS => {
                             return Err(ClientError::Denied(denial));
                         }
                         Err(Failure::Denied(denial)) => {
@@ -157,7 +157,7 @@ impl<R: Request> Search<R> {
     async fn ask_repeatedly(&mut self, address: &Address) -> Result<Answer<R::Outcome>, Failure> {
         for _ in 0..MAX_RETRIES {
             match self.ask(address).await? {
-                Answer::Outcome(outcome) if R::ends_soon(&outcome) => self.refusal = Some(outcome),
+                Answer::Outcome(outcome) if R::is_transient(&outcome) => self.refusal = Some(outcome),
                 answer => return Ok(answer),
             }
             sleep(PAUSE).await;
@@ -177,13 +177,14 @@ impl<R: Request> Search<R> {
         if let Some(cluster) = hello.cluster
             && *self.cluster.get_or_insert(cluster) != cluster
         {
-            self.is_misled = true;
+            self.reached_other_cluster = true;
             return Err(format!("{address} belongs to another cluster").into());
         }
         let answer = self.send(&mut rpc, &hello).await?;
         let Answer::NotLeader(leader) = &answer else { return Ok(answer) };
         // A reserve member knows no leader. And the leader's address may lead elsewhere in this network.
-        let is_dead_end = self.is_misled || leader.as_ref().is_none_or(|leader| leader == address);
+        let is_dead_end =
+            self.reached_other_cluster || leader.as_ref().is_none_or(|leader| leader == address);
         if is_dead_end
             && rpc.offers_relay()
             && let Ok(Ok(hello)) = timeout(HANDSHAKE, rpc.relay_to_leader()).await

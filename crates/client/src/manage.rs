@@ -84,7 +84,7 @@ impl Request for ManageAction {
 
     /// A program meets these refusals right after a transfer, and right after a new member has reported its
     /// vote.
-    fn ends_soon(outcome: &ManageOutcome) -> bool {
+    fn is_transient(outcome: &ManageOutcome) -> bool {
         match outcome {
             ManageOutcome::Planned(plan) => plan.refused == Some(ChangeRefused::NotEstablished),
             ManageOutcome::ChangeRefused(ChangeRefused::NotEstablished)

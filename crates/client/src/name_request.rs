@@ -10,7 +10,7 @@ use atomix_transport::{Connection, FrameReceiver, FrameSender, Transport, Transp
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
-use crate::cluster_name::{NAME_NOT_TOLD, connect_to_earlier_release};
+use crate::cluster_name::{NAME_NOT_REPORTED, connect_to_earlier_release};
 
 type Pending<'a, T> = Pin<Box<dyn Future<Output = Result<T, TransportError>> + Send + 'a>>;
 /// The receiver of a connection, and its first frames after the nameplate. It has none if it has closed.
@@ -36,7 +36,7 @@ pub(crate) async fn connect(
         {
             let greeted = match greet_earlier_release(&*transport, &address, &handshake).await {
                 // The servers behind one address take turns, and during an upgrade the next one may be a new one.
-                Err(TransportError::Lost(why)) if why == NAME_NOT_TOLD => {
+                Err(TransportError::Lost(why)) if why == NAME_NOT_REPORTED => {
                     greet_earlier_release(&*transport, &address, &handshake).await
                 }
                 greeted => greeted,

@@ -18,7 +18,7 @@ use crate::recovery::Shared;
 use crate::{ClientOptions, OwnServer};
 
 /// Maximum wait before the warning. By default, calls fail after this time.
-const MAX_PATIENCE: Duration = Duration::from_secs(30);
+const MAX_WARNING_DELAY: Duration = Duration::from_secs(30);
 
 /// The outages that clients of this process have warned of.
 static OUTAGES: Mutex<Vec<Weak<Outage>>> = Mutex::new(Vec::new());
@@ -37,7 +37,7 @@ pub(crate) struct OutageLog {
     own_server: Option<OwnServer>,
     /// Wait before the warning. A client does not know how long elections take, but a pause within its session
     /// timeout is one that the program expects.
-    patience: Duration,
+    warning_delay: Duration,
 }
 
 impl OutageLog {
@@ -46,7 +46,7 @@ impl OutageLog {
             shared,
             host: options.host.clone(),
             own_server: options.own_server.clone(),
-            patience: options.session_timeout.clamp(limits::SESSION_TIMEOUT, MAX_PATIENCE),
+            warning_delay: options.session_timeout.clamp(limits::SESSION_TIMEOUT, MAX_WARNING_DELAY),
         }
     }
 
@@ -64,7 +64,7 @@ impl OutageLog {
                 continue;
             }
             let since = Instant::now();
-            if timeout(self.patience, states.changed()).await.is_ok() || self.belongs_to_member() {
+            if timeout(self.warning_delay, states.changed()).await.is_ok() || self.belongs_to_member() {
                 continue;
             }
             // After a restore, new sessions are suspended for a while, although the leader serves them (S13).

@@ -54,7 +54,7 @@ impl ClusterCheck {
     }
 
     /// Waits until servers have reported different clusters. Otherwise the future never completes.
-    pub(crate) async fn differ(&mut self) -> ClientError {
+    pub(crate) async fn wait_for_mismatch(&mut self) -> ClientError {
         while self.check().is_ok() {
             match self.requests.join_next().await {
                 Some(answer) => self.note(answer),

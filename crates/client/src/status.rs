@@ -17,7 +17,7 @@ use crate::rpc::{Failure, RpcConnection, is_name};
 use crate::{ClientError, name_request};
 
 /// Maximum wait for a better answer from another server of a name.
-const FURTHER_SERVER: Duration = Duration::from_secs(1);
+const BETTER_ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns the [`Status`] of the server at `address`.
 ///
@@ -47,7 +47,7 @@ pub(crate) async fn connect_to_best(
     let mut seen = vec![best.1.incarnation];
     let rank = |status: &Status| (status.is_serving(), status.leader.is_some(), !status.members.is_empty());
     while !best.1.is_serving() && is_name(address) && seen.len() < limits::MEMBERS {
-        let until = until.min(Instant::now() + FURTHER_SERVER);
+        let until = until.min(Instant::now() + BETTER_ANSWER_TIMEOUT);
         let Ok(Ok(next)) = timeout_at(until, ask_status(transport, address)).await else { break };
         // The servers of a name take turns, so all have answered when one answers again.
         if seen.contains(&next.1.incarnation) {
