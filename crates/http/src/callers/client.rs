@@ -23,15 +23,15 @@ const MAX_IDLE_HANDLES: usize = 512;
 pub(crate) struct Client {
     pub(crate) atomix: Atomix,
     states: watch::Receiver<ClientState>,
-    kept: Mutex<HashMap<(TypeId, String), Kept>>,
+    kept: Mutex<HashMap<(TypeId, String), CachedHandle>>,
 }
 
-struct Kept {
+struct CachedHandle {
     value: Arc<dyn Any + Send + Sync>,
     used: Instant,
 }
 
-impl Kept {
+impl CachedHandle {
     fn is_in_use(&self) -> bool {
         Arc::strong_count(&self.value) > 1
     }
@@ -159,7 +159,7 @@ impl Client {
             let median = *idle.select_nth_unstable(MAX_IDLE_HANDLES / 2).1;
             all.retain(|_, kept| kept.is_in_use() || kept.used > median);
         }
-        let new = || Kept { value: value.clone(), used: Instant::now() };
+        let new = || CachedHandle { value: value.clone(), used: Instant::now() };
         let kept = all.entry((TypeId::of::<T>(), name.into())).or_insert_with(new);
         kept.value.clone().downcast().unwrap_or(value)
     }

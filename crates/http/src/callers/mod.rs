@@ -38,7 +38,7 @@ const SWEEP: Duration = Duration::from_secs(1);
 
 /// The callers that the cluster has admitted.
 pub(crate) struct Callers {
-    pool: Pool<Known>,
+    pool: Pool<CallerState>,
     sweeper: Once,
 }
 
@@ -48,7 +48,7 @@ impl Callers {
     }
 }
 
-struct Known {
+struct CallerState {
     guest: Guest,
     transport: Arc<dyn Transport>,
     /// When the servers were last asked about the caller.
@@ -67,7 +67,7 @@ pub(crate) struct Caller {
     source: Option<Source>,
     /// Set if the request is a write with an idempotency key.
     pub(crate) keyed: Option<KeyedRequest>,
-    known: Arc<Known>,
+    known: Arc<CallerState>,
 }
 
 impl Caller {
@@ -80,7 +80,7 @@ impl Caller {
         source: Option<Source>,
     ) -> Result<Self> {
         shared.callers.sweeper.call_once(|| drop(tokio::spawn(sweep(Arc::downgrade(&shared)))));
-        let known = shared.callers.pool.get(&guest, Known::admit(&shared, &guest)).await;
+        let known = shared.callers.pool.get(&guest, CallerState::admit(&shared, &guest)).await;
         let known = known.map_err(|Refusal(problem)| problem)?;
         // While no server answers, a known caller stays admitted. It gets no data then.
         if known.needs_admission(source)
@@ -164,7 +164,7 @@ impl Caller {
         }
         let connect = async {
             let mut reported = Introduction::default();
-            reported.host = source.map(Source::in_words).unwrap_or_default();
+            reported.host = source.map(Source::describe).unwrap_or_default();
             let builder = self.builder()?.on_behalf_of(&reported).label("HTTP");
             let atomix = builder.connect(self.shared.reception.servers()).await;
             Ok(Client::new(atomix.map_err(|error| Problem::from(error).of_read())?))
@@ -246,12 +246,12 @@ impl<S: Send + Sync> FromRequestParts<S> for Caller {
     }
 }
 
-impl Known {
+impl CallerState {
     async fn admit(shared: &Shared, guest: &Guest) -> Result<Self, Refusal> {
         let transport = shared.reception.transport(guest);
         let transport = transport.map_err(|error| Problem::new(Code::Unauthenticated, error))?;
         ask_servers(shared, &transport).await.map_err(Problem::from)?;
-        Ok(Known {
+        Ok(CallerState {
             guest: guest.clone(),
             transport,
             admitted: Mutex::new(Instant::now()),

@@ -19,7 +19,7 @@ const BUSY: u32 = 50;
 /// Maximum number of addresses of one caller with a client of their own.
 const OWN_CLIENTS: usize = 8;
 /// Maximum number of addresses of one caller whose requests are counted between two sweeps.
-const COUNTED: usize = 4_096;
+const MAX_COUNTED_ADDRESSES: usize = 4_096;
 /// Number of sweeps after which an address that is no longer busy returns to the shared client.
 const QUIET_SWEEPS: u32 = 30;
 
@@ -38,7 +38,7 @@ impl Source {
         Source { peer: peer.ip().to_canonical(), forwarded_for: last }
     }
 
-    pub(super) fn in_words(self) -> String {
+    pub(super) fn describe(self) -> String {
         let Source { peer, forwarded_for } = self;
         forwarded_for.map_or_else(|| peer.to_string(), |origin| format!("{origin} via {peer}"))
     }
@@ -61,7 +61,7 @@ impl Sources {
     /// Counts a request. Returns `true` once between two sweeps if its address is busy.
     pub(super) fn count(&self, source: Source) -> bool {
         let requests = &mut self.0.lock().requests;
-        if requests.len() >= COUNTED && !requests.contains_key(&source) {
+        if requests.len() >= MAX_COUNTED_ADDRESSES && !requests.contains_key(&source) {
             return false;
         }
         let count = requests.entry(source).or_default();

@@ -23,7 +23,7 @@ use tokio::task::AbortHandle;
 use tokio::time::{Instant, interval, sleep_until};
 use utoipa::IntoParams;
 
-pub(crate) use self::reader::ended_at_once;
+pub(crate) use self::reader::ended_stream;
 pub(crate) use self::ring::Budget;
 use self::ring::Ring;
 use crate::callers::Caller;

@@ -50,7 +50,7 @@ pub(super) fn respond(
 }
 
 /// Returns a stream that has only the event `end`, with this problem.
-pub(crate) fn ended_at_once(problem: &Problem) -> Response {
+pub(crate) fn ended_stream(problem: &Problem) -> Response {
     (HEADERS, format!("{RETRY}{}", last_event(problem))).into_response()
 }
 

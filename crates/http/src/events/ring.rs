@@ -13,7 +13,7 @@ use crate::Limits;
 use crate::problem::{Code, Problem, Result};
 
 /// Time for which a ring keeps an event for readers that are slow, or that connect again.
-const KEPT: Duration = Duration::from_secs(60);
+const RETENTION: Duration = Duration::from_secs(60);
 /// Bytes that an event takes beside its text.
 const OVERHEAD: usize = 48;
 /// One ring may take this part of the budget.
@@ -110,7 +110,7 @@ impl Ring {
 
     pub(super) fn drop_old(&mut self) {
         let fewest = usize::from(self.content == Content::States);
-        while self.events.len() > fewest && self.events[0].0.elapsed() > KEPT {
+        while self.events.len() > fewest && self.events[0].0.elapsed() > RETENTION {
             self.drop_oldest();
         }
         self.trim();

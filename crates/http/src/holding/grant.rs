@@ -218,6 +218,6 @@ pub(super) struct LostGrant {
 }
 
 /// Returns a time that surely passes on one clock before `time` has passed on another.
-pub(super) fn despite_drift(time: Duration) -> Duration {
+pub(super) fn shorten_for_drift(time: Duration) -> Duration {
     time.mul_f64((1.0 - CLOCK_DRIFT) / (1.0 + CLOCK_DRIFT))
 }

@@ -205,6 +205,6 @@ async fn probe_cluster(caller: Caller, _: NoParams) -> Result<Json<ClusterProbe>
     // This question is never denied, so it leaves no line in the leader's log.
     let manages = client.atomix.sees_all_sessions().await?;
     let read_micros = u64::try_from(begun.elapsed().as_micros()).unwrap_or(u64::MAX);
-    caller.survey().note_right(manages);
+    caller.survey().set_may_manage(manages);
     Ok(Json(ClusterProbe { read_micros, manages }))
 }

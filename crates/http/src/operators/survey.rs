@@ -26,9 +26,9 @@ const RETRY: Duration = Duration::from_secs(1);
 /// Maximum wait for an answer, if the one before can stand in for it.
 const SHORT_WAIT: Duration = Duration::from_millis(100);
 /// Time without an answer after which a server counts as unreachable.
-const SILENCE: Duration = Duration::from_secs(1);
+const UNREACHABLE_AFTER: Duration = Duration::from_secs(1);
 /// Time without an answer after which the connection is given up.
-const GIVE_UP: Duration = Duration::from_secs(5);
+const DISCONNECT_AFTER: Duration = Duration::from_secs(5);
 /// How long the cluster's name is cached. A rolling restart can change the name.
 const NAME_LIFETIME: Duration = Duration::from_secs(30);
 
@@ -104,8 +104,8 @@ impl Survey {
         let responds = |address: &&Address| readings.get(*address).is_some_and(Result::is_ok);
         if is_due && let Some(address) = self.listed.iter().find(responds) {
             // Concurrent requests use the cached name. If this attempt fails, a later request retries.
-            self.name.lock().expires = Some(Instant::now() + GIVE_UP);
-            if let Ok(name) = reported_cluster_name(self.direct.clone(), address, SILENCE).await {
+            self.name.lock().expires = Some(Instant::now() + DISCONNECT_AFTER);
+            if let Ok(name) = reported_cluster_name(self.direct.clone(), address, UNREACHABLE_AFTER).await {
                 *self.name.lock() = CachedName { name, expires: Some(Instant::now() + NAME_LIFETIME) };
             }
         }
@@ -113,7 +113,7 @@ impl Survey {
     }
 
     /// Notes whether the caller has the right `manage` at `/`.
-    pub(super) fn note_right(&self, may_manage: bool) {
+    pub(super) fn set_may_manage(&self, may_manage: bool) {
         self.client.may_manage.store(may_manage, Ordering::Relaxed);
     }
 
@@ -183,14 +183,14 @@ impl Poller {
             let link = StatusLink::open(&*client.transport, &address).await?;
             Link { link, version: None }.ask(&client).await
         };
-        let reading = match timeout(GIVE_UP, asking).await {
+        let reading = match timeout(DISCONNECT_AFTER, asking).await {
             Ok(Ok((answer, link))) => {
                 *self.link.lock() = link;
                 Ok(Arc::new(answer))
             }
             Ok(Err(Error::Unreachable { reason, .. })) => Err(Problem::new(Code::Unavailable, reason)),
             Ok(Err(error)) => Err(error.into()),
-            Err(_) => Err(silent()),
+            Err(_) => Err(unresponsive()),
         };
         self.state.send_replace(PollerState { last: Some((Instant::now(), reading)), asking: None });
     }
@@ -207,18 +207,18 @@ impl PollerState {
     fn deadline(&self) -> Instant {
         let Some(begun) = self.asking else { return Instant::now() };
         match &self.last {
-            Some((at, Ok(_))) if begun.duration_since(*at) < SILENCE => begun + SHORT_WAIT,
-            Some((at, Err(_))) if begun.duration_since(*at) < RETRY + SILENCE => begun + SHORT_WAIT,
-            _ => begun + SILENCE,
+            Some((at, Ok(_))) if begun.duration_since(*at) < UNREACHABLE_AFTER => begun + SHORT_WAIT,
+            Some((at, Err(_))) if begun.duration_since(*at) < RETRY + UNREACHABLE_AFTER => begun + SHORT_WAIT,
+            _ => begun + UNREACHABLE_AFTER,
         }
     }
 
     fn reading(&self) -> Reading {
-        let is_silent = self.asking.is_some_and(|begun| begun.elapsed() >= SILENCE);
+        let is_silent = self.asking.is_some_and(|begun| begun.elapsed() >= UNREACHABLE_AFTER);
         match &self.last {
-            Some((_, Ok(_))) if is_silent => Err(silent()),
+            Some((_, Ok(_))) if is_silent => Err(unresponsive()),
             Some((_, reading)) => reading.clone(),
-            None => Err(silent()),
+            None => Err(unresponsive()),
         }
     }
 }
@@ -251,6 +251,6 @@ impl Link {
     }
 }
 
-fn silent() -> Problem {
-    Problem::new(Code::Unavailable, format!("no response within {} s", SILENCE.as_secs()))
+fn unresponsive() -> Problem {
+    Problem::new(Code::Unavailable, format!("no response within {} s", UNREACHABLE_AFTER.as_secs()))
 }

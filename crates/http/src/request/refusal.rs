@@ -36,7 +36,7 @@ impl RefusalForm {
         match self {
             RefusalForm::Keyed => idempotency::undecided(problem),
             RefusalForm::EventSource if matches!(problem.code, Code::Unavailable | Code::Limit) => {
-                events::ended_at_once(&problem)
+                events::ended_stream(&problem)
             }
             RefusalForm::Plain | RefusalForm::EventSource => problem.into_response(),
         }

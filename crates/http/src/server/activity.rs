@@ -17,7 +17,7 @@ const WRITE_TIME_AT_STOP: Duration = Duration::from_secs(1);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
     /// No byte of the first request has arrived.
-    Silent(Instant),
+    AwaitingFirstByte(Instant),
     /// No byte of a later request has arrived.
     Idle(Instant),
     /// A part of a request's head has arrived.
@@ -67,7 +67,7 @@ impl Activity {
             context.connections.wait(None, &replaced)
         };
         context.meters.connections.increment(1);
-        let phase = Phase::Silent(Instant::now());
+        let phase = Phase::AwaitingFirstByte(Instant::now());
         let state = State { phase, class, blocked: None, buffered: 0, is_body_paused: false };
         Activity { context, replaced, state: Mutex::new(state), _permit: permit }
     }
@@ -101,7 +101,7 @@ impl Activity {
         let limits = &self.context.limits;
         let state = self.state();
         match (state.phase, state.blocked) {
-            (Phase::Silent(since) | Phase::Head(since), _) => since.checked_add(limits.head_time),
+            (Phase::AwaitingFirstByte(since) | Phase::Head(since), _) => since.checked_add(limits.head_time),
             (Phase::Idle(since), _) => since.checked_add(limits.idle_time.max(Duration::from_millis(1))),
             (_, Some(since)) if is_stopping => since.checked_add(limits.write_time.min(WRITE_TIME_AT_STOP)),
             (_, blocked) => blocked?.checked_add(limits.write_time),

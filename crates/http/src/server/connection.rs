@@ -26,7 +26,7 @@ const MIN_BUFFER: usize = 8 << 10;
 /// Maximum time for which a jump of the wall clock can hide the end of a certificate.
 const CLOCK_CHECK: Duration = Duration::from_secs(10);
 /// Time before the end of a caller's certificate in which its connection only finishes a request.
-const LAST_ANSWER: Duration = Duration::from_secs(60);
+const CERTIFICATE_DRAIN_TIME: Duration = Duration::from_secs(60);
 
 type Connection = http1::Connection<TokioIo<Wire>, Service>;
 
@@ -67,13 +67,13 @@ async fn establish(socket: TcpStream, address: SocketAddr, activity: &Arc<Activi
         },
         _ = is_stopping.wait_for(|is_stopping| *is_stopping) => return,
     };
-    activity.wait(&mut activity.state(), Phase::Silent);
+    activity.wait(&mut activity.state(), Phase::AwaitingFirstByte);
     peer.is_https = true;
     let Some((name, end)) = https.caller(stream.get_ref().1) else {
         return serve_requests(stream, peer, None, activity).await;
     };
     peer.certificate = Some(name.into());
-    let last_request = end.checked_sub(LAST_ANSWER).filter(|time| *time > SystemTime::now());
+    let last_request = end.checked_sub(CERTIFICATE_DRAIN_TIME).filter(|time| *time > SystemTime::now());
     tokio::select! {
         biased;
         () = reach(end) => {}

@@ -31,7 +31,9 @@ impl AsyncRead for Wire {
         let before = buffer.filled().len();
         ready!(Pin::new(&mut self.stream).poll_read(context, buffer))?;
         let mut state = self.activity.state();
-        if buffer.filled().len() > before && matches!(state.phase, Phase::Silent(_) | Phase::Idle(_)) {
+        if buffer.filled().len() > before
+            && matches!(state.phase, Phase::AwaitingFirstByte(_) | Phase::Idle(_))
+        {
             state.phase = Phase::Head(Instant::now());
         }
         Poll::Ready(Ok(()))

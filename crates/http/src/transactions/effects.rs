@@ -15,7 +15,7 @@ use super::plan::{Operation, op};
 type Ttl = Option<Duration>;
 
 /// Returns the result of an effect, after the commit.
-pub(super) type Later = Box<dyn Fn() -> Result<Answer, TransactionError> + Send + Sync>;
+pub(super) type DeferredAnswer = Box<dyn Fn() -> Result<Answer, TransactionError> + Send + Sync>;
 
 pub(super) enum Effect {
     MapPut(Any, Any, Ttl),
@@ -124,7 +124,7 @@ fn key_of_task(part: &Fields<'_>) -> Parsed<String> {
 
 impl Effect {
     /// Adds exactly one part to a transaction.
-    pub(super) fn add(&self, handles: &Handles, path: &str, txn: &Transaction) -> Later {
+    pub(super) fn add(&self, handles: &Handles, path: &str, txn: &Transaction) -> DeferredAnswer {
         let map = || handles.maps[path].within(txn);
         let set = || handles.sets[path].within(txn);
         let multimap = || &handles.multimaps[path];
@@ -162,7 +162,7 @@ impl Effect {
     }
 }
 
-fn later<T: 'static>(result: Deferred<T>, answer: fn(T) -> Answer) -> Later {
+fn later<T: 'static>(result: Deferred<T>, answer: fn(T) -> Answer) -> DeferredAnswer {
     Box::new(move || result.get().map(answer))
 }
 

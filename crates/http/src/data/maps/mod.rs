@@ -12,7 +12,7 @@ use serde::Deserialize;
 use utoipa::IntoParams;
 use utoipa_axum::routes;
 
-use self::spelling::{absent, refuse_twin, with_hint};
+use self::spelling::{absent, reject_lookalike, with_hint};
 use super::{Freshness, Lifetime, Written, consistency, keep_types, time_to_live, written};
 use crate::callers::Caller;
 use crate::gateway::Routes;
@@ -140,7 +140,7 @@ async fn put_entry(
     let (key, value, path) = (&key, &value, &path);
     let put = |map: Map| async move {
         if params.json_key.is_none() {
-            refuse_twin(&map, path, key).await?;
+            reject_lookalike(&map, path, key).await?;
         }
         let converted = match params.keep_types {
             Some(true) => Some(keep_types::replacing(map.get_versioned(key).await?, value, condition)?),

@@ -15,7 +15,7 @@ use crate::problem::{Code, Problem, Result};
 
 /// Refuses a text that the map lacks, if the map has what the text spells in JSON. It is for a write without
 /// `json_key`, which would otherwise succeed with the wrong key.
-pub(super) async fn refuse_twin(map: &Map, path: &str, key: &Any) -> Result<()> {
+pub(super) async fn reject_lookalike(map: &Map, path: &str, key: &Any) -> Result<()> {
     let Some(twin) = twin_in(key, |key| map.contains_key(key)).await? else { return Ok(()) };
     let (key, twin) = (brief(key), brief(twin));
     let detail = format!(

@@ -21,7 +21,7 @@ use atomix::{Index, ResourceError, Session, SessionState};
 use tokio::time::timeout;
 
 use self::id::Id;
-use super::grant::{Cause, Ending, Grant, Kind, LostGrant, Renewal, despite_drift};
+use super::grant::{Cause, Ending, Grant, Kind, LostGrant, Renewal, shorten_for_drift};
 use super::refusals;
 use super::rejection::Rejection;
 use super::session_request::{Connection, Opened};
@@ -55,7 +55,7 @@ pub(super) async fn open(caller: &Caller, connection: Connection) -> Result<Open
             // Closing the session would end it.
             cluster.set_outlived(true);
             cluster.begin_closing();
-            let valid_for_ms = milliseconds(despite_drift(Duration::from_millis(renewal.valid_ms)));
+            let valid_for_ms = milliseconds(shorten_for_drift(Duration::from_millis(renewal.valid_ms)));
             Ok(Opened { id, number: key.session.0, valid_for_ms })
         }
         Answer::Full(Shortage::CallerSessions) => Err(refusals::too_many_own_sessions(share, max)),
@@ -235,7 +235,7 @@ impl Contact<'_> {
         if sent < self.session.settled_at() {
             return Err(refusals::unconfirmed());
         }
-        Ok(milliseconds(despite_drift(sent.since(self.arrived) + Duration::from_millis(valid_ms))))
+        Ok(milliseconds(shorten_for_drift(sent.since(self.arrived) + Duration::from_millis(valid_ms))))
     }
 
     fn grant(&self, kind: Kind, promise: &Promise, sent: LocalTime) -> Result<Grant> {

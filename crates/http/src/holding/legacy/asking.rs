@@ -12,11 +12,11 @@ use atomix::{
 use futures_util::FutureExt;
 
 use super::acquiring::{FirstAnswer, GrantRequest};
-use super::held::{Claim, Deadlines, Held, beyond_drift};
+use super::held::{Claim, Deadlines, Held, extend_for_drift};
 use super::item::Items;
 use super::{Name, SessionRequest};
 use crate::callers::Client;
-use crate::holding::grant::{Grant, Wanted, despite_drift};
+use crate::holding::grant::{Grant, Wanted, shorten_for_drift};
 use crate::problem::Result;
 use crate::queues::TaskQueue;
 
@@ -69,7 +69,9 @@ async fn ask(client: Arc<Client>, path: String, wanted: Wanted) -> Result<FirstA
             let held = semaphore.try_acquire(count).await?.map(Held::Permits);
             Ok(FirstAnswer::or_wait(held, async move { Ok(Held::Permits(semaphore.acquire(count).await?)) }))
         }
-        Wanted::Leadership { data } => client.create(path, |election| stand(election, data.as_ref())).await,
+        Wanted::Leadership { data } => {
+            client.create(path, |election| campaign(election, data.as_ref())).await
+        }
         Wanted::Membership { id, data } => {
             // The handle is not a kept one, because the membership lasts as long as the handle.
             let group: Group = atomix.get(path).await?;
@@ -100,7 +102,7 @@ async fn ask_shared(lock: DistributedReadWriteLock) -> Result<FirstAnswer> {
     Ok(FirstAnswer::or_wait(guard.map(Held::Share), async move { Ok(Held::Share(lock.read().await?)) }))
 }
 
-async fn stand(election: Election, data: Option<&Any>) -> Result<FirstAnswer> {
+async fn campaign(election: Election, data: Option<&Any>) -> Result<FirstAnswer> {
     let mut candidacy = match data {
         Some(data) => election.on_election_with(data).await?,
         None => election.on_election().await?,
@@ -147,17 +149,17 @@ impl Source {
         let after = self.settings().await?;
         let end = |time: fn(&QueueSettings) -> Option<Duration>| -> Option<LocalTime> {
             let shortest = time(&before).into_iter().chain(time(&after)).min()?;
-            Some(asked + despite_drift(shortest))
+            Some(asked + shorten_for_drift(shortest))
         };
-        let patience = end(QueueSettings::get_patience);
+        let visibility_timeout = end(QueueSettings::get_patience);
         match &mut held {
             Held::Item(item, deadlines) => {
-                deadlines.patience = patience;
+                deadlines.visibility_timeout = visibility_timeout;
                 let longest = before.get_patience().max(after.get_patience());
-                item.overdue = longest.map(|time| received + beyond_drift(time));
+                item.overdue = longest.map(|time| received + extend_for_drift(time));
             }
             Held::Task(_, deadlines) => {
-                *deadlines = Deadlines { patience, limit: end(QueueSettings::get_time_limit) };
+                *deadlines = Deadlines { visibility_timeout, limit: end(QueueSettings::get_time_limit) };
             }
             _ => {}
         }

@@ -10,14 +10,14 @@ use tokio::sync::watch;
 use super::acquiring::GrantRequest;
 use super::held::{Held, Report};
 use super::{Name, SessionRequest};
-use crate::holding::grant::{Cause, Ending, Grant, Kind, LostGrant, Renewal, despite_drift};
+use crate::holding::grant::{Cause, Ending, Grant, Kind, LostGrant, Renewal, shorten_for_drift};
 use crate::holding::refusals::{self, lost};
 use crate::holding::rejection::Rejection;
 use crate::json::milliseconds;
 use crate::problem::{Code, Problem, Result};
 
 /// Number of ended takes for which a session recognises a repeated request. As many empty ones come on top.
-const REMEMBERED: usize = 1_024;
+const MAX_ENDED_TAKES: usize = 1_024;
 
 #[derive(Default)]
 pub(super) struct Grants {
@@ -102,7 +102,7 @@ impl Grants {
     /// Notes that the caller is told that a take has got nothing.
     pub(super) fn note_empty(&mut self, name: &Name) {
         if self.check_unused(name).is_ok() {
-            if self.empty.len() == REMEMBERED {
+            if self.empty.len() == MAX_ENDED_TAKES {
                 self.empty.pop_front();
             }
             self.empty.push_back(self.hasher.hash_one(name));
@@ -135,7 +135,7 @@ impl Grants {
 
     /// Returns whether the session does not know how this grant has ended.
     fn is_forgotten(&self, number: u64) -> bool {
-        self.ended.len() == REMEMBERED && self.ended.iter().all(|ended| ended.number != number)
+        self.ended.len() == MAX_ENDED_TAKES && self.ended.iter().all(|ended| ended.number != number)
     }
 
     /// Notes losses, and gives lost grants back whose promises have passed. Returns when the next one is due.
@@ -166,7 +166,7 @@ impl Grants {
     fn remove(&mut self, number: u64, report: Option<(&'static str, Reported)>) {
         let Some(Entry { name, .. }) = self.by_number.remove(&number) else { return };
         if name.kind.is_taken() {
-            if self.ended.len() == REMEMBERED {
+            if self.ended.len() == MAX_ENDED_TAKES {
                 self.ended.pop_front();
             }
             let place = self.hasher.hash_one((name.kind, &*name.path));
@@ -223,7 +223,7 @@ impl SessionRequest {
     /// Converts a time of the gateway to a validity. The caller sent its request before it arrived, so the
     /// validity ends before `until`, also if the caller's clock is slow.
     fn validity(&self, until: LocalTime) -> u64 {
-        milliseconds(despite_drift(until.since(self.arrived)))
+        milliseconds(shorten_for_drift(until.since(self.arrived)))
     }
 
     /// Promises a grant, unless it is lost (L25).
@@ -351,7 +351,7 @@ impl SessionRequest {
 
     /// Lets the session keep a task beyond the patience of its queue.
     pub(in crate::holding) async fn extend(&self, path: &str, number: u64, by: Duration) -> Result<Grant> {
-        let kept_until = self.session.cluster.now() + despite_drift(by);
+        let kept_until = self.session.cluster.now() + shorten_for_drift(by);
         let extending = match self.session.open_state()?.grants.entry(Kind::Task, path, number)? {
             Some(Entry { held: Some(Held::Task(claim, _)), .. }) => claim.task().attempt().extend(by),
             _ => return Err(lost(number)),
@@ -363,7 +363,8 @@ impl SessionRequest {
         if let Some(Entry { held: Some(Held::Task(_, deadlines)), .. }) =
             state.grants.by_number.get_mut(&number)
         {
-            deadlines.patience = deadlines.patience.map(|patience| patience.max(kept_until));
+            deadlines.visibility_timeout =
+                deadlines.visibility_timeout.map(|visibility_timeout| visibility_timeout.max(kept_until));
         }
         self.promise(&mut state.grants, number)
     }

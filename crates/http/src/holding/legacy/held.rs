@@ -21,20 +21,20 @@ use crate::request::json::Data;
 pub(super) type Report = BoxFuture<'static, Result<bool>>;
 
 /// Returns a time that surely passes on one clock only after `time` has passed on another.
-pub(super) fn beyond_drift(time: Duration) -> Duration {
+pub(super) fn extend_for_drift(time: Duration) -> Duration {
     time.mul_f64((1.0 + CLOCK_DRIFT) / (1.0 - CLOCK_DRIFT))
 }
 
 /// The times at which a queue may hand an item to another client, although the session goes on.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Deadlines {
-    pub(super) patience: Option<LocalTime>,
+    pub(super) visibility_timeout: Option<LocalTime>,
     pub(super) limit: Option<LocalTime>,
 }
 
 impl Deadlines {
     pub(super) fn first(self) -> Option<LocalTime> {
-        self.patience.into_iter().chain(self.limit).min()
+        self.visibility_timeout.into_iter().chain(self.limit).min()
     }
 }
 

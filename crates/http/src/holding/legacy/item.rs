@@ -58,14 +58,14 @@ impl Items {
                 overdue: None,
             })),
             Err(error) => {
-                give_back(&queue, hold, Returned::Unreadable);
+                return_to_queue(&queue, hold, Returned::Unreadable);
                 Err(Problem::new(Code::Unreadable, format!("an item can't be read: {error}")))
             }
         }
     }
 }
 
-fn give_back(queue: &Handle<State>, hold: Hold, because: Returned) {
+fn return_to_queue(queue: &Handle<State>, hold: Hold, because: Returned) {
     queue.command_detached(&Leave { request: hold.request(), because });
     hold.ended();
 }
@@ -113,7 +113,7 @@ impl Drop for Item {
     fn drop(&mut self) {
         let because = if self.is_promised { Returned::GivenBack } else { Returned::Cancelled };
         if let Some(hold) = self.hold.take() {
-            give_back(&self.queue, hold, because);
+            return_to_queue(&self.queue, hold, because);
         }
     }
 }
