@@ -15,13 +15,13 @@ use super::{Result, Shared, refusals};
 use crate::wire::messages::Header;
 
 /// Time between two checks of a call that lasts.
-const CHECK: Duration = Duration::from_millis(500);
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// What a handler works with. Clones are the same call.
 #[derive(Clone)]
-pub(super) struct Call(Arc<Parts>);
+pub(super) struct CallContext(Arc<CallState>);
 
-pub(super) struct Parts {
+pub(super) struct CallState {
     pub(super) shared: Arc<Shared>,
     pub(super) caller: Arc<Caller>,
     pub(super) reply_writer: ReplyWriter,
@@ -30,19 +30,19 @@ pub(super) struct Parts {
     _permit: OwnedSemaphorePermit,
 }
 
-impl Deref for Call {
-    type Target = Parts;
+impl Deref for CallContext {
+    type Target = CallState;
 
-    fn deref(&self) -> &Parts {
+    fn deref(&self) -> &CallState {
         &self.0
     }
 }
 
-impl Call {
-    pub(super) fn begin(shared: Arc<Shared>, caller: Arc<Caller>, needs_leader: bool) -> Result<Call> {
+impl CallContext {
+    pub(super) fn begin(shared: Arc<Shared>, caller: Arc<Caller>, needs_leader: bool) -> Result<CallContext> {
         let permit = shared.calls.clone().try_acquire_owned().map_err(|_| refusals::too_many_requests())?;
         let reply_writer = ReplyWriter::new(shared.reply_budget.clone());
-        Ok(Call(Arc::new(Parts { shared, caller, reply_writer, needs_leader, _permit: permit })))
+        Ok(CallContext(Arc::new(CallState { shared, caller, reply_writer, needs_leader, _permit: permit })))
     }
 
     pub(super) fn header(&self, revision: i64) -> Option<Header> {
@@ -55,7 +55,7 @@ impl Call {
         let mut is_stopping = self.shared.is_stopping.clone();
         let checks = async {
             loop {
-                sleep(CHECK).await;
+                sleep(CHECK_INTERVAL).await;
                 if self.needs_leader && self.shared.cluster.is_cut_off() {
                     return refusals::no_leader();
                 }

@@ -25,7 +25,7 @@ use crate::{COMMAND_BYTES, PATH};
 /// Maximum number of callers with different certificates or logins. Each has two sessions.
 const MAX_CALLERS: usize = 1_024;
 /// Time for which the verdict about a caller's right to read counts.
-const VERDICT: Duration = Duration::from_secs(1);
+const READ_PERMISSION_TTL: Duration = Duration::from_secs(1);
 
 pub(crate) struct StoreHandle(pub(crate) Handle<Store>);
 
@@ -114,18 +114,18 @@ pub(super) struct Caller {
     reads: mpsc::UnboundedSender<oneshot::Sender<Result<View>>>,
     local: Local,
     is_anonymous: bool,
-    verdict: Verdict,
+    verdict: CachedReadPermission,
 }
 
 /// Whether a caller may read, and when that was last examined.
-type Verdict = Arc<Mutex<Option<(Result<()>, Instant)>>>;
+type CachedReadPermission = Arc<Mutex<Option<(Result<()>, Instant)>>>;
 
 impl Caller {
     fn new(builder: AtomixBuilder, servers: Vec<Address>, local: Local, is_anonymous: bool) -> Self {
         let builder = builder.label("etcd gateway").command_bytes(COMMAND_BYTES);
         let builder = builder.connect_timeout(CALL_TIMEOUT).operation_timeout(CALL_TIMEOUT);
         let (reads, waiting) = mpsc::unbounded_channel();
-        let verdict = Verdict::default();
+        let verdict = CachedReadPermission::default();
         let reader = Link::new(builder.clone(), servers.clone());
         tokio::spawn(serve_reads(reader, local.clone(), verdict.clone(), waiting));
         Caller { writer: Link::new(builder, servers), reads, local, is_anonymous, verdict }
@@ -160,9 +160,9 @@ impl Caller {
     }
 
     /// Returns the server's copy, also without a majority.
-    pub(super) async fn present(&self) -> Result<View> {
+    pub(super) async fn current_view(&self) -> Result<View> {
         self.admit().await?;
-        self.local.present().await
+        self.local.current_view().await
     }
 
     /// Checks the right to read, which the cluster can't do for local reads. While it does not answer, the
@@ -170,7 +170,9 @@ impl Caller {
     pub(super) async fn admit(&self) -> Result<()> {
         let last = self.verdict.lock().clone();
         let is_cut_off = !self.local.has_leader.load(Ordering::Relaxed);
-        if let Some((verdict, _)) = last.as_ref().filter(|(_, at)| is_cut_off || at.elapsed() < VERDICT) {
+        if let Some((verdict, _)) =
+            last.as_ref().filter(|(_, at)| is_cut_off || at.elapsed() < READ_PERMISSION_TTL)
+        {
             return verdict.clone();
         }
         if self.is_anonymous && self.local.has_no_rules().await {
@@ -178,7 +180,8 @@ impl Caller {
             return Ok(());
         }
         // The read leaves its verdict, also if it ends after this wait.
-        let read = timeout(if last.is_some() { 2 * VERDICT } else { CALL_TIMEOUT }, self.latest()).await;
+        let read =
+            timeout(if last.is_some() { 2 * READ_PERMISSION_TTL } else { CALL_TIMEOUT }, self.latest()).await;
         match &*self.verdict.lock() {
             Some((verdict, _)) => verdict.clone(),
             None => read.unwrap_or_else(|_| Err(refusals::timed_out())).map(drop),
@@ -190,7 +193,7 @@ impl Caller {
 async fn serve_reads(
     link: Link,
     local: Local,
-    verdict: Verdict,
+    verdict: CachedReadPermission,
     mut waiting: mpsc::UnboundedReceiver<oneshot::Sender<Result<View>>>,
 ) {
     let mut batch = Vec::new();

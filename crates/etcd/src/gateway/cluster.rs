@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 use tonic::Code;
 
-use super::call::Call;
+use super::call::CallContext;
 use super::forms::Form;
 use super::local::Local;
 use super::{Result, refusals};
@@ -127,8 +127,8 @@ fn is_learner(member: &atomix::Member) -> bool {
     !matches!(member.kind, MemberKind::Voter | MemberKind::Leaving)
 }
 
-pub(super) async fn status(call: Call, _: Empty) -> Result<StatusResponse> {
-    let view = call.caller.present().await?;
+pub(super) async fn status(call: CallContext, _: Empty) -> Result<StatusResponse> {
+    let view = call.caller.current_view().await?;
     let status = call.shared.cluster.statuses.borrow().clone();
     let header = call.shared.cluster.header(view.revision);
     let no_leader = status.leader.is_none().then(|| refusals::no_leader().message().to_owned());
@@ -152,8 +152,8 @@ pub(super) async fn status(call: Call, _: Empty) -> Result<StatusResponse> {
     })
 }
 
-pub(super) async fn members(call: Call, _: Empty) -> Result<MemberListResponse> {
-    let view = call.caller.present().await?;
+pub(super) async fn members(call: CallContext, _: Empty) -> Result<MemberListResponse> {
+    let view = call.caller.current_view().await?;
     let member = |member: &atomix::Member| Member {
         id: member.id.0,
         name: format!("atomix-{}", member.id.0),
@@ -166,7 +166,7 @@ pub(super) async fn members(call: Call, _: Empty) -> Result<MemberListResponse> 
 }
 
 /// Lists the alarm of a store above its quota. It ends by itself, so there is nothing to disarm.
-pub(super) async fn alarms(call: Call, request: AlarmRequest) -> Result<AlarmResponse> {
+pub(super) async fn alarms(call: CallContext, request: AlarmRequest) -> Result<AlarmResponse> {
     if request.action == ACTIVATE {
         return Err(refusals::own(
             Code::Unimplemented,
@@ -181,8 +181,8 @@ pub(super) async fn alarms(call: Call, request: AlarmRequest) -> Result<AlarmRes
 }
 
 /// Answers a call whose reply has only defaults: there is nothing to defragment.
-pub(super) async fn nothing(call: Call, _: Empty) -> Result<HeaderOnly> {
-    Ok(HeaderOnly { header: call.header(call.caller.present().await?.revision) })
+pub(super) async fn nothing(call: CallContext, _: Empty) -> Result<HeaderOnly> {
+    Ok(HeaderOnly { header: call.header(call.caller.current_view().await?.revision) })
 }
 
 pub(super) fn version() -> Response {

@@ -2,7 +2,7 @@
 
 use futures_util::{Stream, TryStreamExt as _};
 
-use super::call::Call;
+use super::call::CallContext;
 use super::requests::Requests;
 use super::{Result, reply_budget};
 use crate::store::op::{Grant, Inspect, KeepAlive, LeaseReport, Revoke};
@@ -14,19 +14,19 @@ use crate::wire::messages::{
 /// Maximum number of keep-alives of one stream that are in flight. A client sends those of all its leases on one stream.
 const MAX_KEEP_ALIVES: usize = 256;
 
-pub(super) async fn grant(call: Call, request: LeaseGrantRequest) -> Result<LeaseResponse> {
+pub(super) async fn grant(call: CallContext, request: LeaseGrantRequest) -> Result<LeaseResponse> {
     let grant = Grant { id: request.id, seconds: request.ttl, quota: call.shared.quota() };
     Ok(response(&call, call.caller.command(&grant).await?.1?))
 }
 
-pub(super) async fn revoke(call: Call, LeaseId { id }: LeaseId) -> Result<HeaderOnly> {
+pub(super) async fn revoke(call: CallContext, LeaseId { id }: LeaseId) -> Result<HeaderOnly> {
     let (_, revision) = call.caller.command(&Revoke { id }).await?;
     call.shared.written.notify_one();
     Ok(HeaderOnly { header: call.header(revision?) })
 }
 
 pub(super) fn keep_alive(
-    call: Call,
+    call: CallContext,
     requests: Requests<LeaseId>,
 ) -> impl Stream<Item = Result<LeaseResponse>> {
     let renew = move |LeaseId { id }| {
@@ -37,12 +37,15 @@ pub(super) fn keep_alive(
 }
 
 /// An unknown lease has the time zero.
-fn response(call: &Call, report: LeaseReport) -> LeaseResponse {
+fn response(call: &CallContext, report: LeaseReport) -> LeaseResponse {
     let (ttl, _) = report.seconds.unwrap_or_default();
     LeaseResponse { header: call.header(report.revision), id: report.id, ttl }
 }
 
-pub(super) async fn inspect(call: Call, request: LeaseTimeToLiveRequest) -> Result<LeaseTimeToLiveResponse> {
+pub(super) async fn inspect(
+    call: CallContext,
+    request: LeaseTimeToLiveRequest,
+) -> Result<LeaseTimeToLiveResponse> {
     let id = request.id;
     let (_, report) = call.caller.command(&Inspect { id }).await?;
     let LeaseReport { mut revision, mut seconds, .. } = report?;
@@ -60,7 +63,7 @@ pub(super) async fn inspect(call: Call, request: LeaseTimeToLiveRequest) -> Resu
     Ok(LeaseTimeToLiveResponse { header: call.header(revision), id, ttl, granted_ttl, keys })
 }
 
-pub(super) async fn list(call: Call, _: Empty) -> Result<LeaseLeasesResponse> {
+pub(super) async fn list(call: CallContext, _: Empty) -> Result<LeaseLeasesResponse> {
     let view = call.caller.latest().await?;
     view.check_open()?;
     let (revision, leases) = (view.revision, view.leases.clone());

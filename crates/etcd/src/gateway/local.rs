@@ -98,7 +98,7 @@ impl Local {
 
     /// Returns the current copy, without a majority. As in etcd, a client sees its writes through this
     /// gateway.
-    pub(super) async fn present(&self) -> Result<View> {
+    pub(super) async fn current_view(&self) -> Result<View> {
         if !*self.has_caught_up.borrow() {
             let mut caught_up = self.has_caught_up.subscribe();
             let waited = timeout(CALL_TIMEOUT, caught_up.wait_for(|has| *has)).await.is_ok();

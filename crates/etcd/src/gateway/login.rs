@@ -7,7 +7,7 @@ use atomix_http::Peer;
 use axum::http::HeaderMap;
 use tonic::Code;
 
-use super::call::Call;
+use super::call::CallContext;
 use super::{Result, Shared, refusals};
 use crate::wire::messages::{AuthStatusResponse, AuthenticateRequest, AuthenticateResponse, Empty};
 
@@ -37,7 +37,7 @@ pub(super) async fn authenticate(
         return Err(is_off());
     }
     if shared.callers.client_of(&token).await?.is_some_and(|name| name == request.name) {
-        let header = Some(shared.cluster.header(shared.local.present().await?.revision));
+        let header = Some(shared.cluster.header(shared.local.current_view().await?.revision));
         return Ok(AuthenticateResponse { header, token: format!("{PREFIX}{}", token.expose()) });
     }
     // A client may still have the password of an earlier etcd, and need none here.
@@ -51,7 +51,7 @@ pub(super) async fn authenticate(
     })
 }
 
-pub(super) async fn status(call: Call, _: Empty) -> Result<AuthStatusResponse> {
-    let header = call.header(call.caller.present().await?.revision);
+pub(super) async fn status(call: CallContext, _: Empty) -> Result<AuthStatusResponse> {
+    let header = call.header(call.caller.current_view().await?.revision);
     Ok(AuthStatusResponse { header, enabled: !call.shared.local.has_no_rules().await })
 }

@@ -8,10 +8,10 @@ use futures_util::{Stream, StreamExt as _, stream};
 use serde_json::json;
 use tonic::Status;
 
-use super::call::Call;
+use super::call::CallContext;
 use super::cluster::{ending, version};
 use super::forms::Form;
-use super::requests::{Requests, answer_stranger};
+use super::requests::{Requests, answer_unauthenticated};
 use super::{Result, Shared, refusals};
 use crate::wire::messages::{HealthRequest, HealthResponse};
 
@@ -58,7 +58,7 @@ pub(super) async fn answer(probe: Probe, shared: &Shared, peer: &Peer, uri: &Uri
                 SERVICE_UNKNOWN => Err(Status::not_found("unknown service")),
                 status => Ok(HealthResponse { status }),
             };
-            answer_stranger(Form::Grpc, body, check).await
+            answer_unauthenticated(Form::Grpc, body, check).await
         }
     }
 }
@@ -76,7 +76,7 @@ fn state(shared: &Shared, request: &HealthRequest) -> i32 {
 
 /// Reports the state of gRPC's health service, and then each change.
 pub(super) fn watch(
-    call: Call,
+    call: CallContext,
     requests: Requests<HealthRequest>,
 ) -> impl Stream<Item = Result<HealthResponse>> {
     requests.take(1).flat_map(move |request| {
@@ -125,7 +125,7 @@ async fn why_unhealthy(probe: Probe, shared: &Shared, query: Option<&str>) -> St
     let has = |option| query.unwrap_or_default().split('&').any(|given| given == option);
     let is_local = probe == Probe::Copy || has("serializable=true") || has("exclude=linearizable_read");
     let view = match shared.cluster.leaderless_for() {
-        _ if is_local => shared.local.present().await,
+        _ if is_local => shared.local.current_view().await,
         Some(_) => Err(refusals::no_leader()),
         None => shared.callers.own.latest().await,
     };

@@ -14,7 +14,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
 use tonic::{Code, Status};
 
-use super::call::{Call, in_background};
+use super::call::{CallContext, in_background};
 use super::forms::{Form, Message};
 use super::reply_budget::SMALL;
 use super::{Result, refusals};
@@ -26,29 +26,29 @@ const JSON_BYTES: usize = 4 << 20;
 /// Maximum size of a request on a stream. Such requests have keys, but no values.
 const STREAMED_BYTES: usize = 64 << 10;
 /// Maximum size of a login, or probe.
-const STRANGER_BYTES: usize = 4 << 10;
+const UNAUTHENTICATED_BYTES: usize = 4 << 10;
 /// Maximum time in which the body of a request must arrive.
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 /// Length from which a reply is encoded on a thread of its own.
-const LONG: usize = 256 << 10;
+const BACKGROUND_ENCODING_BYTES: usize = 256 << 10;
 
 /// The requests of a stream.
 pub(super) type Requests<M> = BoxStream<'static, Result<M>>;
 
 /// A call whose body is not read yet.
-pub(super) struct Arrival {
-    pub(super) call: Call,
+pub(super) struct IncomingCall {
+    pub(super) call: CallContext,
     pub(super) form: Form,
     pub(super) body: Body,
 }
 
-impl Arrival {
+impl IncomingCall {
     /// Answers a call with one request and one reply.
     pub(super) async fn unary<Q: Message, R: Message, F: Future<Output = Result<R>>>(
         self,
-        handler: impl FnOnce(Call, Q) -> F,
+        handler: impl FnOnce(CallContext, Q) -> F,
     ) -> Response {
-        let Arrival { call, form, body } = self;
+        let IncomingCall { call, form, body } = self;
         let answered = async {
             let (request, _permit) = receive(&call, form, body).await?;
             send(&call, form, handler(call.clone(), request).await?, false).await
@@ -65,10 +65,10 @@ impl Arrival {
         }
     }
 
-    /// As [`Arrival::unary`], for a handler that may wait without a limit.
+    /// As [`IncomingCall::unary`], for a handler that may wait without a limit.
     pub(super) async fn waiting<Q: Message, R: Message, F: Future<Output = Result<R>>>(
         self,
-        handler: impl FnOnce(Call, Q) -> F,
+        handler: impl FnOnce(CallContext, Q) -> F,
     ) -> Response {
         self.unary(|call, request| async move {
             tokio::select! {
@@ -82,9 +82,9 @@ impl Arrival {
     /// Answers a call with a stream of replies.
     pub(super) async fn streaming<Q: Message, R: Message, S: Stream<Item = Result<R>> + Send + 'static>(
         self,
-        handler: impl FnOnce(Call, Requests<Q>) -> S,
+        handler: impl FnOnce(CallContext, Requests<Q>) -> S,
     ) -> Response {
-        let Arrival { call, form, body } = self;
+        let IncomingCall { call, form, body } = self;
         if let Err(denial) = call.caller.admit().await {
             return form.refuse(denial, true);
         }
@@ -104,13 +104,13 @@ impl Arrival {
 }
 
 /// Answers a call with a small request from a caller that is not known yet. It takes none of the gateway's places.
-pub(super) async fn answer_stranger<Q: Message, R: Message>(
+pub(super) async fn answer_unauthenticated<Q: Message, R: Message>(
     form: Form,
     body: Body,
     handler: impl AsyncFnOnce(Q) -> Result<R>,
 ) -> Response {
     let answered = async {
-        let body = timeout(BODY_TIMEOUT, axum::body::to_bytes(body, STRANGER_BYTES)).await;
+        let body = timeout(BODY_TIMEOUT, axum::body::to_bytes(body, UNAUTHENTICATED_BYTES)).await;
         let body = body.map_err(|_| refusals::timed_out())?.map_err(|_| refusals::too_large())?;
         handler(form.decode(body)?).await
     };
@@ -127,7 +127,7 @@ pub(super) async fn answer_stranger<Q: Message, R: Message>(
 /// A reply in the buffers of a connection. Its call counts until it has left them.
 struct Unsent {
     bytes: Bytes,
-    _call: Call,
+    _call: CallContext,
 }
 
 impl AsRef<[u8]> for Unsent {
@@ -140,7 +140,7 @@ impl AsRef<[u8]> for Unsent {
 type Replies = BoxStream<'static, Result<Option<Bytes>>>;
 
 /// Ends the replies with an error when the call must end.
-fn until(replies: Replies, call: Call) -> Replies {
+fn until(replies: Replies, call: CallContext) -> Replies {
     let next = |(mut replies, mut ended): (Replies, BoxFuture<'static, Status>)| async move {
         let reply = tokio::select! {
             biased;
@@ -154,7 +154,7 @@ fn until(replies: Replies, call: Call) -> Replies {
 
 /// Reads the only request of a call. Its memory is reserved until the returned permit is dropped.
 async fn receive<Q: Message>(
-    call: &Call,
+    call: &CallContext,
     form: Form,
     body: Body,
 ) -> Result<(Q, Option<OwnedSemaphorePermit>)> {
@@ -165,7 +165,11 @@ async fn receive<Q: Message>(
     if request.encoded_len() > REQUEST_BYTES { Err(refusals::too_large()) } else { Ok((request, permit)) }
 }
 
-async fn collect(call: &Call, form: Form, body: Body) -> Result<(Bytes, Option<OwnedSemaphorePermit>)> {
+async fn collect(
+    call: &CallContext,
+    form: Form,
+    body: Body,
+) -> Result<(Bytes, Option<OwnedSemaphorePermit>)> {
     let max = if form == Form::Json { JSON_BYTES } else { REQUEST_BYTES + SMALL };
     let mut parts = body.into_data_stream();
     let mut whole = Vec::new();
@@ -190,16 +194,25 @@ async fn collect(call: &Call, form: Form, body: Body) -> Result<(Bytes, Option<O
 }
 
 /// Encodes a reply once it has a permit. Returns it if it is small.
-async fn send<R: Message>(call: &Call, form: Form, reply: R, is_streamed: bool) -> Result<Option<Bytes>> {
+async fn send<R: Message>(
+    call: &CallContext,
+    form: Form,
+    reply: R,
+    is_streamed: bool,
+) -> Result<Option<Bytes>> {
     let length = reply.encoded_len();
     call.reply_writer.reserve(length).await?;
     let encode = move || form.encode(reply, length, is_streamed);
-    Ok(call.reply_writer.load(if length < LONG { encode() } else { in_background(encode).await? }))
+    Ok(call.reply_writer.load(if length < BACKGROUND_ENCODING_BYTES {
+        encode()
+    } else {
+        in_background(encode).await?
+    }))
 }
 
 /// Returns a response that takes the next reply only when the connection has taken the last one.
-fn respond(call: Call, form: Form, first: Option<Bytes>, replies: Replies) -> Response {
-    let next = move |going: Option<(Call, Replies)>| async move {
+fn respond(call: CallContext, form: Form, first: Option<Bytes>, replies: Replies) -> Response {
+    let next = move |going: Option<(CallContext, Replies)>| async move {
         let (call, mut replies) = going?;
         loop {
             // After a part of a message, only a reset can end the response.

@@ -13,13 +13,13 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use tonic::{Code, Status};
 
-use super::call::Call;
+use super::call::CallContext;
 use super::forms::Form;
 use super::probes::{self, PROBES};
-use super::requests::{Arrival, answer_stranger};
+use super::requests::{IncomingCall, answer_unauthenticated};
 use super::{Result, Shared, cluster, kv, leases, login, recipes, refusals, watch};
 
-type Handler = fn(Arrival) -> BoxFuture<'static, Response>;
+type Handler = fn(IncomingCall) -> BoxFuture<'static, Response>;
 
 /// Each call with its method in gRPC, and its path in JSON below the version.
 const CALLS: &[(&str, &str, Handler)] = &[
@@ -56,7 +56,7 @@ const LOGIN: [&str; 3] =
     ["/etcdserverpb.Auth/Authenticate", "/v3/auth/authenticate", "/v3beta/auth/authenticate"];
 
 /// The beginnings of the calls that are left out, in both forms, with what to use instead.
-const LEFT_OUT: &[(&str, &str, &str)] = &[
+const UNSUPPORTED: &[(&str, &str, &str)] = &[
     ("/etcdserverpb.Cluster/", "cluster/member/", "use `atomix member`"),
     (
         "/etcdserverpb.Auth/",
@@ -89,8 +89,10 @@ async fn answer(State(shared): State<Arc<Shared>>, request: Request) -> Response
     if LOGIN.contains(&head.uri.path()) {
         return match check(&head.method, &head.headers) {
             Ok(()) => {
-                answer_stranger(form, body, async |request| login::authenticate(&shared, peer, request).await)
-                    .await
+                answer_unauthenticated(form, body, async |request| {
+                    login::authenticate(&shared, peer, request).await
+                })
+                .await
             }
             Err(error) => form.refuse(error, false),
         };
@@ -105,10 +107,10 @@ async fn answer(State(shared): State<Arc<Shared>>, request: Request) -> Response
             shared.cluster.require_leader().await?;
         }
         let caller = shared.callers.of(peer, login::token_in(&head.headers)).await?;
-        Ok::<_, Status>((handler, Call::begin(shared, caller, needs_leader)?))
+        Ok::<_, Status>((handler, CallContext::begin(shared, caller, needs_leader)?))
     };
     match routed.await {
-        Ok((handler, call)) => handler(Arrival { call, form, body }).await,
+        Ok((handler, call)) => handler(IncomingCall { call, form, body }).await,
         Err(error) => form.refuse(error, false),
     }
 }
@@ -130,7 +132,7 @@ fn find(form: Form, path: &str) -> Result<Handler> {
         return Ok(*handler);
     }
     let path = brief(path);
-    Err(match LEFT_OUT.iter().find(|(method, json, _)| name.starts_with(in_form(*method, *json))) {
+    Err(match UNSUPPORTED.iter().find(|(method, json, _)| name.starts_with(in_form(*method, *json))) {
         Some((.., remedy)) => {
             refusals::own(Code::Unimplemented, format!("{path} is not supported: {remedy}"))
         }

@@ -64,7 +64,7 @@ pub(super) fn start(
     let mut tasks = JoinSet::new();
     tasks.spawn(follow_status(shared.clone()));
     tasks.spawn(feed_watches(shared.clone()));
-    tasks.spawn(spread_commits(shared.clone()));
+    tasks.spawn(propagate_commits(shared.clone()));
     tasks.spawn(announce(shared.clone(), url));
     tasks.spawn(observe(shared.clone(), gauges));
     if let Some(retention) = retention {
@@ -84,7 +84,7 @@ async fn feed_watches(shared: Arc<Shared>) {
 /// A follower learns of a commit with the leader's next message. After the last write of a burst, that would
 /// be a heartbeat, and watches at followers would wait for it. A linearizable read makes the leader send one
 /// now.
-async fn spread_commits(shared: Arc<Shared>) {
+async fn propagate_commits(shared: Arc<Shared>) {
     loop {
         shared.written.notified().await;
         sleep(QUIET).await;
@@ -114,7 +114,7 @@ async fn announce(shared: Arc<Shared>, url: String) {
 }
 
 async fn announce_once(shared: &Shared, url: &str) -> Result<()> {
-    let gateways = shared.local.present().await?.gateways.clone();
+    let gateways = shared.local.current_view().await?.gateways.clone();
     let status = shared.cluster.statuses.borrow().clone();
     let Some(server) = status.server.map(|server| server.0) else { return Ok(()) };
     if gateways.get(&server).is_none_or(|known| known != url) {
@@ -162,7 +162,7 @@ async fn compact(shared: Arc<Shared>, retention: Duration) {
     let mut samples = VecDeque::new();
     let mut resource = None;
     loop {
-        if let Ok(view) = shared.local.present().await {
+        if let Ok(view) = shared.local.current_view().await {
             if std::mem::replace(&mut resource, view.resource()) != resource {
                 samples.clear();
             }

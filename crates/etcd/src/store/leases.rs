@@ -78,7 +78,7 @@ impl Store {
     /// Handles the deadline of a lease. Returns the weight of the deleted keys (K4).
     pub(super) fn expire(&mut self, cx: &mut Context<'_>, id: i64) -> usize {
         let Some(lease) = self.leases.get(&id) else { return 0 };
-        let left = self.least_left(cx, id, lease);
+        let left = self.min_remaining(cx, id, lease);
         if left.is_zero() {
             return self.end_lease(cx, id);
         }
@@ -93,7 +93,7 @@ impl Store {
 
     /// Returns the time that a lease has left because its holder could not renew it: during the import, or at a
     /// leader that hung.
-    fn least_left(&self, cx: &Context<'_>, id: i64, lease: &Lease) -> Duration {
+    fn min_remaining(&self, cx: &Context<'_>, id: i64, lease: &Lease) -> Duration {
         let since_change = LEADER_CHANGE_GRACE
             .saturating_sub(self.due.remaining(&Due::Reprieve, cx.time()).unwrap_or_default());
         let limit = self.due.remaining(&Due::ReprieveLimit(id), cx.time()).unwrap_or(Duration::MAX);
@@ -118,7 +118,7 @@ impl Store {
     fn report(&self, cx: &Context<'_>, id: i64) -> LeaseReport {
         let seconds = self.leases.get(&id).map(|lease| {
             let left = self.due.remaining(&Due::Lease(id), cx.time()).unwrap_or_default();
-            (lease.seconds, left.max(self.least_left(cx, id, lease)).as_secs().cast_signed())
+            (lease.seconds, left.max(self.min_remaining(cx, id, lease)).as_secs().cast_signed())
         });
         LeaseReport { revision: self.revision, id, seconds }
     }

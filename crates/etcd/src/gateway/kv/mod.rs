@@ -9,7 +9,7 @@ use tonic::Code;
 
 pub(super) use self::replies::key_value;
 pub(super) use self::steps::span;
-use super::call::{Call, in_background};
+use super::call::{CallContext, in_background};
 use super::local::View;
 use super::{Result, refusals, reply_budget};
 use crate::store::op::{Compact, Done, Output, Refusal, Remove, RemoveMany, Write, WriteMany};
@@ -21,11 +21,11 @@ use crate::wire::messages::{
 };
 
 /// Maximum number of keys that a read visits on the thread of its connection.
-const SHORT: usize = 2_000;
+const MAX_INLINE_KEYS: usize = 2_000;
 /// Maximum number of keys that the reads of one request visit.
-const LONG: usize = 32_000_000;
+const MAX_SCANNED_KEYS: usize = 32_000_000;
 
-pub(super) async fn range(call: Call, request: RangeRequest) -> Result<RangeResponse> {
+pub(super) async fn range(call: CallContext, request: RangeRequest) -> Result<RangeResponse> {
     let is_serializable = request.serializable;
     let read = steps::read(request)?;
     let detail = read.detail;
@@ -34,18 +34,18 @@ pub(super) async fn range(call: Call, request: RangeRequest) -> Result<RangeResp
     build(page.entries.len(), move || replies::range(header, page, detail)).await
 }
 
-pub(super) async fn put(call: Call, request: PutRequest) -> Result<PutResponse> {
+pub(super) async fn put(call: CallContext, request: PutRequest) -> Result<PutResponse> {
     let (revision, page) = only(run(&call, &Txn::of(Step::Put(steps::put(request)?)), false).await?);
     Ok(replies::put(call.header(revision), page))
 }
 
-pub(super) async fn delete(call: Call, request: DeleteRangeRequest) -> Result<DeleteRangeResponse> {
+pub(super) async fn delete(call: CallContext, request: DeleteRangeRequest) -> Result<DeleteRangeResponse> {
     let (revision, page) = only(run(&call, &Txn::of(Step::Delete(steps::delete(request)?)), false).await?);
     let header = call.header(revision);
     build(page.entries.len(), move || replies::delete(header, page)).await
 }
 
-pub(super) async fn txn(call: Call, request: TxnRequest) -> Result<TxnResponse> {
+pub(super) async fn txn(call: CallContext, request: TxnRequest) -> Result<TxnResponse> {
     let (txn, is_serializable) = steps::txn(request)?;
     let finished = run(&call, &txn, is_serializable).await?;
     let header = call.header(finished.revision);
@@ -53,7 +53,7 @@ pub(super) async fn txn(call: Call, request: TxnRequest) -> Result<TxnResponse> 
     build(keys, move || replies::txn(header, &txn, finished)).await
 }
 
-pub(super) async fn compact(call: Call, request: CompactionRequest) -> Result<HeaderOnly> {
+pub(super) async fn compact(call: CallContext, request: CompactionRequest) -> Result<HeaderOnly> {
     let (_, revision) =
         call.caller.command(&Compact { revision: request.revision, quota: call.shared.quota() }).await?;
     call.shared.written.notify_one();
@@ -62,7 +62,7 @@ pub(super) async fn compact(call: Call, request: CompactionRequest) -> Result<He
 
 /// Builds a reply with this many keys. The keep-alives of other callers must not wait for a large one.
 async fn build<R: Send + 'static>(keys: usize, reply: impl FnOnce() -> R + Send + 'static) -> Result<R> {
-    if keys <= SHORT { Ok(reply()) } else { in_background(reply).await }
+    if keys <= MAX_INLINE_KEYS { Ok(reply()) } else { in_background(reply).await }
 }
 
 fn only(mut finished: Finished) -> (i64, crate::store::txn::Page) {
@@ -70,11 +70,12 @@ fn only(mut finished: Finished) -> (i64, crate::store::txn::Page) {
 }
 
 /// Runs a transaction, and reserves the memory for its reply.
-pub(super) async fn run(call: &Call, txn: &Txn, is_serializable: bool) -> Result<Finished> {
+pub(super) async fn run(call: &CallContext, txn: &Txn, is_serializable: bool) -> Result<Finished> {
     txn.check()?;
     if txn.only_reads() {
-        let view = if is_serializable { call.caller.present().await? } else { call.caller.latest().await? };
-        return match view.read(txn, Budget::new(SHORT)) {
+        let view =
+            if is_serializable { call.caller.current_view().await? } else { call.caller.latest().await? };
+        return match view.read(txn, Budget::new(MAX_INLINE_KEYS)) {
             Err(Refusal::TooManyKeys) => {
                 let copy = txn.clone();
                 scan(call, txn, view, move |view, budget| view.read(&copy, budget)).await
@@ -108,7 +109,7 @@ pub(super) async fn run(call: &Call, txn: &Txn, is_serializable: bool) -> Result
 }
 
 /// Sends a transaction that writes. The first command is one that servers of 0.1.2 have too.
-async fn write(call: &Call, txn: &Txn) -> Result<(atomix::Index, std::result::Result<Done, Refusal>)> {
+async fn write(call: &CallContext, txn: &Txn) -> Result<(atomix::Index, std::result::Result<Done, Refusal>)> {
     let (caller, quota) = (&call.caller, call.shared.quota());
     let usual = if txn.has_puts() {
         caller.command(&Write { txn: txn.clone(), quota }).await?
@@ -140,7 +141,7 @@ fn complete(done: Done) -> std::result::Result<Finished, Done> {
 
 /// Does a long read. It keeps its turn until its reply has a permit, so that few results wait in memory.
 async fn scan(
-    call: &Call,
+    call: &CallContext,
     txn: &Txn,
     view: View,
     read: impl FnOnce(&View, Budget) -> std::result::Result<Finished, Refusal> + Send + 'static,
@@ -149,14 +150,15 @@ async fn scan(
     let only_keys = has_only_keys(txn);
     // If the caller leaves, this future drops the waiter, and the thread stops at its next key.
     let waiter = Arc::new(());
-    let budget = Budget::for_waiter(LONG, Arc::downgrade(&waiter));
+    let budget = Budget::for_waiter(MAX_SCANNED_KEYS, Arc::downgrade(&waiter));
     let read = move || read(&view, budget).map(|finished| (reply_size(&finished, only_keys), finished));
     // The thread holds the turn, because it finishes a sort even without a caller.
     let (finished, _turn) = in_background(move || (read(), turn)).await?;
     match finished {
         Err(Refusal::TooManyKeys) => {
-            let text =
-                format!("the request would read more than the limit of {LONG} keys: use smaller ranges");
+            let text = format!(
+                "the request would read more than the limit of {MAX_SCANNED_KEYS} keys: use smaller ranges"
+            );
             Err(refusals::own(Code::ResourceExhausted, text))
         }
         finished => {
@@ -167,7 +169,7 @@ async fn scan(
     }
 }
 
-async fn reserve_reply(call: &Call, txn: &Txn, finished: Finished) -> Result<Finished> {
+async fn reserve_reply(call: &CallContext, txn: &Txn, finished: Finished) -> Result<Finished> {
     call.reply_writer.reserve(reply_size(&finished, has_only_keys(txn))).await?;
     Ok(finished)
 }

@@ -9,7 +9,7 @@ use futures_util::{Stream, StreamExt as _, stream};
 use tonic::{Code, Status};
 
 use self::queue::contend;
-use super::call::{Call, in_background};
+use super::call::{CallContext, in_background};
 use super::local::View;
 use super::requests::Requests;
 use super::watch::Subscriber;
@@ -21,22 +21,22 @@ use crate::wire::messages::{
     LockResponse, ProclaimRequest, ResignRequest, UnlockRequest,
 };
 
-pub(super) async fn lock(call: Call, request: LockRequest) -> Result<LockResponse> {
+pub(super) async fn lock(call: CallContext, request: LockRequest) -> Result<LockResponse> {
     let (revision, held) = contend(&call, request.name, request.lease, None).await?;
     Ok(LockResponse { header: call.header(revision), key: held.key })
 }
 
-pub(super) async fn unlock(call: Call, request: UnlockRequest) -> Result<HeaderOnly> {
+pub(super) async fn unlock(call: CallContext, request: UnlockRequest) -> Result<HeaderOnly> {
     let finished = run(&call, &Txn::of(deletion(request.key))).await?;
     Ok(HeaderOnly { header: call.header(finished.revision) })
 }
 
-pub(super) async fn campaign(call: Call, request: CampaignRequest) -> Result<CampaignResponse> {
+pub(super) async fn campaign(call: CallContext, request: CampaignRequest) -> Result<CampaignResponse> {
     let (revision, held) = contend(&call, request.name, request.lease, Some(request.value)).await?;
     Ok(CampaignResponse { header: call.header(revision), leader: Some(held) })
 }
 
-pub(super) async fn proclaim(call: Call, request: ProclaimRequest) -> Result<HeaderOnly> {
+pub(super) async fn proclaim(call: CallContext, request: ProclaimRequest) -> Result<HeaderOnly> {
     let leader = given(request.leader)?;
     let put = put(leader.key.clone(), Some(request.value), leader.lease);
     let finished = run(&call, &if_created(leader.key, leader.rev, vec![put], vec![])).await?;
@@ -46,13 +46,13 @@ pub(super) async fn proclaim(call: Call, request: ProclaimRequest) -> Result<Hea
     Ok(HeaderOnly { header: call.header(finished.revision) })
 }
 
-pub(super) async fn resign(call: Call, request: ResignRequest) -> Result<HeaderOnly> {
+pub(super) async fn resign(call: CallContext, request: ResignRequest) -> Result<HeaderOnly> {
     let LeaderKey { key, rev, .. } = given(request.leader)?;
     let finished = run(&call, &if_created(key.clone(), rev, vec![deletion(key)], vec![])).await?;
     Ok(HeaderOnly { header: call.header(finished.revision) })
 }
 
-pub(super) async fn leader(call: Call, request: LeaderRequest) -> Result<LeaderResponse> {
+pub(super) async fn leader(call: CallContext, request: LeaderRequest) -> Result<LeaderResponse> {
     let view = call.caller.latest().await?;
     let revision = view.revision;
     let first = oldest(view, contenders(&request.name), revision).await?;
@@ -62,7 +62,7 @@ pub(super) async fn leader(call: Call, request: LeaderRequest) -> Result<LeaderR
 
 /// Reports the leader, and then each later leader and each proclaimed value.
 pub(super) fn observe(
-    call: Call,
+    call: CallContext,
     requests: Requests<LeaderRequest>,
 ) -> impl Stream<Item = Result<LeaderResponse>> {
     requests.take(1).flat_map(move |request| {
@@ -75,7 +75,11 @@ pub(super) fn observe(
 /// What an observer has seen: the revision that it has examined, and the last change of the leader.
 type Seen = Option<(i64, i64)>;
 
-async fn next_leader(call: Call, span: Result<Span>, seen: Seen) -> Result<Option<(LeaderResponse, Seen)>> {
+async fn next_leader(
+    call: CallContext,
+    span: Result<Span>,
+    seen: Seen,
+) -> Result<Option<(LeaderResponse, Seen)>> {
     let span = span?;
     let mut examined = seen.map(|(examined, _)| examined);
     loop {
@@ -100,7 +104,7 @@ async fn next_leader(call: Call, span: Result<Span>, seen: Seen) -> Result<Optio
 }
 
 /// etcd reports the store's refusals in these calls with the code `Unknown`.
-async fn run(call: &Call, txn: &Txn) -> Result<Finished> {
+async fn run(call: &CallContext, txn: &Txn) -> Result<Finished> {
     kv::run(call, txn, false).await.map_err(|error| match error.code() {
         Code::NotFound | Code::InvalidArgument => Status::unknown(error.message()),
         _ => error,
@@ -144,9 +148,9 @@ async fn oldest(view: View, span: Span, revision: i64) -> Result<Option<Entry>> 
 }
 
 /// Waits until one of the spans may have changed after a revision. Returns a copy with that change.
-async fn changed(call: &Call, spans: impl IntoIterator<Item = Span>, after: i64) -> Result<View> {
+async fn changed(call: &CallContext, spans: impl IntoIterator<Item = Span>, after: i64) -> Result<View> {
     let mut subscriber = Subscriber::new(call.shared.clone());
-    let view = call.shared.local.present().await?;
+    let view = call.shared.local.current_view().await?;
     (0..).zip(spans).try_for_each(|(id, span)| subscriber.add(id, span, after + 1, view.clone()))?;
     drop(view);
     loop {

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use tonic::Status;
 
 use super::{changed, contenders, deletion, if_created, put, run};
-use crate::gateway::call::{Call, in_background};
+use crate::gateway::call::{CallContext, in_background};
 use crate::gateway::{Result, leases, refusals};
 use crate::store::op::RemoveMany;
 use crate::store::txn::{Block, Condition, Detail, NO_LEASE, Operand, Put, Read, Relation, Span, Step, Txn};
@@ -30,7 +30,7 @@ struct QueuedKey {
 /// A call that has not got the lock. Dropping it withdraws its key.
 struct Waiter {
     place: QueuedKey,
-    call: Option<Call>,
+    call: Option<CallContext>,
 }
 
 impl Drop for Waiter {
@@ -43,7 +43,7 @@ impl Drop for Waiter {
 }
 
 impl QueuedKey {
-    async fn withdraw(self, call: Call) -> Result<()> {
+    async fn withdraw(self, call: CallContext) -> Result<()> {
         let QueuedKey { key: LeaderKey { name, key, rev, .. }, written, may_be_held } = self;
         let is_last = Condition {
             span: Span::Key(key.clone()),
@@ -68,7 +68,7 @@ impl QueuedKey {
     }
 
     /// Writes the key again, so that the call that has written it last can't withdraw it any more.
-    async fn claim(&self, call: &Call) -> Result<i64> {
+    async fn claim(&self, call: &CallContext) -> Result<i64> {
         let key = self.key.key.clone();
         let again = Step::Put(Put { key: key.clone(), value: None, lease: None, returns_previous: false });
         let finished = run(call, &if_created(key, self.key.rev, vec![again], vec![])).await?;
@@ -82,7 +82,7 @@ fn expired() -> Status {
 
 /// Joins the queue of a name, and waits for its head. Returns a revision at which the key held (K5).
 pub(super) async fn contend(
-    call: &Call,
+    call: &CallContext,
     name: Bytes,
     lease: i64,
     value: Option<Bytes>,
@@ -117,7 +117,7 @@ pub(super) async fn contend(
 }
 
 /// A contender that is in the queue already keeps its place, and gets the new value.
-async fn join(call: Call, name: Bytes, mut lease: i64, value: Option<Bytes>) -> Result<Waiter> {
+async fn join(call: CallContext, name: Bytes, mut lease: i64, value: Option<Bytes>) -> Result<Waiter> {
     if lease == NO_LEASE {
         lease = leases::grant(call.clone(), LeaseGrantRequest { ttl: DEFAULT_LEASE, id: NO_LEASE }).await?.id;
     }

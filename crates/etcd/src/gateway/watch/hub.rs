@@ -44,7 +44,7 @@ struct Inbox {
     /// For each watch that may have unread events: the revision from which it must search.
     behind: BTreeMap<i64, i64>,
     /// Whether the store was deleted. A later one has other revisions.
-    is_void: bool,
+    is_store_deleted: bool,
     wake: Arc<Notify>,
 }
 
@@ -88,7 +88,7 @@ impl Table {
         let Some(old) = self.view.replace(new.clone()) else { return };
         if old.resource().is_some() && old.resource() != new.resource() {
             for inbox in self.inboxes.values_mut() {
-                inbox.is_void = true;
+                inbox.is_store_deleted = true;
                 inbox.wake.notify_one();
             }
         }
@@ -173,13 +173,13 @@ impl Subscriber {
         let resource = view.resource();
         table.advance(view);
         let is_behind = table.view.as_ref().is_some_and(|view| start <= view.revision);
-        let is_void =
+        let is_store_deleted =
             resource.is_some() && table.view.as_ref().is_some_and(|view| view.resource() != resource);
         table.watchers(&span).insert((self.number, id), start);
         table.watches += 1;
-        let new = || Inbox { behind: BTreeMap::new(), is_void: false, wake: self.wake.clone() };
+        let new = || Inbox { behind: BTreeMap::new(), is_store_deleted: false, wake: self.wake.clone() };
         let inbox = table.inboxes.entry(self.number).or_insert_with(new);
-        inbox.is_void |= is_void;
+        inbox.is_store_deleted |= is_store_deleted;
         inbox.behind.extend(is_behind.then_some((id, start)));
         self.spans.insert(id, span);
         if table.watches == 1 {
@@ -202,7 +202,7 @@ impl Subscriber {
         let Some(inbox) = inboxes.get_mut(&self.number).filter(|_| !self.spans.is_empty()) else {
             return Ok(None);
         };
-        if inbox.is_void {
+        if inbox.is_store_deleted {
             return Err(refusals::own(
                 Code::Aborted,
                 "the watch was canceled because an operator deleted the etcd key space: read all keys \

@@ -10,7 +10,7 @@ use tokio::task::yield_now;
 use tokio::time::{Instant, sleep_until};
 
 use super::Subscriber;
-use crate::gateway::call::Call;
+use crate::gateway::call::CallContext;
 use crate::gateway::local::View;
 use crate::gateway::requests::Requests;
 use crate::gateway::{Result, kv, reply_budget};
@@ -32,7 +32,7 @@ const PROGRESS: Duration = Duration::from_secs(5);
 const RETRY: Duration = Duration::from_millis(50);
 
 pub(in crate::gateway) fn serve(
-    call: Call,
+    call: CallContext,
     requests: Requests<WatchRequest>,
 ) -> impl futures_util::Stream<Item = Result<WatchResponse>> {
     let stream = Stream {
@@ -41,7 +41,7 @@ pub(in crate::gateway) fn serve(
         requests: Some(requests),
         watches: BTreeMap::new(),
         behind: BTreeMap::new(),
-        turn: 0,
+        next_search_id: 0,
         ready: VecDeque::new(),
         next_id: 0,
         owes_progress: false,
@@ -78,7 +78,7 @@ struct Ready {
 }
 
 struct Stream {
-    call: Call,
+    call: CallContext,
     /// `None` after the client has closed its half. Its watches go on.
     requests: Option<Requests<WatchRequest>>,
     subscriber: Subscriber,
@@ -86,7 +86,7 @@ struct Stream {
     /// For each watch that may have unsent events: the revision from which it must search.
     behind: BTreeMap<i64, i64>,
     /// The id from which the next search takes watches, so that a busy one can't starve the others.
-    turn: i64,
+    next_search_id: i64,
     ready: VecDeque<Ready>,
     next_id: i64,
     owes_progress: bool,
@@ -129,7 +129,7 @@ impl Stream {
         match request.transpose()? {
             None => self.requests = None,
             Some(WatchRequest { create_request: Some(request), .. }) => {
-                let view = self.call.caller.present().await?;
+                let view = self.call.caller.current_view().await?;
                 view.check_open()?;
                 self.create(request, view);
             }
@@ -142,7 +142,7 @@ impl Stream {
             }
             Some(WatchRequest { progress_request: Some(_), .. }) => {
                 // Progress must not lie below a write that this gateway has acknowledged.
-                self.call.shared.hub.advance(self.call.shared.local.present().await?);
+                self.call.shared.hub.advance(self.call.shared.local.current_view().await?);
                 self.owes_progress = true;
             }
             Some(_) => {}
@@ -225,9 +225,9 @@ impl Stream {
         }
         let mut spent = SearchCost::default();
         while !spent.is_exhausted() {
-            let next = self.behind.range(self.turn..).chain(&self.behind).next();
+            let next = self.behind.range(self.next_search_id..).chain(&self.behind).next();
             let Some((&id, &from)) = next else { break };
-            self.turn = id.wrapping_add(1);
+            self.next_search_id = id.wrapping_add(1);
             self.behind.remove(&id);
             self.search_for(id, from, &view, &mut spent);
         }
@@ -237,7 +237,7 @@ impl Stream {
         Ok(())
     }
 
-    // Implements K2 of protocol.md.
+    // Implements K2 of protocol/gateways.md.
     fn search_for(&mut self, id: i64, from: i64, view: &View, spent: &mut SearchCost) {
         if from < view.kept_from {
             return self.cancel_as_compacted(id, view);
