@@ -15,7 +15,7 @@ use crate::exit::{Failure, Result, bail, failure};
 /// Signals that interrupt a command.
 pub(crate) const INTERRUPTS: &[Signal] = &[Signal::INT, Signal::TERM, Signal::HUP];
 /// Signals that end a server.
-pub(crate) const ENDINGS: &[Signal] = &[Signal::INT, Signal::TERM];
+pub(crate) const SHUTDOWN_SIGNALS: &[Signal] = &[Signal::INT, Signal::TERM];
 
 /// Waits until the process receives SIGINT, SIGTERM or SIGHUP. Under `nohup`, SIGHUP remains ignored.
 ///

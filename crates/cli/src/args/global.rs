@@ -1,7 +1,7 @@
 //! Options that may stand before the command, as in `atomix --cluster 127.0.0.1:8701 status`.
 //!
 //! Clap's own global options can't be required, and every command would get them. But `--cluster` is required
-//! for clients and wrong for `atomix serve`. So each command keeps its options, and [`behind_command`] moves the
+//! for clients and wrong for `atomix serve`. So each command keeps its options, and [`move_after_command`] moves the
 //! words to the place where the command expects them.
 
 use std::ffi::{OsStr, OsString};
@@ -26,7 +26,7 @@ pub(super) fn with_options(atomix: Command) -> Command {
 ///
 /// An alias should work for all commands. So an option after the command overrides the same one before it, and
 /// a command that needs no cluster ignores the options for reaching one.
-pub(crate) fn behind_command(atomix: &Command, words: Vec<OsString>) -> Vec<OsString> {
+pub(crate) fn move_after_command(atomix: &Command, words: Vec<OsString>) -> Vec<OsString> {
     let Some((program, mut rest)) = words.split_first() else { return words };
     let mut line = vec![program.clone()];
     let mut command = atomix;
@@ -116,7 +116,7 @@ mod tests {
             ("--clusters a:1 status", "--clusters a:1 status"),
             ("map put /m k --timeout 1s v", "map put /m k --timeout 1s v"),
         ] {
-            assert_eq!(behind_command(&atomix, words(typed)), words(expected), "{typed}");
+            assert_eq!(move_after_command(&atomix, words(typed)), words(expected), "{typed}");
         }
     }
 }

@@ -30,7 +30,7 @@ use std::time::Duration;
 use clap::{Args, CommandFactory, Parser};
 
 pub(crate) use self::backup::Backup;
-pub(crate) use self::global::behind_command;
+pub(crate) use self::global::move_after_command;
 pub(crate) use self::output::{Output, as_released};
 use self::values::{addresses, duration};
 pub(crate) use self::{

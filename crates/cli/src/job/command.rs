@@ -65,11 +65,11 @@ impl SupervisedCommand {
             supervisor.stderr(stderr.try_clone()?);
         }
         // A search reads all of `/proc`. Without `--command-only`, no command adds a stranger.
-        static FIRST_STRANGERS: OnceLock<Vec<Pid>> = OnceLock::new();
-        let strangers = if job.is_alone || job.args.command_only {
-            Descendants::strangers()
+        static INHERITED_CHILDREN: OnceLock<Vec<Pid>> = OnceLock::new();
+        let unrelated_children = if job.is_alone || job.args.command_only {
+            Descendants::unrelated_children()
         } else {
-            FIRST_STRANGERS.get_or_init(Descendants::strangers).clone()
+            INHERITED_CHILDREN.get_or_init(Descendants::unrelated_children).clone()
         };
         let supervisor = supervisor.stdin(stdin).process_group(0).spawn()?;
         let pid = signals::pid(&supervisor)?;
@@ -77,7 +77,7 @@ impl SupervisedCommand {
             supervisor,
             pid,
             link,
-            descendants: Descendants::by(pid, strangers),
+            descendants: Descendants::by(pid, unrelated_children),
             is_done: false,
             killer: None,
             _sibling: Sibling::register(pid),

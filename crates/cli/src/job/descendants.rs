@@ -15,7 +15,7 @@ use super::{children, siblings};
 const STOP_ROUNDS: usize = 16;
 /// Without `/proc`, a signal other than SIGKILL reaches orphans among this many of the oldest ids, and of the
 /// newest ones.
-const POLITE_IDS: i32 = 8_192;
+const SIGNAL_SCAN_IDS: i32 = 8_192;
 
 /// The descendants of a supervisor.
 #[derive(Clone, Debug)]
@@ -25,14 +25,14 @@ pub(super) struct Descendants {
     /// Their ancestor: the supervisor, or this process after the supervisor was killed.
     ancestor: Pid,
     /// Other children of this process. A shell may have started them before it became this program by `exec`.
-    pub(super) strangers: Vec<Pid>,
+    pub(super) unrelated_children: Vec<Pid>,
 }
 
 impl Descendants {
     /// Returns the children that this process has before it starts a supervisor, except other supervisors.
     /// Waits for those that have ended: the processes that `--command-only` has released would otherwise stay
     /// as zombies.
-    pub(super) fn strangers() -> Vec<Pid> {
+    pub(super) fn unrelated_children() -> Vec<Pid> {
         if !children::exist() {
             return Vec::new();
         }
@@ -48,9 +48,9 @@ impl Descendants {
 
     /// Returns the processes of a supervisor, which is this process or its child. From now on this process
     /// adopts orphans.
-    pub(super) fn by(supervisor: Pid, strangers: Vec<Pid>) -> Self {
+    pub(super) fn by(supervisor: Pid, unrelated_children: Vec<Pid>) -> Self {
         let _ = set_child_subreaper(Some(getpid()));
-        Descendants { supervisor, ancestor: supervisor, strangers }
+        Descendants { supervisor, ancestor: supervisor, unrelated_children }
     }
 
     /// Follows the processes to this process, which adopted them when the supervisor was killed.
@@ -107,8 +107,8 @@ impl Descendants {
     fn signal_adopted_leavers(&self, signal: Signal) {
         let oldest = self.supervisor.as_raw_pid();
         let newest = children::newest_id().map_or(oldest, Pid::as_raw_pid);
-        let ids =
-            children::ids(oldest..oldest + POLITE_IDS).chain(children::ids(newest - POLITE_IDS..newest));
+        let ids = children::ids(oldest..oldest + SIGNAL_SCAN_IDS)
+            .chain(children::ids(newest - SIGNAL_SCAN_IDS..newest));
         let leavers =
             ids.filter(|pid| self.is_child(*pid) && children::group_of(*pid) != Some(self.supervisor));
         let mut reached = HashSet::new();
@@ -129,12 +129,12 @@ impl Descendants {
     /// Returns whether a process is a stranger, or the supervisor of another command.
     fn is_foreign(&self, pid: Pid) -> bool {
         let is_other_supervisor = pid != self.supervisor && siblings::contain(pid);
-        self.strangers.contains(&pid) || is_other_supervisor
+        self.unrelated_children.contains(&pid) || is_other_supervisor
     }
 
     /// Returns whether this process has children that do not belong to the command.
     pub(super) fn has_foreign_children(&self) -> bool {
-        !self.strangers.is_empty() || siblings::exist_beside(self.supervisor)
+        !self.unrelated_children.is_empty() || siblings::exist_other_than(self.supervisor)
     }
 
     /// Returns the processes that `/proc` lists, parents before their children.

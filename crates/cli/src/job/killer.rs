@@ -109,7 +109,7 @@ impl Killer {
     fn reap(&mut self) -> bool {
         for reaped in 0..MAX_REAPED {
             // The runtime waits for the supervisors of other commands, and needs their exit codes.
-            let next = if siblings::exist_beside(self.descendants.supervisor) {
+            let next = if siblings::exist_other_than(self.descendants.supervisor) {
                 match children::first_ended().filter(|ended| !siblings::contain(*ended)) {
                     Some(ended) => waitpid(Some(ended), WaitOptions::NOHANG),
                     None => Ok(None),
@@ -118,7 +118,7 @@ impl Killer {
                 wait(WaitOptions::NOHANG)
             };
             let Ok(Some((ended, _))) = next else { return reaped > 0 };
-            self.descendants.strangers.retain(|stranger| *stranger != ended);
+            self.descendants.unrelated_children.retain(|child| *child != ended);
             self.kill_children(children::ids(ended.as_raw_pid()..ended.as_raw_pid() + CHILD_IDS));
         }
         true

@@ -32,7 +32,7 @@ pub(super) fn contain(pid: Pid) -> bool {
 }
 
 /// Returns whether there is another supervisor than this one.
-pub(super) fn exist_beside(supervisor: Pid) -> bool {
+pub(super) fn exist_other_than(supervisor: Pid) -> bool {
     supervisors().iter().any(|other| *other != supervisor)
 }
 

@@ -169,10 +169,10 @@ impl Supervisor {
             return self.link.send(Report::Stopped(signal));
         }
         self.code = Some(exit_code(status.exit_status(), status.terminating_signal()));
-        self.give_back_terminal();
+        self.restore_terminal();
     }
 
-    fn give_back_terminal(&self) {
+    fn restore_terminal(&self) {
         if let Some(group) = self.parent_group {
             terminal::hand_over(group);
         }
@@ -205,7 +205,7 @@ impl Supervisor {
     /// Kills all remaining processes, and waits for their end.
     fn kill(&self) {
         let mut killer = Killer::begin(&self.descendants, self.parent_group);
-        self.give_back_terminal();
+        self.restore_terminal();
         while let Some(pause) = killer.round() {
             thread::sleep(pause);
         }

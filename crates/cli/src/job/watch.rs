@@ -20,7 +20,7 @@ const MIN_CHECK_INTERVAL: Duration = Duration::from_millis(5);
 /// sessions does not.
 const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Processes that outlive the command are named after this time. Most of them end at once.
-const NAME_AFTER: Duration = Duration::from_millis(500);
+const LIST_REMAINING_AFTER: Duration = Duration::from_millis(500);
 /// Maximum time until a signal stops this process. The kernel ignores that signal if no shell could continue
 /// the process.
 const STOP: Duration = Duration::from_millis(100);
@@ -34,7 +34,7 @@ struct Watch<'a> {
     /// The command itself has ended, but other processes that it started run.
     is_left: bool,
     /// When to name the remaining processes.
-    name_at: Option<Instant>,
+    list_remaining_at: Option<Instant>,
     /// All processes are stopped. They continue with this process, if the grant is still held.
     is_suspended: bool,
 }
@@ -58,8 +58,14 @@ pub(crate) async fn run(
     // released it.
     let mut sure_until = now() + valid_for();
     let supervised = SupervisedCommand::start(job, Deadline::new(sure_until, job.grace))?;
-    let mut watch =
-        Watch { job, supervised, is_interrupted: false, is_left: false, name_at: None, is_suspended: false };
+    let mut watch = Watch {
+        job,
+        supervised,
+        is_interrupted: false,
+        is_left: false,
+        list_remaining_at: None,
+        is_suspended: false,
+    };
     let mut status = Status::default();
     let mut lost = pin!(lost);
     let ended = loop {
@@ -71,7 +77,7 @@ pub(crate) async fn run(
             break Ending::Lost;
         }
         watch.supervised.link.send(Order::Until(Deadline::new(sure_until, job.grace)));
-        watch.go_on();
+        watch.run_deferred();
         tokio::select! {
             biased;
             () = &mut lost => break Ending::Lost,
@@ -103,11 +109,11 @@ pub(crate) async fn run(
 
 impl Watch<'_> {
     /// Does what had to wait until the grant was checked.
-    fn go_on(&mut self) {
+    fn run_deferred(&mut self) {
         if std::mem::take(&mut self.is_suspended) {
             self.supervised.descendants.signal(Signal::CONT);
         }
-        if self.name_at.take_if(|at| Instant::now() >= *at).is_some() {
+        if self.list_remaining_at.take_if(|at| Instant::now() >= *at).is_some() {
             let names =
                 self.supervised.descendants.names().unwrap_or_else(|| "/proc does not list them".into());
             if !names.is_empty() {
@@ -127,7 +133,7 @@ impl Watch<'_> {
         self.is_interrupted = true;
         if self.is_left {
             self.supervised.link.send(Order::Terminate);
-            self.name_at = Some(Instant::now() + NAME_AFTER);
+            self.list_remaining_at = Some(Instant::now() + LIST_REMAINING_AFTER);
         } else {
             self.supervised.signal_group(signal);
         }
@@ -136,7 +142,7 @@ impl Watch<'_> {
     /// Handles that the command itself has ended.
     fn left(&mut self) {
         self.is_left = true;
-        self.name_at = Some(Instant::now() + NAME_AFTER);
+        self.list_remaining_at = Some(Instant::now() + LIST_REMAINING_AFTER);
         if self.is_interrupted {
             // The processes of the group got the signal, and may be cleaning up. Another signal ends those
             // that continue.

@@ -18,7 +18,7 @@ pub(crate) struct Server {
 }
 
 /// Returns each server once, in the order of the answers.
-pub(crate) async fn once_each(answers: Vec<Answer>) -> Vec<Server> {
+pub(crate) async fn deduplicate(answers: Vec<Answer>) -> Vec<Server> {
     let members = newest_members(&answers).to_vec();
     let advertised = join_all(answers.iter().map(|answer| advertised_address(answer, &members))).await;
     let direct = BTreeSet::from_iter(advertised.iter().cloned());
@@ -151,7 +151,7 @@ mod tests {
             (vec![reached("127.0.0.1:1", 1), copy], "127.0.0.1:1 copy:1"),
             (vec![silent("a:1"), silent("b:1")], "a:1 b:1"),
         ] {
-            let shown = once_each(answers).await.into_iter().map(|server| server.answer.address);
+            let shown = deduplicate(answers).await.into_iter().map(|server| server.answer.address);
             assert_eq!(Vec::from_iter(shown).join(" "), expected);
         }
     }

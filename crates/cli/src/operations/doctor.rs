@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::args;
 use crate::exit::{Exit, Result, print_report};
 use crate::output::clients::{elapsed, participant_json};
-use crate::output::sizes::{bytes_in_words, size_json};
+use crate::output::sizes::{format_bytes, size_json};
 use crate::output::table::{Table, or_dash};
 
 /// Exit code after a warning.
@@ -102,7 +102,7 @@ fn overview(report: &Report) -> Vec<String> {
     let mut servers =
         Table::new(["server", "address", "role", "ready", "version", "state", "memory", "disk free"]);
     for server in &report.servers {
-        let bytes = |gauge| or_dash(server.gauges.get(gauge).map(|bytes| bytes_in_words(*bytes)));
+        let bytes = |gauge| or_dash(server.gauges.get(gauge).map(|bytes| format_bytes(*bytes)));
         let version = server.setup.as_ref().map(|setup| setup.version.as_str());
         let version = version.or(server.is_earlier_release.then_some("earlier"));
         servers.mixed_row(&[
@@ -122,7 +122,7 @@ fn overview(report: &Report) -> Vec<String> {
             &resource.path,
             &resource.kind,
             &resource.entries,
-            &bytes_in_words(resource.bytes),
+            &format_bytes(resource.bytes),
         ]);
     }
     let mut sessions = Table::new(["busiest sessions", "requests/s", "client"]);

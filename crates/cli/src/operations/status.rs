@@ -17,7 +17,7 @@ use tokio::task::JoinSet;
 
 use crate::args::ClusterQuery;
 use crate::exit::{Exit, Result, bail, denial, failure, print_report};
-use crate::operations::answers::{Server, check_for, once_each, remedy};
+use crate::operations::answers::{Server, check_for, deduplicate, remedy};
 use crate::output::table::{Table, or_dash};
 use crate::output::text::message;
 
@@ -44,7 +44,7 @@ pub(crate) async fn run(ClusterQuery { cluster, json }: &ClusterQuery) -> Result
         None => cluster_name(direct, &answers, cluster.timeout).await,
     };
     let notice = different_clusters(&cluster.cluster, &answers).map(|different| different.to_string());
-    let merged = once_each(answers).await;
+    let merged = deduplicate(answers).await;
     let answers = Vec::from_iter(merged.iter().map(|server| server.answer.clone()));
     let mut counters = BTreeMap::new();
     for Answer { address, .. } in answers.iter().filter(|answer| answer.status.is_ok()) {
@@ -99,11 +99,11 @@ async fn cluster_name(transport: Arc<dyn Transport>, answers: &[Answer], within:
 
 /// Returns the version among a server's named counters. Servers before 0.1.3 tell none.
 fn version(counters: &[(String, u64)]) -> Option<String> {
-    counters.iter().find(|(name, _)| name == "version_number").map(|(_, number)| version_in_words(*number))
+    counters.iter().find(|(name, _)| name == "version_number").map(|(_, number)| format_version(*number))
 }
 
 /// Returns the version for a number such as 1003.
-pub(crate) fn version_in_words(number: u64) -> String {
+pub(crate) fn format_version(number: u64) -> String {
     format!("{}.{}.{}", number / 1_000_000, number / 1_000 % 1_000, number % 1_000)
 }
 

@@ -21,7 +21,7 @@ use crate::job;
 use crate::legacy;
 use crate::output::stderr;
 use crate::output::text::{WithData, field, or_unreadable};
-use crate::resources::holders::{Participants, announced, holders_in_words};
+use crate::resources::holders::{Participants, announced, describe_holders};
 use crate::resources::values::typed;
 use crate::signals::{Signals, unless_interrupted};
 
@@ -102,7 +102,7 @@ async fn granted<G>(
         _ => String::new(),
     };
     let advice = format!("see `atomix {kind} status {path}`, or wait longer");
-    let holders = holders_in_words(atomix, path).await.map(|words| format!(": {words}")).unwrap_or_default();
+    let holders = describe_holders(atomix, path).await.map(|words| format!(": {words}")).unwrap_or_default();
     bail!("{path} is held by another client{waited}{holders}; {advice}")
 }
 
@@ -180,7 +180,7 @@ pub(crate) async fn run_election(args: Election) -> Result<u8> {
     match args {
         Election::Run { at, data, json, job } => {
             let data = data.map(|data| typed(&data, json)).transpose()?;
-            stand(&at, data.as_ref(), &job).await
+            campaign(&at, data.as_ref(), &job).await
         }
         Election::Status(StatusQuery { look: ResourceQuery { at, json }, long }) => {
             let (found, named) = at.status(inspect_election).await?;
@@ -206,7 +206,7 @@ async fn inspect_election(
 }
 
 /// Runs the command while this process leads. Stands for election again after a lost leadership or session.
-async fn stand(at: &At, data: Option<&Any>, job: &args::Job) -> Result<u8> {
+async fn campaign(at: &At, data: Option<&Any>, job: &args::Job) -> Result<u8> {
     let mut signals = Signals::to_pass_on(at.cluster.exit_with_stdin)?;
     let mut has_connected = false;
     loop {

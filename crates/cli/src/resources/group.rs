@@ -17,7 +17,7 @@ use crate::resources::values::typed;
 
 /// A membership does not expire while its client recovers. It ends only if it is removed, or if another
 /// process joins with the same id.
-const FOR_GOOD: Duration = Duration::from_secs(365 * 24 * 3_600);
+const UNLIMITED_VALIDITY: Duration = Duration::from_secs(365 * 24 * 3_600);
 
 type AnyGroup = DistributedMembershipGroup<Any>;
 
@@ -28,7 +28,7 @@ impl Grant for AnyGroup {
         "another process joined as the same member, or the member was removed or lost its permissions";
 
     fn valid_for(&self) -> Duration {
-        FOR_GOOD
+        UNLIMITED_VALIDITY
     }
 
     fn lost(&self) -> impl Future<Output = ()> {

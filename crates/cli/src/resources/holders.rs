@@ -125,7 +125,7 @@ impl At {
 #[derive(Clone, Copy)]
 pub(crate) enum Awaited {
     /// Its turn among the waiters of a resource.
-    Turn,
+    Grant,
     /// The acknowledgements of the resource's watchers.
     Watchers,
     /// The release of the resource by all its holders.
@@ -164,26 +164,27 @@ impl Awaited {
     /// Returns `None` if the cluster knows of no such wait.
     async fn describe(self, atomix: &Atomix, path: &str) -> Result<Option<String>, Error> {
         let (what, others) = match self {
-            Awaited::Turn => {
+            Awaited::Grant => {
                 let Some(Wait { request, ahead, .. }) = atomix.wait_at(path).await? else { return Ok(None) };
                 let what = if request.detail.is_empty() { "its turn" } else { &request.detail };
                 let line = format!("waiting for {what} at {path}");
                 return Ok(Some(if ahead.is_empty() {
                     line
                 } else {
-                    format!("{line}: {}", in_words(&ahead))
+                    format!("{line}: {}", describe_participants(&ahead))
                 }));
             }
             Awaited::Watchers => ("the watchers", atomix.late_watchers(path).await?),
             Awaited::Release => ("the release", holders(atomix, path).await?),
         };
-        Ok((!others.is_empty()).then(|| format!("waiting for {what} of {path}: {}", in_words(&others))))
+        Ok((!others.is_empty())
+            .then(|| format!("waiting for {what} of {path}: {}", describe_participants(&others))))
     }
 }
 
 /// Runs a request that may wait for its turn at a path. If it does, says once for which clients.
 pub(crate) async fn announced<T>(atomix: &Atomix, path: &str, request: impl Future<Output = T>) -> T {
-    Awaited::Turn.announced(atomix, path, request).await
+    Awaited::Grant.announced(atomix, path, request).await
 }
 
 async fn holders(atomix: &Atomix, path: &str) -> Result<Vec<Participant>, Error> {
@@ -193,12 +194,12 @@ async fn holders(atomix: &Atomix, path: &str) -> Result<Vec<Participant>, Error>
 }
 
 /// Returns the holders of a resource in words, if the cluster names them at once.
-pub(crate) async fn holders_in_words(atomix: &Atomix, path: &str) -> Option<String> {
+pub(crate) async fn describe_holders(atomix: &Atomix, path: &str) -> Option<String> {
     let found = timeout(session::CLOSE_TIMEOUT, holders(atomix, path)).await.ok()?.ok()?;
-    (!found.is_empty()).then(|| in_words(&found))
+    (!found.is_empty()).then(|| describe_participants(&found))
 }
 
-fn in_words(participants: &[Participant]) -> String {
+fn describe_participants(participants: &[Participant]) -> String {
     let sentence = |participant: &Participant| {
         let Participant { client, duration, .. } = participant;
         let time = if *duration == Elapsed::default() {

@@ -13,7 +13,7 @@ use crate::output::text::name;
 use crate::resources::holders::Awaited;
 
 /// Resources of a folder that are deleted at once.
-const DELETIONS_AT_ONCE: usize = 32;
+const CONCURRENT_DELETIONS: usize = 32;
 
 /// Runs `atomix delete`.
 pub(crate) async fn delete(At { path, cluster }: &At, force: bool) -> Result {
@@ -43,7 +43,7 @@ pub(crate) async fn delete_folder(At { path, cluster }: &At, force: bool) -> Res
         ensure(!all.is_empty(), nothing_at(path))?;
         let deletions =
             stream::iter(&all).map(|listed| delete_one(atomix, &listed.path, force, cluster.timeout));
-        let failures = deletions.buffered(DELETIONS_AT_ONCE).filter_map(async |deleted| deleted.err());
+        let failures = deletions.buffered(CONCURRENT_DELETIONS).filter_map(async |deleted| deleted.err());
         let failures: Vec<Failure> = failures.collect().await;
         let Some(first) = failures.first() else { return Ok(()) };
         let is_unchanged =

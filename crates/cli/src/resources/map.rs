@@ -9,7 +9,7 @@ use crate::args::{KeyAt, Map, ResourceQuery};
 use crate::exit::{self, Result, ensure, say};
 use crate::output::text::{excerpt, field, listed_value, name, shown};
 use crate::resources::hints::{may_be_mistyped, warn_of_lookalike, warn_of_zero_ttl, with_lookalike};
-use crate::resources::values::{print_values, raw, read, refuse_twin, typed};
+use crate::resources::values::{print_values, raw, read, reject_lookalike, typed};
 
 /// Words for messages of a watch.
 pub(crate) const WATCH: [&str; 2] = ["watching", "watch again with --current"];
@@ -24,7 +24,7 @@ pub(crate) async fn run(args: Map) -> Result {
             let value = read(value.as_deref(), file.as_deref(), json)?;
             warn_of_zero_ttl(ttl);
             let put = async |map: AnyMap| {
-                refuse_twin(&at.path, &key, json, |key| map.contains_key(key)).await?;
+                reject_lookalike(&at.path, &key, json, |key| map.contains_key(key)).await?;
                 if may_be_mistyped(&key) {
                     warn_of_lookalike(&at.path, Lookalike::in_map(&map, &key).await, "--json");
                 }

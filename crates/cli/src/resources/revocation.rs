@@ -14,7 +14,7 @@ use crate::output::clients::{client_json, json_line};
 use crate::output::durations::rough;
 use crate::output::stderr;
 use crate::output::text::name;
-use crate::resources::holders::holders_in_words;
+use crate::resources::holders::describe_holders;
 use crate::resources::tasks::forms::milliseconds;
 
 /// Time after which the command says why it waits. Most holders let go sooner.
@@ -25,7 +25,7 @@ pub(crate) async fn revoke(args: &Revoke) -> Result {
     let At { path, cluster } = &args.at;
     let shown = name(path);
     session::with(cluster, async |atomix| {
-        let holders = async || holders_in_words(atomix, path).await.map(|words| format!(": {words}"));
+        let holders = async || describe_holders(atomix, path).await.map(|words| format!(": {words}"));
         let handover = match atomix.revoke(path, revocation_of(args)).await? {
             Revoked::Begun(handover) => handover,
             Revoked::OtherHolder => {

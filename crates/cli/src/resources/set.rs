@@ -9,7 +9,7 @@ use crate::exit::{Result, ensure, say};
 use crate::output::text::{change_line, name, shown};
 use crate::resources::hints::{may_be_mistyped, warn_of_lookalike, warn_of_zero_ttl, with_lookalike};
 use crate::resources::map;
-use crate::resources::values::{print_values, refuse_twin, typed};
+use crate::resources::values::{print_values, reject_lookalike, typed};
 
 type AnySet = DistributedSet<Any>;
 type AnyMultiMap = DistributedMultiMap<Any, Any>;
@@ -21,7 +21,7 @@ pub(crate) async fn run(args: Set) -> Result {
             let value = typed(&value, json)?;
             warn_of_zero_ttl(ttl);
             let add = async |set: AnySet| {
-                refuse_twin(&at.path, &value, json, |value| set.contains(value)).await?;
+                reject_lookalike(&at.path, &value, json, |value| set.contains(value)).await?;
                 if may_be_mistyped(&value) {
                     warn_of_lookalike(&at.path, Lookalike::in_set(&set, &value).await, "--json");
                 }
@@ -79,8 +79,8 @@ pub(crate) async fn run_multimap(args: MultiMap) -> Result {
             let value = typed(&value, json)?;
             warn_of_zero_ttl(ttl);
             let put = async |map: AnyMultiMap| {
-                refuse_twin(&at.path, &key, json, |key| map.contains_key(key)).await?;
-                refuse_twin(&at.path, &value, json, |value| map.contains(&key, value)).await?;
+                reject_lookalike(&at.path, &key, json, |key| map.contains_key(key)).await?;
+                reject_lookalike(&at.path, &value, json, |value| map.contains(&key, value)).await?;
                 if may_be_mistyped(&key) || may_be_mistyped(&value) {
                     let other = Lookalike::in_multimap(&map, &key, Some(&value)).await;
                     warn_of_lookalike(&at.path, other, "--json");

@@ -44,7 +44,7 @@ pub(crate) fn typed(text: &str, is_json: bool) -> Result<Any> {
 }
 
 /// Refuses a new key or element of implicit type, if the collection has what it spells in JSON.
-pub(crate) async fn refuse_twin<F>(
+pub(crate) async fn reject_lookalike<F>(
     path: &str,
     key: &Any,
     is_json: bool,

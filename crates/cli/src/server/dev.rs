@@ -18,7 +18,7 @@ use crate::server::config::check_data_dir_flag;
 use crate::server::logging::Log;
 use crate::server::reload::ReloadSignals;
 use crate::server::serve::allow_many_files;
-use crate::signals::{ENDINGS, Signals};
+use crate::signals::{SHUTDOWN_SIGNALS, Signals};
 
 /// The address of the HTTP API, unless it is taken.
 const HTTP: &str = "127.0.0.1:8700";
@@ -34,7 +34,7 @@ pub(crate) async fn run(args: Dev, register: impl FnOnce(Registry) -> Registry) 
         false,
     );
     allow_many_files();
-    let mut signals = Signals::to(ENDINGS)?;
+    let mut signals = Signals::to(SHUTDOWN_SIGNALS)?;
     let health = Health::new();
     let admin = args.admin.as_deref().map(|address| Admin::start(address, &health)).transpose()?;
     let listener = args.http.as_deref().map(bind).transpose()?;

@@ -28,7 +28,7 @@ use crate::exit::{Result, bail, denial, failure, note, write};
 use crate::operations::backup;
 
 /// The kinds whose state belongs to sessions. Programs create it again when they connect.
-const OF_SESSIONS: [&str; 8] =
+const SESSION_BOUND_KINDS: [&str; 8] =
     ["lock", "std/lock", "std/election", "std/barrier", "std/group", "std/topic", "std/bus", "std/ids"];
 /// Version of the states that this program reads.
 const STATE_VERSION: u16 = 1;
@@ -181,7 +181,7 @@ fn records(kind: Kind, source: u64, mut state: Stored, now: ClusterTime) -> Resu
 fn name_skipped(resources: &[StoredResource], allows_incomplete: bool) -> Result {
     let skipped = resources.iter().filter(|resource| exportable(resource).is_none());
     let (of_sessions, lasting): (Vec<_>, Vec<_>) =
-        skipped.partition(|resource| OF_SESSIONS.contains(&resource.kind.as_str()));
+        skipped.partition(|resource| SESSION_BOUND_KINDS.contains(&resource.kind.as_str()));
     let names = |all: &[&StoredResource]| {
         let names = Vec::from_iter(
             all.iter().take(MAX_NAMED_RESOURCES).map(|it| format!("{} ({})", it.path, short_name(&it.kind))),

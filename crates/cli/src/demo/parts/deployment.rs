@@ -13,7 +13,7 @@ use crate::demo::writer::{Outcome, longest_pause, record, split};
 use crate::exit::Result;
 
 /// Acknowledgements between two steps.
-const STRETCH: usize = 10;
+const WRITES_PER_PHASE: usize = 10;
 /// Time after its start in which a server can't be elected.
 const ELECTION_TIMEOUT: Duration = Duration::from_millis(300);
 
@@ -28,7 +28,7 @@ pub(super) async fn run(stage: &mut Stage) -> Result {
     writer.running.spawn(write(writer.log.clone(), count.clone()));
     let old = 0..stage.cluster.size();
     for server in old.clone() {
-        writer.more(STRETCH).await?;
+        writer.more(WRITES_PER_PHASE).await?;
         stop(stage, server).await?;
         start(stage, server).await?;
         // A leader with a fixed role stops at once, even if its successor can't be elected yet.
@@ -39,7 +39,7 @@ pub(super) async fn run(stage: &mut Stage) -> Result {
         let new = stage.cluster.size();
         start(stage, new).await?;
         stop(stage, server).await?;
-        writer.more(STRETCH).await?;
+        writer.more(WRITES_PER_PHASE).await?;
         stage.step(&format!(
             "started server {} with an empty disk, and stopped server {}",
             new + 1,

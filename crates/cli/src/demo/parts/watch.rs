@@ -17,7 +17,7 @@ const WATCHED: &str = "/demo/watched";
 /// Its key.
 const KEY: &str = "number";
 /// Acknowledgements before the leader is killed, before it is restarted, and before the end.
-const STRETCH: usize = 250;
+const WRITES_PER_PHASE: usize = 250;
 /// Value of the key when the watch begins.
 const BEGIN: u64 = 0;
 
@@ -37,9 +37,9 @@ pub(super) async fn run(stage: &mut Stage) -> Result {
     stage.step("a client watches the map");
     let mut writer = Tasks::new();
     writer.running.spawn(write(writer.log.clone(), writing.map(WATCHED).await?));
-    writer.more(STRETCH).await?;
-    let kill = writer.kill_leader(stage, STRETCH).await?;
-    writer.more(STRETCH).await?;
+    writer.more(WRITES_PER_PHASE).await?;
+    let kill = writer.kill_leader(stage, WRITES_PER_PHASE).await?;
+    writer.more(WRITES_PER_PHASE).await?;
     let writes = writer.finish().await?;
     session::close(&writing, WAIT).await;
     // The watch ends with this change, behind all others.
@@ -51,13 +51,13 @@ pub(super) async fn run(stage: &mut Stage) -> Result {
     let pause = longest_pause(&times, kill.at..);
     let measured = pause.map_or("none".into(), |pause| format!("longest pause {}", milliseconds(pause)));
     stage.check("the watcher kept receiving changes after the kill", &measured, pause.is_some());
-    let Comparison { acknowledged, unknown, missing, repeated, disordered, strange } =
+    let Comparison { acknowledged, unknown, missing, repeated, disordered, unexpected } =
         Comparison::of(&writes, &seen);
     let measured = format!(
-        "{} of {acknowledged}, {unknown} unacknowledged, {strange} unexpected",
+        "{} of {acknowledged}, {unknown} unacknowledged, {unexpected} unexpected",
         acknowledged - missing
     );
-    let held = missing == 0 && strange == 0 && acknowledged > 0;
+    let held = missing == 0 && unexpected == 0 && acknowledged > 0;
     stage.check("the watcher saw every acknowledged change", &measured, held);
     let measured = format!("{repeated} repeated, {disordered} out of order");
     stage.check("each change arrived exactly once and in order", &measured, repeated == 0 && disordered == 0);
@@ -95,7 +95,7 @@ struct Comparison {
     /// Changes that do not follow the previous one in number, version or old value.
     disordered: usize,
     /// Seen, and never written.
-    strange: usize,
+    unexpected: usize,
 }
 
 impl Comparison {
@@ -107,7 +107,7 @@ impl Comparison {
         let mut distinct = BTreeSet::new();
         for change in seen {
             let MapChange::Updated { key, old, new } = change else {
-                counts.strange += 1;
+                counts.unexpected += 1;
                 continue;
             };
             let follows =
@@ -120,7 +120,7 @@ impl Comparison {
             }
             let is_written = acknowledged.contains(&new.value) || unknown.contains(&new.value);
             if !is_written {
-                counts.strange += 1;
+                counts.unexpected += 1;
             }
             number = new.value;
             version = Some(new.version);
@@ -156,7 +156,7 @@ mod tests {
     }
 
     const RIGHT: Comparison =
-        Comparison { acknowledged: 3, unknown: 1, missing: 0, repeated: 0, disordered: 0, strange: 0 };
+        Comparison { acknowledged: 3, unknown: 1, missing: 0, repeated: 0, disordered: 0, unexpected: 0 };
 
     #[test]
     fn an_unknown_write_may_be_seen_or_not() {
@@ -170,7 +170,7 @@ mod tests {
         check(&seen(&[1, 4]), Comparison { missing: 1, ..RIGHT });
         check(&seen(&[1, 2, 2, 4]), Comparison { repeated: 1, disordered: 1, ..RIGHT });
         check(&seen(&[2, 1, 4]), Comparison { disordered: 1, ..RIGHT });
-        check(&seen(&[1, 2, 4, 9]), Comparison { strange: 1, ..RIGHT });
+        check(&seen(&[1, 2, 4, 9]), Comparison { unexpected: 1, ..RIGHT });
         let mut versions = seen(&[1, 2, 4]);
         let MapChange::Updated { new: first, .. } = versions[0].clone() else { unreachable!() };
         let MapChange::Updated { new, .. } = &mut versions[1] else { unreachable!() };

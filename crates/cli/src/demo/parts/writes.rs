@@ -20,7 +20,7 @@ const ADDITIONS: &str = "/demo/additions";
 /// Commands that the writer keeps in flight.
 const OUTSTANDING: usize = 64;
 /// Acknowledgements before a leader is killed, and again before it is restarted.
-const STRETCH: usize = 300;
+const WRITES_PER_PHASE: usize = 300;
 /// The leader is killed until a repeated command is answered from the table of replies, but at most this many
 /// times.
 const ROUNDS: usize = 20;
@@ -98,12 +98,12 @@ async fn leader_killed(stage: &mut Stage) -> Result<Vec<Outcome<Write>>> {
     for task in 0..OUTSTANDING {
         writer.running.spawn(write(writer.log.clone(), keys.clone(), additions.clone(), task));
     }
-    writer.more(STRETCH).await?;
+    writer.more(WRITES_PER_PHASE).await?;
     let [acknowledged, _] = split(&writer.log.borrow()).map(Iterator::count);
     stage.step(&format!("a writer has {OUTSTANDING} commands in flight; {acknowledged} acknowledged"));
     let mut kills: Vec<Kill> = Vec::new();
     while kills.len() < ROUNDS && kills.iter().all(|kill| kill.from_table == 0) {
-        kills.push(writer.kill_leader(stage, STRETCH).await?);
+        kills.push(writer.kill_leader(stage, WRITES_PER_PHASE).await?);
     }
     let writes = writer.finish().await?;
     let retries = atomix.retries();

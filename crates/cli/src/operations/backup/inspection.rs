@@ -9,15 +9,15 @@ use atomix::resource::Registry;
 use jiff::Timestamp;
 use serde_json::json;
 
-use super::{STANDARD, check, name_of, unknown};
+use super::{STDIO_NAME, check, name_of, unknown};
 use crate::args::Backup;
 use crate::exit::{Result, print_report};
-use crate::output::sizes::{bytes_in_words, size_json, size_table};
+use crate::output::sizes::{format_bytes, size_json, size_table};
 
 pub(super) fn run(backup: &Path, args: &Backup, register: impl FnOnce(Registry) -> Registry) -> Result {
     // A second reading would wait at a pipe.
-    let file = Some(backup).filter(|file| file.as_os_str() != STANDARD && file.is_file());
-    let modified = file.and_then(|file| in_words(file.metadata().ok()?.modified().ok()?));
+    let file = Some(backup).filter(|file| file.as_os_str() != STDIO_NAME && file.is_file());
+    let modified = file.and_then(|file| format_time(file.metadata().ok()?.modified().ok()?));
     let describe = |time: &Option<String>| match (time, &modified) {
         (Some(time), _) => time.clone(),
         (None, Some(modified)) => format!("not recorded; the file was last modified at {modified}"),
@@ -25,12 +25,12 @@ pub(super) fn run(backup: &Path, args: &Backup, register: impl FnOnce(Registry) 
     };
     match check(backup, args.allow_unknown_kinds, register)? {
         Checked::Restorable(summary) => {
-            let time = summary.time().and_then(in_words);
+            let time = summary.time().and_then(format_time);
             let (cluster, index, version) = (summary.cluster(), summary.index(), summary.version());
             let text = format!(
                 "time:    {}\ncluster: {cluster}, through entry {index}\nversion: Atomix {version} or later can restore it\nsize:    {}\n\n{}",
                 describe(&time),
-                bytes_in_words(summary.state_bytes()),
+                format_bytes(summary.state_bytes()),
                 size_table(summary.resources())
             );
             let json = json!({
@@ -44,7 +44,7 @@ pub(super) fn run(backup: &Path, args: &Backup, register: impl FnOnce(Registry) 
             print_report(args.json, json, text);
         }
         Checked::UnknownKinds(kinds) => {
-            let time = file.and_then(|file| in_words(Header::read(File::open(file).ok()?).ok()?.time()?));
+            let time = file.and_then(|file| format_time(Header::read(File::open(file).ok()?).ok()?.time()?));
             let text = format!("time: {}\n{}\n", describe(&time), unknown(&name_of(backup), &kinds));
             print_report(args.json, json!({ "time": time, "unknown_kinds": kinds }), text);
         }
@@ -52,6 +52,6 @@ pub(super) fn run(backup: &Path, args: &Backup, register: impl FnOnce(Registry) 
     Ok(())
 }
 
-fn in_words(time: SystemTime) -> Option<String> {
+fn format_time(time: SystemTime) -> Option<String> {
     Some(format!("{:.0}", Timestamp::try_from(time).ok()?))
 }

@@ -23,7 +23,7 @@ use crate::server::storages::Storages;
 use crate::signals;
 
 /// The name of standard input or standard output.
-const STANDARD: &str = "-";
+const STDIO_NAME: &str = "-";
 /// The word before a backup to check. Without such a backup, it is the name of the file to write.
 const VERIFY: &str = "verify";
 /// The same for a backup to describe.
@@ -196,15 +196,15 @@ pub(crate) fn restore(
 }
 
 fn is_directory(source: &Path) -> bool {
-    source.as_os_str() != STANDARD && source.is_dir()
+    source.as_os_str() != STDIO_NAME && source.is_dir()
 }
 
 fn name_of(backup: &Path) -> String {
-    if backup.as_os_str() == STANDARD { "standard input".into() } else { backup.display().to_string() }
+    if backup.as_os_str() == STDIO_NAME { "standard input".into() } else { backup.display().to_string() }
 }
 
 pub(crate) fn open(backup: &Path) -> Result<Box<dyn Read>> {
-    if backup.as_os_str() != STANDARD {
+    if backup.as_os_str() != STDIO_NAME {
         return Ok(Box::new(File::open(backup).map_err(|error| refused(backup, error.into()))?));
     }
     if io::stdin().is_terminal() {

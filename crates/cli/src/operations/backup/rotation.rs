@@ -41,7 +41,7 @@ pub(super) async fn run(
             directory.display()
         );
     }
-    let _turn = wait_for_turn(directory).await?;
+    let _turn = lock_directory(directory).await?;
     let unverified = directory.join(UNVERIFIED);
     let begin = Timestamp::now();
     let saved = session::with(&args.cluster, async |atomix| {
@@ -74,7 +74,7 @@ async fn save(atomix: &Atomix, directory: &Path, keep: NonZeroUsize) -> Result<(
     let unverified = directory.join(UNVERIFIED);
     let mut saved = atomix.save_unreported(&unverified).await;
     if saved.as_ref().is_err_and(is_disk_full)
-        && let Some(ours) = present_header(atomix).await
+        && let Some(ours) = current_header(atomix).await
         && remove_older(directory, None, &ours, keep)? > 0
     {
         saved = atomix.save_unreported(&unverified).await;
@@ -83,7 +83,7 @@ async fn save(atomix: &Atomix, directory: &Path, keep: NonZeroUsize) -> Result<(
 }
 
 /// Returns the header that a new backup would have, without using the disk.
-async fn present_header(atomix: &Atomix) -> Option<Header> {
+async fn current_header(atomix: &Atomix) -> Option<Header> {
     let (reader, writer) = io::pipe().ok()?;
     let header = tokio::task::spawn_blocking(move || Header::read(reader));
     // The reader closes the pipe after the header, which ends the transfer with an error.
@@ -92,7 +92,7 @@ async fn present_header(atomix: &Atomix) -> Option<Header> {
 }
 
 /// Locks the directory until the result is dropped, because runs share the name of the unverified file.
-async fn wait_for_turn(directory: &Path) -> Result<File> {
+async fn lock_directory(directory: &Path) -> Result<File> {
     let lock = File::open(directory)?;
     let begin = Instant::now();
     // A file system without locks gives another error, and its runs go on.

@@ -15,7 +15,7 @@ use tokio::io::Interest;
 use tokio::net::unix::pipe::Sender;
 use tokio::time::{sleep, timeout};
 
-use super::STANDARD;
+use super::STDIO_NAME;
 use crate::args::Cluster;
 use crate::client::session;
 use crate::client::session::POLL;
@@ -31,7 +31,7 @@ impl Stream {
         let of_output = output.metadata()?;
         let of_target = target.metadata().ok();
         let is_output = of_target.as_ref().is_some_and(|found| is_same(found, &of_output));
-        if target.as_os_str() == STANDARD || is_output {
+        if target.as_os_str() == STDIO_NAME || is_output {
             check_output(&output, &of_output)?;
             Ok(Some(Stream(output)))
         } else if of_target.is_some_and(|found| found.file_type().is_fifo()) {

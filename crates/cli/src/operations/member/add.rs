@@ -24,7 +24,7 @@ struct Goal {
 /// Runs the command. Returns the final configuration.
 pub(super) async fn run(mut operator: Operator, args: &MemberAdd) -> Result<Configuration> {
     let new = newcomer(&args.server, &operator).await?;
-    let view = operator.led_view().await?;
+    let view = operator.view_with_leader().await?;
     fits(&args.server, &new, &view)?;
     operator.check_version(&args.server, &view).await?;
     let with_log = if args.learner { MemberKind::Learner } else { MemberKind::Voter };

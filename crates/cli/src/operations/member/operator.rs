@@ -111,7 +111,7 @@ impl Operator {
         if let (Some(version), Some(needed)) = numbers
             && version < needed
         {
-            let needed = status::version_in_words(needed);
+            let needed = status::format_version(needed);
             bail!(
                 "the cluster uses features of Atomix {needed}; start {address} with that version or a newer \
                  one"
@@ -165,7 +165,7 @@ impl Operator {
     }
 
     /// As [`Operator::view`], but fails without a leader. The answers of other servers may be out of date.
-    pub(super) async fn led_view(&mut self) -> Result<View> {
+    pub(super) async fn view_with_leader(&mut self) -> Result<View> {
         let view = self.view().await?;
         if view.leader().is_none() {
             let tried = self.addresses.join(", ");

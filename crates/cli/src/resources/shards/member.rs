@@ -102,7 +102,7 @@ async fn open(atomix: &Atomix, ShardRun { at, layout, .. }: &ShardRun) -> Result
 #[derive(Default)]
 struct StartState {
     /// One command starts at a time. Between two starts, those that run learn their next deadline.
-    turn: Mutex<()>,
+    start_lock: Mutex<()>,
     /// Whether a command is known to have started. After that, a failed start may pass.
     has_worked: AtomicBool,
     /// Tells that the command can't be started at all.
@@ -111,7 +111,7 @@ struct StartState {
 
 /// Runs the command for one shard, until it ends or must stop.
 async fn run_command(args: &ShardRun, grace: Duration, shard: &Shard, starts: &StartState) -> HandlerResult {
-    let turn = starts.turn.lock().await;
+    let turn = starts.start_lock.lock().await;
     yield_now().await;
     drop(turn);
     if shard.is_stopping() {

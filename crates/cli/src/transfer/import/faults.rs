@@ -22,7 +22,7 @@ pub(super) fn explain(text: &str, error: &Error) -> String {
     let Some(Value::String(kind)) = fields.get("type") else {
         return format!("the line needs a `type` field that holds a string, as in {EXAMPLE}");
     };
-    let words = words_of(error);
+    let words = message_of(error);
     if let Some(name) = words.strip_prefix(MISSING) {
         return format!("this `{kind}` is missing the field {name}; add it");
     }
@@ -33,14 +33,14 @@ pub(super) fn explain(text: &str, error: &Error) -> String {
     let wrong = fields.get_key_value("type").into_iter().chain(&fields).find_map(|(name, value)| {
         let mut alone = json!({ "type": kind });
         alone[name.as_str()] = value.clone();
-        let words = words_of(&serde_json::from_value::<Line>(alone).err()?);
+        let words = message_of(&serde_json::from_value::<Line>(alone).err()?);
         (!words.starts_with(MISSING)).then(|| of_field(name, value, &words))
     });
     wrong.unwrap_or(words)
 }
 
 /// Returns the text of an error without its position, which counts from the beginning of the line.
-fn words_of(error: &Error) -> String {
+fn message_of(error: &Error) -> String {
     let position = format!(" at line {} column {}", error.line(), error.column());
     error.to_string().trim_end_matches(position.as_str()).to_owned()
 }
@@ -50,7 +50,7 @@ fn of_syntax(error: &Error) -> String {
         return "this JSON object is incomplete; check that the file isn't truncated, and put each object on \
             one line with `jq -c`".into();
     }
-    let remedy = match words_of(error).as_str() {
+    let remedy = match message_of(error).as_str() {
         "trailing characters" => "put each object on its own line, with no comma after it",
         "trailing comma" => "remove the comma before the bracket",
         "number out of range" => "write a smaller number, or put it in quotes",

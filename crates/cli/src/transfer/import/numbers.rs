@@ -18,7 +18,7 @@ use crate::transfer::progress;
 
 /// Maximum number of no-ops that one import logs. They take some minutes.
 const MAX_NO_OPS: u64 = 20_000_000;
-const NO_OPS_AT_ONCE: u64 = 1_000;
+const NO_OPS_PER_BATCH: u64 = 1_000;
 /// Pause after the client has exceeded its rate limit.
 const PAUSE: Duration = Duration::from_millis(100);
 /// The kinds that hand out fencing tokens or ids as their main work.
@@ -140,7 +140,7 @@ pub(super) async fn raise(session: &Arc<dyn Session>, input: &Input, goal: u64) 
     let bar = progress::step("raising IDs and tokens", Some(total));
     let mut left = total;
     while left > 0 {
-        let sent = Vec::from_iter((0..left.min(NO_OPS_AT_ONCE)).map(|_| no_op(session, input.any_path())));
+        let sent = Vec::from_iter((0..left.min(NO_OPS_PER_BATCH)).map(|_| no_op(session, input.any_path())));
         let mut is_too_fast = false;
         for logged in sent {
             match logged.await {

@@ -17,7 +17,7 @@ use crate::transfer::progress;
 use crate::transfer::record::{Kind, Record};
 
 /// Resources that are imported at once. Many small ones then share their syncs.
-const RESOURCES_AT_ONCE: usize = 16;
+const CONCURRENT_RESOURCES: usize = 16;
 /// Records of a batch. It also ends at [`BATCH_BYTES`].
 const BATCH_RECORDS: usize = 500;
 const BATCH_BYTES: usize = 512 << 10;
@@ -78,7 +78,7 @@ impl<'a> Pass<'a> {
             let named = |failure: Failure| Failure::new(failure.exit, format!("{path}: {}", failure.message));
             pass.visit(atomix).await.map_err(named)
         });
-        visits.buffered(RESOURCES_AT_ONCE).try_collect().await
+        visits.buffered(CONCURRENT_RESOURCES).try_collect().await
     }
 
     async fn visit(mut self, atomix: &Atomix) -> Result<Tally> {

@@ -66,7 +66,7 @@ pub(super) async fn import(pass: &mut Pass<'_>) -> Result {
     }
     if !pass.is_writing {
         let counts_tasks = summary.tasks > if progress.uses_origins { summary.origins } else { 0 };
-        pass.bar.suspend(|| tell_of_repeats(pass, imported, counts_tasks));
+        pass.bar.suspend(|| report_repeats(pass, imported, counts_tasks));
     }
     let taken = if has_others { taken_keys(pass, &queue).await? } else { 0 };
     pass.tally.same += imported;
@@ -79,7 +79,7 @@ pub(super) async fn import(pass: &mut Pass<'_>) -> Result {
     Ok(())
 }
 
-fn tell_of_repeats(pass: &Pass<'_>, imported: u64, counts_tasks: bool) {
+fn report_repeats(pass: &Pass<'_>, imported: u64, counts_tasks: bool) {
     let path = pass.path;
     if imported > 0 {
         note(&format!(

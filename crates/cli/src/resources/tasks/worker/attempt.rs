@@ -50,11 +50,11 @@ pub(super) enum End {
     },
     /// A signal has prevented a result, and the attempt does not count. Has the exit code, unless this
     /// process has ended the command.
-    GivenBack(Option<u8>),
+    Requeued(Option<u8>),
     /// The command can't be started, and the attempt does not count. Has the exit code of the supervisor.
     NotStarted(u8),
     /// No command can get the task. The attempt counts.
-    Unfit(Failure),
+    Undeliverable(Failure),
     Lost(Failure),
 }
 
@@ -86,15 +86,15 @@ impl<'a> Attempts<'a> {
         let id = task.attempt().id();
         let lost = |when: &str| End::Lost(failure!(LockLost, "task {id} of {path} was lost {when}"));
         let text = shown(&task, false);
-        if let Some(misfit) = misfit(&text, Some(task.attempt())) {
+        if let Some(misfit) = undeliverable_reason(&text, Some(task.attempt())) {
             self.report(task.fail(format!("the task {misfit}")), &shutdown).await;
             let advice = "if it isn't listed by `atomix tasks dead` and no other worker can run it, remove \
                 it with `atomix tasks cancel`";
-            return Ok(End::Unfit(failure!("task {id} of {path} {misfit}; {advice}")));
+            return Ok(End::Undeliverable(failure!("task {id} of {path} {misfit}; {advice}")));
         }
         if shutdown.has_begun() {
             self.report(task.give_back(), &shutdown).await;
-            return Ok(End::GivenBack(None));
+            return Ok(End::Requeued(None));
         }
         // The session may have expired unnoticed while this process was paused.
         if task.valid_for() <= self.grace {
@@ -172,7 +172,7 @@ impl<'a> Attempts<'a> {
             return End::Exited { code: code.unwrap_or(Exit::Interrupted as u8), error: Some(error.into()) };
         }
         self.report(task.give_back(), shutdown).await;
-        End::GivenBack(code)
+        End::Requeued(code)
     }
 
     /// Reports the result of a command that has exited.
@@ -263,7 +263,7 @@ impl<'a> Attempts<'a> {
 }
 
 /// Returns why no command can get a task.
-pub(super) fn misfit(text: &str, attempt: Option<&Attempt>) -> Option<String> {
+pub(super) fn undeliverable_reason(text: &str, attempt: Option<&Attempt>) -> Option<String> {
     if text.len() > TASK_BYTES || text.contains('\0') {
         return Some(format!(
             "does not fit into the ATOMIX_TASK environment variable: it has more than {TASK_BYTES} bytes or \

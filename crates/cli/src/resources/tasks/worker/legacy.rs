@@ -5,7 +5,7 @@ use atomix::Atomix;
 use atomix::collections::DistributedQueue;
 use atomix::resource::encoding::Any;
 
-use super::attempt::{Attempts, misfit, variables};
+use super::attempt::{Attempts, undeliverable_reason, variables};
 use crate::args::{Handler, WaitLimit};
 use crate::exit::{Result, bail};
 use crate::job::{self, Job};
@@ -36,7 +36,7 @@ pub(super) async fn run(
     };
     let Some(task) = signals.interrupt(take).await? else { bail!("{path} has no task") };
     let text = shown(&task, false);
-    if let Some(misfit) = misfit(&text, None) {
+    if let Some(misfit) = undeliverable_reason(&text, None) {
         task.fail().await?;
         let advice = "if it isn't listed by `atomix tasks dead` and no other worker can run it, stop all \
             workers and remove it with `atomix queue pop`, which deletes whichever task is first";

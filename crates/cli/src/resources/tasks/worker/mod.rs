@@ -65,9 +65,9 @@ pub(super) async fn run_one(
                 bail!(Interrupted, "interrupted; {result}")
             }
             End::Exited { code, .. } | End::NotStarted(code) => Ok(code),
-            End::GivenBack(Some(code)) if !shutdown.has_begun() => Ok(code),
-            End::GivenBack(_) => bail!(Interrupted, "interrupted; the task was returned to the queue"),
-            End::Unfit(failure) | End::Lost(failure) => Err(failure),
+            End::Requeued(Some(code)) if !shutdown.has_begun() => Ok(code),
+            End::Requeued(_) => bail!(Interrupted, "interrupted; the task was returned to the queue"),
+            End::Undeliverable(failure) | End::Lost(failure) => Err(failure),
         }
     };
     job::close(&atomix, at, result.await).await
@@ -196,11 +196,11 @@ impl Worker<'_> {
         let end = match self.attempts.make(task, self.shutdown.clone()).await? {
             End::Exited { error: None, .. } => return Ok(()),
             End::Exited { error: Some(error), .. } => error,
-            End::GivenBack(_) => "returned to the queue".into(),
+            End::Requeued(_) => "returned to the queue".into(),
             End::NotStarted(_) => {
                 bail!(Usage, "the command can't be started; task {id} was returned to the queue")
             }
-            End::Unfit(failure) => failure.message,
+            End::Undeliverable(failure) => failure.message,
             End::Lost(failure) => {
                 let mut lost = self.lost.borrow_mut();
                 // Only the last ones can have been lost with the session.
