@@ -1,17 +1,20 @@
-//! An ordered map for keys that mostly come in ascending order and leave in that order too, as the numbers and
-//! deadlines of calls do. Then each operation takes constant time, and allocates nothing.
+//! An ordered map for keys that are mostly inserted and removed in ascending order, such as the numbers and
+//! deadlines of calls.
+//!
+//! The map is a sorted `VecDeque`. Under this access pattern, insertions and removals take amortized constant
+//! time and need no allocation per entry.
 
 use std::collections::VecDeque;
 
-/// After a burst, the map keeps memory for at most this many entries.
+/// The capacity that the map shrinks back to after a burst.
 const KEPT_CAPACITY: usize = 2_048;
 
 #[derive(Debug)]
 pub(crate) struct Ascending<K, V = ()> {
-    /// Invariant: the keys ascend, and the first and the last slot have a value. A removed entry leaves an empty
-    /// slot, so that its neighbours need not move.
+    /// The entries, sorted by key. Removing an entry leaves an empty slot, so that its neighbors don't have
+    /// to move. The first and last slots are never empty.
     slots: VecDeque<(K, Option<V>)>,
-    /// Number of slots with a value.
+    /// The number of slots that hold a value.
     len: usize,
 }
 
@@ -64,7 +67,8 @@ impl<K: Ord + Copy, V> Ascending<K, V> {
         Some(value)
     }
 
-    /// Removes the wanted keys up to `through`, and returns them in order.
+    /// Removes the keys up to and including `through` for which `is_wanted` returns `true`, and returns them
+    /// in ascending order.
     pub(crate) fn extract(&mut self, through: K, mut is_wanted: impl FnMut(K) -> bool) -> Vec<K> {
         let mut taken = Vec::new();
         for (key, value) in self.slots.iter_mut().take_while(|(key, _)| *key <= through) {
@@ -91,7 +95,8 @@ impl<K: Ord + Copy, V> Ascending<K, V> {
         while self.slots.len() > self.len && self.slots.pop_front_if(|(_, value)| value.is_none()).is_some() {
         }
         while self.slots.len() > self.len && self.slots.pop_back_if(|(_, value)| value.is_none()).is_some() {}
-        // One call that takes long must not keep a slot for each later one.
+        // Compact the slots if most of them are empty. Otherwise, a single slow call at the front would keep
+        // the empty slots of all later calls in memory.
         if self.slots.len() > 2 * self.len + 8 {
             self.slots.retain(|(_, value)| value.is_some());
         }

@@ -1,4 +1,4 @@
-//! The future of a command or query.
+//! The future that resolves to the result of a command or query.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -16,17 +16,17 @@ use crate::client::session::Subscription;
 #[derive(Debug)]
 pub struct Completion {
     source: Source,
-    /// The client, if it can open further sessions.
+    /// The client that made the call, if it supports session recovery.
     client: Option<Arc<RecoveringSession>>,
-    /// Withdraws a query that still waits for its turn.
+    /// Cancels a query that is still queued when this future is dropped.
     _queued: Option<Subscription>,
 }
 
 #[derive(Debug)]
 enum Source {
-    /// A call in one session.
+    /// A call that was submitted in one particular session.
     Session(oneshot::Receiver<Result<Outcome, SessionError>>),
-    /// A call that may wait for the next session.
+    /// A call that can move to the next session if the current one ends.
     Recoverable(RecoverableCall),
 }
 
@@ -59,15 +59,15 @@ impl Completion {
         Completion { source: Source::Recoverable(call), client: None, _queued: None }
     }
 
-    /// Keeps `queued` until the caller drops this future.
+    /// Ties `queued` to this future, so that dropping the future also cancels a query that is still queued.
     #[doc(hidden)]
     #[must_use]
     pub fn withdrawn_by(self, queued: Subscription) -> Self {
         Completion { _queued: Some(queued), ..self }
     }
 
-    /// Takes the result of a call in one session, if it is there. The waker of an earlier poll stays
-    /// registered.
+    /// Takes the result if it has arrived, without replacing the waker that an earlier poll registered.
+    /// Always returns `None` for a recoverable call.
     pub(crate) fn try_take(&mut self) -> Option<Result<Outcome, SessionError>> {
         let Source::Session(receiver) = &mut self.source else { return None };
         match receiver.try_recv() {
@@ -93,7 +93,7 @@ impl Future for Completion {
             Source::Recoverable(call) => ready!(call.poll(cx)),
         };
         Poll::Ready(match (result, &self.client) {
-            // Only the client knows whether another session follows.
+            // The session only knows that it ended. Ask the client whether a new session will follow.
             (Err(SessionError::NotDone(NotDone::SessionEnded)), Some(client)) => {
                 Err(SessionError::NotDone(client.refusal()))
             }

@@ -1,11 +1,11 @@
-//! Values that all handles of one resource in one client share.
+//! Values that a client's handles to the same resource share with each other.
 
 use std::any::{Any, TypeId};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
-/// The table is first swept at this length.
+/// The minimum table size at which entries for dropped values are swept out.
 const FIRST_SWEEP: usize = 16;
 
 /// A table of values that a client's handles share with each other, keyed by resource path and type.
@@ -17,7 +17,7 @@ pub struct Locals(Mutex<LocalTable>);
 #[derive(Default)]
 struct LocalTable {
     values: BTreeMap<(Arc<str>, TypeId), Weak<dyn Any + Send + Sync>>,
-    /// Number of entries after the last sweep.
+    /// The number of entries that remained after the last sweep. The next sweep runs when this has doubled.
     swept: usize,
 }
 
@@ -35,7 +35,7 @@ impl Locals {
         create: impl FnOnce() -> Arc<T>,
     ) -> Arc<T> {
         let key = (path.clone(), TypeId::of::<T>());
-        // A closure that panics leaves the table unchanged.
+        // Ignoring poisoning is safe, because a closure that panics leaves the table unchanged.
         let mut table = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let found = table.values.get(&key).and_then(|value| value.upgrade()?.downcast::<T>().ok());
         if let Some(found) = found.as_ref().filter(|found| fits(found)) {
@@ -48,7 +48,8 @@ impl Locals {
             table.values.retain(|_, value| value.strong_count() > 0);
             table.swept = table.values.len();
         }
-        // This may be the last reference to the former value, whose `Drop` may use the table.
+        // Unlock the table first. `found` may be the last reference to the old value, whose `Drop` may use
+        // the table.
         drop(table);
         drop(found);
         value

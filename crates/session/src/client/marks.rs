@@ -1,29 +1,31 @@
-//! Marks around the events that one log entry has for one instance. With them, a sink can take these events
-//! as a whole.
+//! Markers that bracket the events that one log entry produced for one resource instance, so that a sink can
+//! process those events atomically.
 //!
-//! Marks exist only inside a client, as events of an address that no instance has. A single event has no
-//! marks. So a sink also works with a [`Session`](crate::Session) that sets none.
+//! Markers never leave the client. They are delivered as events for a special instance ID that no real
+//! instance has. A lone event gets no markers, so sinks must handle unmarked events anyway, and therefore
+//! also work with a [`Session`](crate::Session) that never adds markers.
 
 use std::collections::BTreeMap;
 
 use atomix_protocol::InstanceId;
 use bytes::Bytes;
 
-/// The body of the mark before the events.
+/// The body of the marker that precedes the events.
 pub const BEGIN: &[u8] = &[1];
-/// The body of the mark after the events.
+/// The body of the marker that follows the events.
 pub const END: &[u8] = &[0];
 
-/// The bit that makes an instance the address of its marks. An instance is a log index, and stays below it.
+/// The bit that turns an instance ID into the ID for its markers. Real instance IDs are log indexes, which
+/// never get this high.
 const MARKS: u64 = 1 << 62;
 
-/// Returns the address at which a sink gets the marks of an instance.
+/// Returns the instance ID that a sink must subscribe to in order to receive the markers for `instance`.
 #[must_use]
 pub fn address(instance: InstanceId) -> InstanceId {
     InstanceId(instance.0 | MARKS)
 }
 
-/// Returns the events of one log entry, with marks for each instance that gets several.
+/// Surrounds the events of one log entry with markers for each instance that has more than one event.
 #[must_use]
 pub fn around(events: Vec<(InstanceId, Bytes)>) -> Vec<(InstanceId, Bytes)> {
     let mut counts = BTreeMap::<InstanceId, usize>::new();

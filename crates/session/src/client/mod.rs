@@ -1,7 +1,8 @@
-//! What runs on a client.
+//! The client side of a session.
 //!
-//! `core` makes all decisions of one session, and `shared` puts it behind a lock. Resource handles see only
-//! the trait in `session`. `recovery` joins the successive sessions of a client into one.
+//! `core` is the state machine that makes all decisions for one session, and `shared` puts it behind a lock
+//! so that resource handles and the I/O driver can both use it. Handles see only the `Session` trait in
+//! `session`. `recovery` presents a client's successive sessions as a single one.
 
 mod ascending;
 pub(crate) mod completion;

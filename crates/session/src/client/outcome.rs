@@ -1,4 +1,4 @@
-//! Results of commands and queries: done, not done, or unknown (S5).
+//! The results of commands and queries. Every command is either *done*, *not done* or *unknown* (S5).
 
 use atomix_protocol::access::{Denial, Limit};
 use atomix_protocol::{Effect, HasEffect, Index};

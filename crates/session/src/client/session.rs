@@ -87,7 +87,7 @@ pub trait Session: Send + Sync + 'static {
         None
     }
 
-    /// Returns the id of the session's cluster, if it has one.
+    /// Returns the ID of the session's cluster, if it is known.
     #[doc(hidden)]
     fn cluster(&self) -> Option<ClusterId> {
         None
@@ -123,22 +123,26 @@ pub trait Session: Send + Sync + 'static {
         usize::MAX
     }
 
-    /// Sets whether another process counts on the session's grants, and may outlive this client. Meanwhile the
-    /// client leaves the session to its timeout instead of closing it, also when its runtime stops.
+    /// Sets whether the session is *outlived*, which means that another process relies on what the session
+    /// holds and may keep running after this client stops.
+    ///
+    /// The client never asks the cluster to close an outlived session, even when its runtime shuts down. It
+    /// lets the session expire instead.
     #[doc(hidden)]
     fn set_outlived(&self, _is_outlived: bool) {}
 
-    /// Begins to close the session, without a wait. An outlived one sends nothing from now on.
+    /// Starts closing the session, without waiting for it to close. An outlived session sends nothing from
+    /// this point on.
     #[doc(hidden)]
     fn begin_closing(&self) {}
 
-    /// Returns the timeout of commands and queries. `None` without a limit.
+    /// Returns the timeout for commands and queries, or `None` if they have no timeout.
     #[doc(hidden)]
     fn operation_timeout(&self) -> Option<Duration> {
         None
     }
 
-    /// Returns whether this is the client of an embedded server that has a kind of resource.
+    /// Returns `true` if this client belongs to an embedded server that supports the given resource type.
     #[doc(hidden)]
     fn embeds_kind(&self, _kind: &str) -> bool {
         false

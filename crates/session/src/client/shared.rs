@@ -1,8 +1,9 @@
-//! The client core behind a lock, shared by the session's handles and the driver that owns the links.
+//! The client core behind a lock, shared between the session's handles and the driver that owns the
+//! connections.
 //!
-//! A handle calls the core directly, so a command takes its sequence during the call. It then wakes the
-//! driver, which carries out the outputs. The driver supplies the clock, and this module decides when to read
-//! it.
+//! A handle calls the core directly, so a command gets its sequence number before the call returns. The
+//! handle then wakes the driver, which carries out the core's outputs. The driver supplies the clock, but
+//! this module decides when to read it.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -36,7 +37,7 @@ pub trait Clock: Send + Sync + 'static {
 
 type Completer = oneshot::Sender<Result<Outcome, SessionError>>;
 
-/// Event sinks by instance, each with a number.
+/// The event sinks of each instance. Each sink has a unique number, which its subscription uses to remove it.
 type Sinks = BTreeMap<InstanceId, Vec<(u64, EventSink)>>;
 
 /// A client [`Core`] behind a lock, so that the session's handles can share it with the driver that performs
@@ -51,22 +52,22 @@ pub struct SharedCore {
     command_bytes: usize,
 }
 
-/// Invariant: the completers are those of the commands and queries that the core has accepted and not ended.
+/// The state that the lock protects. `commands` and `queries` hold a completer for each call that the core
+/// accepted and whose result hasn't been delivered yet.
 struct Inner {
     core: Core,
     commands: Ascending<Sequence, Completer>,
     queries: Ascending<u64, Completer>,
     sinks: Sinks,
-    /// The last number of a sink.
+    /// The number of the most recently registered sink.
     last_sink: u64,
-    /// Whether the driver has stopped.
     driver_stopped: bool,
-    /// The latest reason why a server could not be used.
+    /// The most recent reason why the client couldn't use a server.
     last_failure: String,
 }
 
 impl Inner {
-    /// Gives an event to the sinks of its instance. Moves the sinks that panic to `panicked`.
+    /// Delivers an event to the sinks of its instance, and moves any sinks that panic to `panicked`.
     fn deliver(
         &mut self,
         instance: InstanceId,
@@ -74,10 +75,10 @@ impl Inner {
         body: &Bytes,
         panicked: &mut Vec<(u64, EventSink)>,
     ) {
-        // An instance has no sink after its handle was dropped.
+        // Events can still arrive for an instance whose handle was dropped.
         let Some(sinks) = self.sinks.get_mut(&instance) else { return };
-        // A sink may run the program's `Deserialize`. A panic there ends that sink's stream, and not the
-        // session.
+        // A sink may run the application's `Deserialize` implementation. A panic there should close only that
+        // sink's stream, not the whole session.
         let panics =
             |(_, sink): &mut (u64, EventSink)| catch_unwind(AssertUnwindSafe(|| sink(index, body))).is_err();
         panicked.extend(sinks.extract_if(.., panics));
@@ -95,7 +96,7 @@ pub struct Due {
 }
 
 impl SharedCore {
-    /// What `last_failure` returns until a failure is recorded.
+    /// The message that `last_failure` returns until a failure is recorded.
     #[doc(hidden)]
     pub const NO_FAILURE: &str = "no server has answered";
 
@@ -134,8 +135,8 @@ impl SharedCore {
     /// You must pass the returned outputs to [`SharedCore::complete`].
     pub fn turn(&self, next: &mut dyn FnMut() -> Option<Input>) -> Vec<Output> {
         let mut inner = self.lock();
-        // The clock is read before the inputs are taken, because the validity that a keep-alive promises is
-        // counted from this reading.
+        // Read the clock before taking the inputs. Processing them may send a keep-alive, and the session's
+        // validity is counted from this reading.
         let now = self.clock.now();
         while let Some(input) = next() {
             inner.core.step(now, input);
@@ -153,8 +154,8 @@ impl SharedCore {
     /// submit their next commands together, once the lock is released. Otherwise, the driver and the tasks
     /// would alternate, at the cost of a thread switch for each command.
     pub fn complete(&self, outputs: Vec<Output>) -> Vec<Output> {
-        // Declared before the lock is taken, so that it is dropped after the lock is free. Dropping a sink
-        // may call the session.
+        // Dropping a sink may call the session, which takes the lock. Declaring this variable before the lock
+        // guard ensures that the sinks are dropped after the lock is released.
         let mut panicked = Vec::new();
         let mut inner = self.lock();
         let sends = outputs.iter().filter(|output| matches!(output, Output::Send(..))).count();
@@ -187,8 +188,8 @@ impl SharedCore {
                         inner.deliver(instance, index, &body, &mut panicked);
                     }
                 }
-                // Reported without the lock, because a task that waits for a state may call the session while
-                // it holds the lock of that state.
+                // Publish the session's ID and state without holding the core's lock. A task may call the
+                // session while it has borrowed the watch channel's value, which would otherwise deadlock.
                 Output::Opened(session) => {
                     drop(inner);
                     self.opened.send_replace(Some(session));
@@ -213,7 +214,7 @@ impl SharedCore {
         if !inner.core.state().is_final() {
             return Some(Due { now: self.clock.now(), at: inner.core.next_deadline() });
         }
-        // The sinks are dropped without the lock, because dropping one may call the session.
+        // Release the lock before dropping the sinks, because dropping one may call the session.
         let sinks = std::mem::take(&mut inner.sinks);
         drop(inner);
         drop(sinks);
@@ -230,7 +231,7 @@ impl SharedCore {
         self.wake.notified().await;
     }
 
-    /// Makes the driver take a turn.
+    /// Wakes the driver so that it runs another iteration of its loop.
     #[doc(hidden)]
     pub fn wake(&self) {
         self.wake.notify_one();
@@ -297,7 +298,8 @@ impl SharedCore {
         self.wake.notify_one();
     }
 
-    /// Removes a sink. It is dropped without the lock, because dropping it may call the session.
+    /// Removes a sink. The sink is dropped after the lock is released, because dropping it may call the
+    /// session.
     fn unsubscribe(&self, instance: InstanceId, number: u64) {
         let mut inner = self.lock();
         let Some(sinks) = inner.sinks.get_mut(&instance) else { return };
@@ -310,14 +312,14 @@ impl SharedCore {
         drop(sink);
     }
 
-    /// Drops a query that still waits for its turn.
+    /// Cancels a query if it is still queued.
     fn withdraw(&self, query: u64) {
         let now = self.clock.now();
         let mut inner = self.lock();
         if inner.core.cancel_queued(now, query) {
             inner.queries.remove(query);
             drop(inner);
-            // The next query or result may have waited only for this one.
+            // Later queries or results may have been waiting only for this query.
             self.wake.notify_one();
         }
     }
@@ -326,7 +328,8 @@ impl SharedCore {
         self.operation_timeout.map(|timeout| now + timeout)
     }
 
-    /// Lets `begin` pass a command or a query to the core under the lock, and then wakes the driver.
+    /// Starts a command or query. Runs `begin` under the lock to pass the call to the core, and then wakes
+    /// the driver.
     fn request(
         &self,
         begin: impl FnOnce(&mut Inner, LocalTime, Completer) -> Result<(), NotDone>,
@@ -345,7 +348,7 @@ impl SharedCore {
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        // A sink that panics leaves no inconsistent state behind.
+        // Ignore poisoning, because a sink that panics leaves the state consistent.
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -388,8 +391,8 @@ impl Session for CoreSession {
     fn submit(&self, command: Bytes, numbered: &mut dyn FnMut(Sequence)) -> Completion {
         self.shared.request(|inner, now, completer| {
             let sequence = inner.core.submit(now, command, self.shared.deadline(now))?;
-            // The command leaves with the driver's next turn, which needs the lock. So `numbered` is called
-            // before the command is sent.
+            // The driver needs the lock that we are holding before it can transmit the command, so `numbered`
+            // is guaranteed to run first.
             numbered(sequence);
             inner.commands.insert(sequence, completer);
             Ok(())
@@ -415,8 +418,8 @@ impl Session for CoreSession {
 
     fn submit_detached(&self, command: Bytes) {
         let now = self.shared.clock.now();
-        // There is no caller to report a refusal to. The end of the session then releases what the command
-        // would have released.
+        // There is no caller to report an error to. If the command is rejected, whatever it would have
+        // released is released when the session ends.
         let _ = self.shared.lock().core.submit_detached(now, command);
         self.shared.wake.notify_one();
     }
@@ -430,7 +433,8 @@ impl Session for CoreSession {
             Ok(())
         });
         let Some(number) = queued else { return completion };
-        // Under overload, the queries of callers that have given up must not delay the others.
+        // Cancel the query if its caller drops the future while it is still queued. Under overload, abandoned
+        // queries would otherwise delay the others.
         let shared = Arc::downgrade(&self.shared);
         completion.withdrawn_by(Subscription::new(move || {
             if let Some(shared) = shared.upgrade() {
@@ -459,8 +463,8 @@ impl Session for CoreSession {
     }
 
     fn state(&self) -> SessionState {
-        // When a session ends, its callers are notified before the state is published. They must not see a
-        // state that is not final.
+        // When a session ends, its calls fail before the final state is published. Check the core first, so
+        // that a caller who got such an error never sees the session as still open.
         let state = self.shared.with(|core| core.state());
         if state.is_final() { state } else { *self.shared.states.borrow() }
     }
@@ -470,7 +474,7 @@ impl Session for CoreSession {
     }
 
     fn end(&self) -> Option<SessionEnd> {
-        // The lock must be free again, because `self.state()` takes it too.
+        // Use a separate statement to release the lock, because `self.state()` takes it again.
         let end = self.shared.with(|core| core.end());
         end.or_else(|| self.state().is_final().then_some(SessionEnd::Expired))
     }

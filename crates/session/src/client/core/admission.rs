@@ -1,6 +1,7 @@
-//! Decides when a command or query goes into flight, and how many may wait for that (S2).
+//! Flow control: decides when a queued command or query goes into flight, and how much may be queued (S2).
 //!
-//! Commands go in the order of their sequences. A query goes behind the commands that it must see.
+//! Commands go into flight in sequence order. A query waits until the commands that it must see are in
+//! flight.
 
 use std::time::Duration;
 
@@ -12,11 +13,11 @@ use bytes::Bytes;
 use super::Core;
 use crate::client::outcome::NotDone;
 
-/// Maximum time that commands wait for the client's log rate without progress. A rate that an operator has
-/// set so low refuses calls.
+/// How long commands are retried while the client's write rate limit lets none of them through. If an
+/// operator set the limit that low, the commands fail instead of waiting any longer.
 const THROTTLE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Returns the bytes that a call counts while it waits.
+/// Returns how many bytes a call counts toward the limit on waiting calls, including a fixed overhead.
 pub(crate) fn waiting_size(body_bytes: usize) -> usize {
     body_bytes.saturating_add(limits::WAITING_CALL_BYTES)
 }
@@ -32,12 +33,12 @@ impl Core {
         self
     }
 
-    /// Returns whether this query still waits for its turn.
     pub(crate) fn is_queued(&self, query: u64) -> bool {
         self.queries.is_queued(query)
     }
 
-    /// Drops a query whose caller is gone, unless it was sent. Returns whether it did.
+    /// Cancels a query whose caller dropped its future, unless the query is already in flight. Returns
+    /// whether it was canceled.
     pub(crate) fn cancel_queued(&mut self, now: LocalTime, query: u64) -> bool {
         let is_queued = self.is_queued(query);
         if is_queued {
@@ -46,8 +47,8 @@ impl Core {
         is_queued
     }
 
-    /// Refuses a call that the session can't take. With `is_admitted`, the call needs none of the waiting
-    /// bytes.
+    /// Checks that the session can accept a new call. If `is_admitted` is set, the call is exempt from the
+    /// limit on waiting bytes.
     pub(super) fn check_call(&self, body: &Bytes, is_admitted: bool) -> Result<(), NotDone> {
         let waiting = self.window.queued_bytes() + self.queries.queued_bytes();
         if self.state.is_final() || self.closing.is_some() {
@@ -61,33 +62,37 @@ impl Core {
         }
     }
 
-    /// Returns whether one more command may go into flight.
+    /// Returns whether another command can go into flight.
     pub(super) fn has_capacity_for_command(&self, is_reserved: bool) -> bool {
         let reserve = if is_reserved { self.options.reserve } else { 0 };
         self.window.in_flight() < self.options.window.saturating_add(reserve)
             && self.has_capacity_for_bytes(self.window.bytes_in_flight())
     }
 
-    /// Returns whether one more query needs none of the waiting bytes, because the window has room for it and
-    /// all earlier ones.
+    /// Returns whether a new query fits within the in-flight limits along with all earlier queries. Such a
+    /// query is exempt from the limit on waiting bytes.
     pub(super) fn is_query_within_window(&self) -> bool {
         self.queries.len() < self.options.window
             && self.has_capacity_for_bytes(self.queries.bytes_in_flight() + self.queries.queued_bytes())
     }
 
-    /// Returns whether one more query may go into flight.
+    /// Returns whether another query can go into flight.
     fn has_capacity_for_query(&self) -> bool {
         self.queries.in_flight() < self.options.window
             && self.has_capacity_for_bytes(self.queries.bytes_in_flight())
     }
 
-    /// Keep-alives travel behind the requests, and a server closes a link with too many bytes. So the bytes
-    /// in flight are bounded.
+    /// Returns whether `in_flight` is below the limit on bytes in flight, which applies only if calls can be
+    /// queued.
+    ///
+    /// The limit exists because keep-alives have to wait behind earlier requests, and because a server closes
+    /// a connection that has too much data pending.
     fn has_capacity_for_bytes(&self, in_flight: usize) -> bool {
         self.waiting_bytes == 0 || in_flight < limits::REQUEST_BYTES_IN_FLIGHT
     }
 
-    /// Puts a new command into flight, unless the window is full. Earlier queries leave before it.
+    /// Moves a newly submitted command into flight if there is capacity. Pending queries are sent first, so
+    /// that the command doesn't overtake them.
     pub(super) fn admit_command(&mut self, now: LocalTime) {
         if self.queries.has_pending() {
             self.send_calls(now);
@@ -95,7 +100,7 @@ impl Core {
         self.admit_calls(now);
     }
 
-    /// Puts waiting commands and queries into flight, until the window is full.
+    /// Moves queued commands and queries into flight until the limits are reached.
     pub(super) fn admit_calls(&mut self, now: LocalTime) {
         let before = self.window.last_admitted();
         while let Some(is_reserved) = self.window.is_next_reserved()
@@ -108,17 +113,18 @@ impl Core {
             self.unsent.get_or_insert(before.next());
         }
         while self.has_capacity_for_query() && self.queries.admit_next(now, last) {
-            // The cluster makes progress, so a pending close waits longer.
+            // The session is making progress, so extend the deadline of a pending close.
             if let Some(closing) = &mut self.closing {
                 closing.give_up = now + self.timeout;
             }
         }
     }
 
-    /// Returns whether a caller's command waits after this refusal, and is sent again.
+    /// Returns whether an application's command should be retried, instead of failing, after the server
+    /// rejected it for `reason`.
     pub(super) fn waits_after(&mut self, now: LocalTime, reason: NotLogged) -> bool {
         match reason {
-            // This client lets no call wait.
+            // This client is configured to fail calls instead of queuing them.
             _ if self.waiting_bytes == 0 => false,
             NotLogged::Busy | NotLogged::Limit(Limit::BytesInFlight) => true,
             NotLogged::Limit(Limit::LogRate) => {

@@ -1,57 +1,60 @@
-//! Requests whose replies make a server close the link.
+//! Keeps a request whose response breaks the connection from blocking the session forever (S4).
 //!
-//! A server closes a link if too many bytes wait for it. A server of an earlier version also does so if a
-//! reply fits no frame. If the client sent the same requests again each time, its session would never go on.
-//! So it sends them one by one, and gives up the reply to a request that still ends each link.
+//! A server closes a connection if too much data is waiting to be sent on it. Older servers also close it if
+//! a response doesn't fit in a frame. If the client simply resent the same requests each time, it would never
+//! make progress. After repeated closings, it therefore sends those requests one at a time, and eventually
+//! gives up on a request that still breaks every connection.
 
 use atomix_protocol::{Index, LinkId, LocalTime, Sequence};
 
 use super::Core;
 use crate::client::outcome::{NotDone, SessionError};
 
-/// Closings of a link with one request in flight, from which the client sends such requests one by one.
+/// The number of times that the connection can close with a request in flight before the client starts
+/// sending the affected requests one at a time.
 pub(super) const ONE_BY_ONE: u8 = 2;
-/// Closings at which the client gives up the reply, if the server may have tried to send one that fits no
-/// frame.
+/// The number of closings after which the client gives up on a response, if the server is old enough to close
+/// the connection when a response doesn't fit in a frame.
 pub(super) const GIVE_UP_SOON: u8 = 5;
-/// The same for a server that replaces such replies. There a bad network is the likelier cause, and the reply
-/// may still arrive.
+/// The corresponding number for a server that sends a substitute for an oversized response. With such a
+/// server, the more likely cause is a bad network, so the response may still arrive.
 pub(super) const GIVE_UP_LATE: u8 = 30;
 
-/// Reason of the unknown outcome. The lost reply may have been a refusal.
+/// The error message for a command whose response the client gave up on. The outcome is *unknown*, because
+/// the lost response may have been a rejection.
 const REPLY_LOST: &str =
     "the server closes the connection every time it responds to this command; the reply may be too large";
 
-/// Closings of the main link while commands were in flight.
+/// Counts how often the main connection closed while commands were in flight.
 #[derive(Debug, Default)]
 pub(super) struct Closings {
-    /// The first command without an answer at the last closing.
+    /// The first unanswered command at the time of the most recent closing.
     first: Sequence,
-    /// Number of closings while that command was the first.
+    /// The number of closings during which `first` was the first unanswered command.
     count: u8,
-    /// Last command that the server of the current link had applied when the link was attached.
+    /// The last command that the server had applied when the current connection was attached.
     applied: Sequence,
-    /// Number of those closings on links whose server had applied the command before. Only then the reply can
-    /// be the cause.
+    /// How many of those closings happened on a connection that was attached after `first` had been applied.
+    /// Only these closings are blamed on its response.
     at_reply: u8,
-    /// Whether the server of the latest handshake replaces replies that fit no frame.
+    /// Whether the server of the most recent handshake sends a substitute for an oversized response.
     pub(super) replaces_replies: bool,
-    /// The commands through this one are sent one by one.
+    /// Commands up to and including this one are sent one at a time.
     one_by_one_through: Sequence,
 }
 
 impl Closings {
-    /// Returns the number of closings at which the client gives up.
+    /// Returns the number of closings after which the client gives up on a response.
     pub(super) fn limit(&self) -> u8 {
         if self.replaces_replies { GIVE_UP_LATE } else { GIVE_UP_SOON }
     }
 }
 
 impl Core {
-    /// Notes that the server has closed the main link.
+    /// Records that the main connection was closed, other than by the client.
     pub(super) fn count_closing(&mut self) {
         if self.bound_link().is_none() {
-            // The link carried no command yet, so no reply can be the cause.
+            // No command was sent on this connection, so a response can't have been the cause.
             return;
         }
         let Some(first) = self.window.first_without_answer() else { return };
@@ -70,7 +73,7 @@ impl Core {
         }
     }
 
-    /// Returns the only command that may be in flight, if commands are sent one by one.
+    /// Returns the only command that may be sent now, or `None` if commands aren't being sent one at a time.
     pub(super) fn sole_command(&self) -> Option<Sequence> {
         if self.closings.one_by_one_through < self.window.lowest_unanswered() {
             return None;
@@ -78,7 +81,9 @@ impl Core {
         self.window.first_without_answer().filter(|first| *first <= self.closings.one_by_one_through)
     }
 
-    /// Gives up a reply that ends each link. `applied` is the last command that the server of a new link has
+    /// Fails the first unanswered command as *unknown* if its response broke too many connections.
+    ///
+    /// Called when a new main connection is attached. `applied` is the last command that the server has
     /// applied.
     pub(super) fn give_up_reply(&mut self, now: LocalTime, applied: Sequence) {
         self.closings.applied = applied;
@@ -88,10 +93,10 @@ impl Core {
         }
     }
 
-    /// Notes that the server has closed a link with queries in flight, and ends a query that has met
-    /// `limit` closings.
+    /// Records that a connection closed with queries in flight, and fails a query that has reached `limit`
+    /// closings.
     pub(super) fn count_closing_of_queries(&mut self, now: LocalTime, link: LinkId, limit: u8) {
-        // The reply to a command may have been the cause.
+        // While commands are being sent one at a time, a command's response may have been the cause instead.
         let is_only_cause = self.sole_command().is_none();
         if let Some(number) = self.queries.count_closing(link, is_only_cause, limit) {
             self.end_query(now, number, Err(SessionError::NotDone(NotDone::AnswerLost)), Index::ZERO);

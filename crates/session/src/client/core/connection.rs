@@ -1,4 +1,5 @@
-//! Links to servers: dialling, opening or attaching the session, timeouts, and requests.
+//! The life cycle of the main and read connections: dialing, the handshake, opening or attaching the session,
+//! dispatching frames, and closing.
 
 use std::time::Duration;
 
@@ -17,11 +18,11 @@ use super::link::{Link, LinkStage};
 use super::{Core, Input, Output, Resend};
 use crate::client::session::SessionEnd;
 
-/// Pause before the read link is dialled again. It doubles up to the maximum pause.
+/// The initial pause before the read connection is redialed. The pause doubles up to `MAX_READER_PAUSE`.
 const READER_PAUSE: Duration = Duration::from_millis(50);
 const MAX_READER_PAUSE: Duration = Duration::from_millis(3_200);
 
-/// Role of a link.
+/// Identifies either the main connection or the read connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum LinkRole {
     Main,
@@ -29,13 +30,13 @@ pub(super) enum LinkRole {
 }
 
 impl Core {
-    /// Returns whether the main link and the read link are in use.
+    /// Returns whether the main connection and the read connection are bound, in that order.
     pub(super) fn bound(&self) -> (bool, bool) {
         let is_bound = |link: &Option<Link>| link.as_ref().is_some_and(Link::is_bound);
         (is_bound(&self.link), is_bound(&self.reader))
     }
 
-    /// Returns the main link, if it is in use.
+    /// Returns the ID of the main connection if it is bound.
     pub(super) fn bound_link(&self) -> Option<LinkId> {
         self.link.as_ref().filter(|link| link.is_bound()).map(|link| link.id)
     }
@@ -77,7 +78,6 @@ impl Core {
         }
     }
 
-    /// Sends the client's handshake.
     pub(super) fn send_hello(&mut self, now: LocalTime, role: LinkRole) {
         let give_up = self.handshake_deadline(now, role);
         let Some(link) = self.link_mut(role) else { return };
@@ -89,8 +89,8 @@ impl Core {
         self.send(id, &handshake::hello(self.expected_cluster(&server), self.options.attempt));
     }
 
-    /// Returns the cluster that must answer at an address. In this client's network, an address that a server
-    /// has named may belong to another cluster.
+    /// Returns the cluster that the server at this address must belong to, if that is known. An address that
+    /// the client learned from a server may lead to a different cluster in the client's own network.
     pub(super) fn expected_cluster(&self, server: &Address) -> Option<ClusterId> {
         self.cluster.or(self.router.cluster_at(server))
     }
@@ -139,7 +139,8 @@ impl Core {
             {
                 self.on_expelled(expelled);
             }
-            // A former main link may bring the invitation of an earlier term before it is bound again.
+            // Ignore invitations until the connection is bound. A former main connection that is being reused
+            // may still deliver one from an earlier term.
             (Some(LinkStage::Binding | LinkStage::Bound), Err(_))
                 if role == LinkRole::Main
                     && let Some(invitation) = Invitation::decode(bytes) =>
@@ -148,16 +149,16 @@ impl Core {
                     self.on_invitation(now, invitation);
                 }
             }
-            // A server that has won twice in a short time may announce itself twice.
+            // A server that wins two elections in quick succession may announce itself twice.
             (Some(LinkStage::Binding | LinkStage::Bound), Err(_))
                 if Announcement::decode(bytes).is_some() => {}
             (Some(LinkStage::Relaying), _) => self.on_relay_answer(now, bytes),
-            // The frame does not decode, or does not belong to this stage.
+            // The frame is malformed, or isn't expected at this stage.
             _ => self.leave(now, role),
         }
     }
 
-    /// Handles an input of a link that is neither the main link nor the read link.
+    /// Handles an input for a connection other than the main and read connections.
     fn on_other_link_input(&mut self, now: LocalTime, input: &Input) {
         let (Input::Dialed(id) | Input::Closed(id) | Input::Frame(id, _)) = *input else { return };
         match self.spares.position(id) {
@@ -166,7 +167,7 @@ impl Core {
         }
     }
 
-    /// Processes the first frame of a server.
+    /// Processes a server's response to the client's handshake.
     pub(super) fn on_handshake(&mut self, now: LocalTime, role: LinkRole, frame: &Frame) {
         let Some(server) = self.link_mut(role).map(|link| link.to.clone()) else { return };
         let outcome = handshake::evaluate(frame, self.expected_cluster(&server));
@@ -180,7 +181,8 @@ impl Core {
             _ if role == LinkRole::Reader => {}
             Frame::Response(ClientResponse::Denied(denial)) => return self.on_handshake_denied(now, *denial),
             Frame::Refusal(refusal) => self.outputs.push(Output::Refused(brief(&refusal.detail))),
-            // One server accepts the client, so the others may have old rules. But each server has its own
+            // If this server accepts the client, those that denied it may just have had outdated ACL rules,
+            // so forget the denial. Keep a denial that was due to a limit, because each server has its own
             // limits.
             _ => self.denied = self.denied.filter(|(_, denial)| matches!(denial, Denial::Limit(_))),
         }
@@ -222,7 +224,7 @@ impl Core {
         }
     }
 
-    /// Notes what the first frame of a server shows about the main link.
+    /// Records what the server's response to the handshake reveals about the main connection and its address.
     fn note_answer(&mut self, frame: &Frame, outcome: HandshakeOutcome) {
         let Some(link) = &mut self.link else { return };
         match (frame, outcome) {
@@ -234,7 +236,8 @@ impl Core {
                     self.router.answered(&link.to, cluster, link.offers_relay);
                 }
             }
-            // The server would refuse a relayed client too.
+            // The address is reachable. A relay wouldn't help, because the server would reject a relayed
+            // client too.
             (Frame::Response(ClientResponse::Denied(_)), _) => {}
             (Frame::Refusal(refusal), _) if refusal.reason == RefusalReason::Busy => {}
             _ => return,
@@ -242,7 +245,7 @@ impl Core {
         link.has_answered = true;
     }
 
-    /// Opens the session, or attaches the link to it.
+    /// Asks the server to open the session, or to attach the existing session to this connection.
     fn bind(&mut self, now: LocalTime, role: LinkRole) {
         let give_up = self.handshake_deadline(now, role);
         let Some(link) = self.link_mut(role) else {
@@ -275,7 +278,7 @@ impl Core {
         self.send(id, &Frame::Request(request));
     }
 
-    /// Begins to use the main link. Commands that were in flight on another link are sent again.
+    /// Starts using the main connection, and sends all commands that are in flight and unanswered.
     pub(super) fn on_main_link_bound(&mut self, now: LocalTime, timeout_ms: u64) {
         self.timeout = Duration::from_millis(timeout_ms.max(1));
         let Some(link) = &mut self.link else {
@@ -290,15 +293,16 @@ impl Core {
         self.send_commands(now, Sequence::ZERO, self.window.last_submitted());
     }
 
-    /// Sends a keep-alive. `now` must have been read before, because the session's validity is counted from
-    /// it.
+    /// Sends a keep-alive if a connection is available. The caller must have read `now` before this call,
+    /// because the session's validity is counted from that time.
     pub(super) fn keep_alive(&mut self, now: LocalTime) {
         if let Some(link) = self.bound_link().or(self.side_links.replaced) {
             self.send_keep_alive(now, link);
         }
     }
 
-    /// As [`Core::keep_alive`]. A server ignores the frame if the session is not attached to this link.
+    /// Like [`Core::keep_alive`], but uses the given connection. The server ignores the keep-alive if the
+    /// session isn't attached to that connection.
     pub(super) fn send_keep_alive(&mut self, now: LocalTime, link: LinkId) {
         let contact = self.contacts.begin(now, self.timeout);
         let lowest_unanswered = self.window.lowest_unanswered();
@@ -309,21 +313,23 @@ impl Core {
         if let Some(link) = &mut self.link {
             link.probed();
         }
-        // A server that could not log the end of the session does not report it. So the request to close is
-        // repeated with every keep-alive.
+        // Repeat a pending request to close the session after every keep-alive, because a server that fails
+        // to log that request doesn't tell the client.
         if let Some(closing) = &mut self.closing {
             closing.asked = false;
         }
     }
 
-    /// Returns when to send a keep-alive because the main link is silent. A leader may hold back a reply
-    /// until other clients have acknowledged its events. The keep-alive shows that it still responds.
+    /// Returns when to send an extra keep-alive because a response on the main connection is overdue.
+    ///
+    /// The leader may be holding back a response until other clients acknowledge its events. Confirming the
+    /// keep-alive shows that the leader is still working.
     pub(super) fn next_probe(&self) -> Option<LocalTime> {
         self.link.as_ref()?.probe_at(self.response_timeout(LinkRole::Main))
     }
 
     pub(super) fn send_status_request(&mut self, now: LocalTime) {
-        // The request needs a handshake, but no session.
+        // A status request only requires a completed handshake, not a session.
         if self.status_wanted
             && let Some(link) = &self.link
             && matches!(link.stage, LinkStage::Binding | LinkStage::Bound)
@@ -333,7 +339,8 @@ impl Core {
         }
     }
 
-    /// Sends a request that the server must answer.
+    /// Sends a request that expects a response, and starts the connection's response timeout unless it is
+    /// already running.
     pub(super) fn request(&mut self, now: LocalTime, link: LinkId, request: ClientRequest) {
         self.note_request(now, link);
         self.send(link, &Frame::Request(request));
@@ -351,7 +358,7 @@ impl Core {
         self.outputs.push(Output::Send(link, frame.encode(GroupId::DEFAULT)));
     }
 
-    /// Closes a link that is of no use.
+    /// Closes the main or read connection as failed, and schedules the next attempt.
     pub(super) fn leave(&mut self, now: LocalTime, role: LinkRole) {
         let next = match role {
             LinkRole::Main => self.router.failed(now),
@@ -360,7 +367,7 @@ impl Core {
         self.leave_until(now, role, next);
     }
 
-    /// Closes a link that is of no use. `next` is when to dial the next main link.
+    /// Closes the main or read connection. For the main connection, `next` is when to dial again.
     pub(super) fn leave_until(&mut self, now: LocalTime, role: LinkRole, next: LocalTime) {
         if let Some(link) = self.link_mut(role) {
             let id = link.id;
@@ -372,6 +379,8 @@ impl Core {
         }
     }
 
+    /// Cleans up after the main connection was closed or put to another use, and schedules the next dial for
+    /// `next` or later.
     pub(super) fn main_link_gone(&mut self, now: LocalTime, mut next: LocalTime) {
         if let Some(link) = self.link.take() {
             let was_turned_away = link.has_answered && !link.is_bound() && now < link.give_up;
@@ -388,7 +397,8 @@ impl Core {
         }
         self.events.pause();
         self.resend = Resend::default();
-        // The request to close may be lost with the link.
+        // The request to close the session may have been lost with the connection, so send it again on the
+        // next one.
         if let Some(closing) = &mut self.closing {
             closing.asked = false;
         }
@@ -416,7 +426,7 @@ impl Core {
         }
     }
 
-    /// Returns whether a request that only the main link carries has no answer yet.
+    /// Returns whether the client is waiting for a response that can only arrive on the main connection.
     fn awaits_leader(&self) -> bool {
         let awaits_end = self.closing.as_ref().is_some_and(|closing| closing.asked);
         self.window.awaits_answer() || self.contacts.awaits_confirmation() || self.status_wanted || awaits_end

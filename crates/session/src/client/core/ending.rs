@@ -1,4 +1,4 @@
-//! Closes and ends the session.
+//! Closes the session gracefully, and cleans up when it ends for any reason.
 
 use atomix_protocol::LocalTime;
 use atomix_protocol::client::ClientRequest;
@@ -8,11 +8,11 @@ use crate::client::session::{SessionEnd, SessionState};
 
 #[derive(Debug)]
 pub(super) struct Closing {
-    /// When to stop waiting for the cluster.
+    /// When to stop waiting for the cluster and end the session locally.
     pub(super) give_up: LocalTime,
-    /// Whether the request to close was sent on this link.
+    /// Whether the request to close was sent. Reset whenever the request needs to be repeated.
     pub(super) asked: bool,
-    /// Whether the program is exiting, so that the client does not wait for pending replies.
+    /// Whether the application is exiting, in which case the client doesn't wait for outstanding responses.
     at_once: bool,
 }
 
@@ -27,7 +27,7 @@ impl Core {
             return;
         }
         self.closing = Some(Closing { give_up: now + self.timeout, asked: false, at_once: false });
-        // The cluster can't have a session to close.
+        // The client never asked to open a session, so the cluster has nothing to close.
         if self.session.is_none() && !self.open_sent {
             self.finish(SessionEnd::Closed);
         }
@@ -36,8 +36,9 @@ impl Core {
 
     /// Closes the session without waiting for responses, for use when the application exits.
     ///
-    /// The core sends all submitted commands, followed by the request to close the session. It doesn't expect
-    /// any more input afterward.
+    /// If the client is connected, the core sends the commands that are in flight, followed by the request to
+    /// close the session. Commands that are still queued aren't sent. The core doesn't expect any more input
+    /// afterward.
     pub fn close_at_once(&mut self, now: LocalTime) {
         self.close(now);
         if let Some(closing) = &mut self.closing {
@@ -46,14 +47,17 @@ impl Core {
         self.advance(now);
     }
 
-    /// Sets whether another process counts on the session's grants, and may outlive this client. Closing then sends
-    /// nothing more: the cluster ends the session by its timeout, as after a crash.
+    /// Sets whether the session is *outlived*, which means that another process relies on what the session
+    /// holds and may keep running after this client stops.
+    ///
+    /// Closing an outlived session sends nothing to the cluster, so the session expires as it would after a
+    /// crash.
     #[doc(hidden)]
     pub fn set_outlived(&mut self, is_outlived: bool) {
         self.is_outlived = is_outlived;
     }
 
-    /// Ends a session that is outlived and closing, before it sends anything else (L25).
+    /// Ends the session locally if it is outlived and closing, before it can send anything else (L25).
     pub(super) fn leave_to_timeout(&mut self) {
         if self.is_outlived && self.closing.is_some() && !self.state.is_final() {
             self.contacts.revoke();
@@ -65,7 +69,8 @@ impl Core {
         let Some(closing) = &mut self.closing else {
             return;
         };
-        // The leader delays the end for the queries that it has, but knows nothing of those at the read link.
+        // The leader delays the close until it has answered the queries that it received, but it doesn't know
+        // about those on the read connection. The client has to wait for these itself.
         let is_reading = self.reader.as_ref().is_some_and(|reader| self.queries.awaits_answer(reader.id));
         let is_idle = self.window.is_empty() && self.queries.queued_bytes() == 0 && !is_reading;
         let should_ask = !closing.asked && (closing.at_once || is_idle);
@@ -76,11 +81,11 @@ impl Core {
             && link.is_bound()
         {
             closing.asked = true;
-            // From here on the cluster may end the session and grant its locks to other clients before this
-            // client learns of it.
+            // From now on, the cluster may end the session and give its locks to other clients before this
+            // client finds out.
             self.contacts.revoke();
-            // Reported also if the session is suspended already: tasks that wait for the end of the validity
-            // must look at it again.
+            // Report the state even if the session was already suspended, so that tasks that are waiting for
+            // the validity to run out wake up and recheck it.
             self.state = SessionState::Suspended;
             self.outputs.push(Output::State(SessionState::Suspended));
             let link = link.id;
@@ -88,7 +93,7 @@ impl Core {
         }
     }
 
-    /// Ends the session, and every command and query with it.
+    /// Ends the session locally, which completes all outstanding calls and closes all connections.
     pub(super) fn finish(&mut self, end: SessionEnd) {
         self.abandon_calls();
         for link in self.link.take().into_iter().chain(self.reader.take()).chain(self.side_links.link.take())

@@ -1,4 +1,6 @@
-//! Events: the client delivers each once and in order, finds gaps, and acknowledges them.
+//! Delivers each event exactly once and in order, detects missing events, and sends acknowledgments (E4).
+//!
+//! All of a session's events from one log entry arrive together, and are identified by that entry's index.
 
 use atomix_protocol::client::{ClientRequest, EventHeader};
 use atomix_protocol::codec::Frame;
@@ -9,49 +11,51 @@ use super::connection::LinkRole;
 use super::{Core, Output};
 use crate::client::session::SessionEnd;
 
-/// Maximum number of indexes with events that are delivered before an acknowledgement is sent. It is low enough that a
-/// server, which may send 1 MiB ahead, never has to wait.
+/// The client sends an acknowledgment after delivering the events of this many log entries. This limit and
+/// `UNACKNOWLEDGED_BYTES` are well below what the leader may send ahead, so that it doesn't have to wait.
 const UNACKNOWLEDGED_EVENTS: u64 = 64;
-/// Maximum bytes of events that are delivered before an acknowledgement is sent.
+/// The client also sends an acknowledgment after delivering this many bytes of events.
 const UNACKNOWLEDGED_BYTES: usize = 64 << 10;
 
-/// How an event relates to the last one delivered. Each event names its predecessor.
+/// How an incoming event relates to the last delivered one. Each event carries the index of its predecessor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Arrival {
-    /// It is the next event.
+    /// The event directly follows the last delivered one.
     Next,
-    /// It was delivered before.
+    /// The event was already delivered.
     Duplicate,
     /// Earlier events are missing.
     Gap,
-    /// Earlier events are missing again, after the client has attached anew to get them.
+    /// Earlier events are still missing, even though the client reconnected to get them.
     Lost,
 }
 
-/// Position in the session's sequence of events.
+/// The client's position in the session's stream of events.
 #[derive(Debug, Default)]
 pub(super) struct Sequencer {
-    /// Index of the last event delivered; zero for none. All earlier events of the session were delivered,
-    /// once each.
+    /// The index of the last delivered event, or zero if there is none. All earlier events of the session
+    /// were delivered exactly once.
     last: Index,
-    /// Whether the client has left a link because of a gap after `last`.
+    /// Whether the client already reconnected because of a gap after `last`.
     attached_again: bool,
     deduplicated: u64,
-    /// Indexes with events delivered since the last acknowledgement was sent, and the bytes of their bodies.
+    /// The number of log entries whose events were delivered since the last acknowledgment. `bytes` is the
+    /// total size of those events.
     events: u64,
     bytes: usize,
-    /// Whether an acknowledgement is due at once, in a frame of its own.
+    /// Whether an acknowledgment must be sent immediately, in a separate frame.
     at_once: bool,
 }
 
 impl Sequencer {
-    /// Returns the last event delivered. The client states it when it attaches a link.
+    /// Returns the index of the last delivered event. The client sends it when attaching, so that the leader
+    /// resumes from there.
     pub(super) fn last(&self) -> Index {
         self.last
     }
 
-    /// Returns the last event acknowledged. An event counts as acknowledged when it is delivered to its
-    /// sinks (E3).
+    /// Returns the index up to which events can be acknowledged. The client acknowledges an event as soon as
+    /// it is delivered to the sinks, without waiting for the application to read it (E3).
     pub(super) fn acknowledged(&self) -> Index {
         self.last
     }
@@ -60,13 +64,14 @@ impl Sequencer {
         self.deduplicated
     }
 
-    /// Notes that a frame with an acknowledgement is sent.
+    /// Records that an outgoing frame carries an acknowledgment.
     pub(super) fn acknowledging(&mut self) {
         self.events = 0;
         self.bytes = 0;
     }
 
-    /// Drops a pending acknowledgement, because there is no link. The next link carries it when it attaches.
+    /// Clears the pending acknowledgment, either because it was sent or because there is no connection. In
+    /// the latter case, the next `Attach` request acknowledges the events.
     pub(super) fn pause(&mut self) {
         self.acknowledging();
         self.at_once = false;
@@ -75,7 +80,7 @@ impl Sequencer {
     fn take(&mut self, header: &EventHeader, bytes: usize) -> Arrival {
         if header.index <= self.last {
             self.deduplicated += 1;
-            // The server has sent the event again because it lacks the acknowledgement.
+            // The server resent the event because it didn't get our acknowledgment.
             self.at_once = true;
             return Arrival::Duplicate;
         }
@@ -90,7 +95,7 @@ impl Sequencer {
         self.attached_again = false;
         self.events += 1;
         self.bytes += bytes;
-        // A writer may wait for the acknowledgement of an atomic event.
+        // A writer may be waiting for this event to be acknowledged (E6).
         self.at_once |= header.atomic;
         Arrival::Next
     }
@@ -101,9 +106,10 @@ impl Sequencer {
 }
 
 impl Core {
-    /// Delivers the events of one index. If earlier events are missing, the client attaches anew, and the
-    /// leader sends them again. If they are missing once more, the client gives the session up, because it
-    /// must not skip events silently (E4).
+    /// Delivers the events of one log entry (E4).
+    ///
+    /// If earlier events are missing, the client reconnects so that the leader resends them. If they are
+    /// still missing after that, the client abandons the session, because it must never skip events silently.
     pub(super) fn on_event(&mut self, now: LocalTime, header: &EventHeader, bodies: &Bytes) {
         let Some(parts) = split(header, bodies) else {
             return self.leave(now, LinkRole::Main);
@@ -127,8 +133,8 @@ impl Core {
         }
     }
 
-    /// Sends an acknowledgement if it can't wait for the next command or keep-alive. One frame acknowledges
-    /// all events delivered so far.
+    /// Sends an acknowledgment if one is due and can't wait for the next command or keep-alive. A single
+    /// frame acknowledges all events that were delivered so far.
     pub(super) fn acknowledge_events(&mut self) {
         if !self.events.is_acknowledgement_due() {
             return;
@@ -141,8 +147,8 @@ impl Core {
     }
 }
 
-/// Returns the events of one index, each with its instance. `None` if the header does not match the bytes
-/// after it.
+/// Splits the payload of an event frame into its events, each with its instance. Returns `None` if the header
+/// doesn't match the payload.
 fn split(header: &EventHeader, bytes: &Bytes) -> Option<Vec<(InstanceId, Bytes)>> {
     let mut rest = bytes.clone();
     let mut bodies = Vec::new();

@@ -1,4 +1,4 @@
-//! Handles the leader's notice that the cluster has expelled the session.
+//! Handles the leader's notice that the cluster is forcibly ending the session (L19).
 
 use atomix_protocol::expulsion::{Expelled, Expulsion};
 
@@ -6,8 +6,10 @@ use super::Core;
 use crate::client::session::SessionEnd;
 
 impl Core {
-    /// Ends the session at this client, so that the program stops its work early. The client must not close
-    /// the session: the program may count on its grants until the validity that it has read has passed.
+    /// Ends the session locally, so that the application stops its work early.
+    ///
+    /// The client must not ask the cluster to close the session. That would release its locks immediately,
+    /// while the application may still rely on them until the end of a validity that it read earlier.
     pub(super) fn on_expelled(&mut self, expelled: Expelled) {
         if self.session != Some(expelled.session) {
             return;

@@ -1,35 +1,36 @@
-//! The client's side of the handshake. Nothing else is parsed before it has been accepted (I5).
+//! The client's side of the handshake (I5). The client doesn't use a server until it has accepted that
+//! server's handshake.
 
 use atomix_protocol::codec::Frame;
 use atomix_protocol::handshake::{Hello, LEADERSHIPS, MAGIC, RefusalReason, Role, VERSIONS};
 use atomix_protocol::{BootNonce, ClusterId, GroupId};
 
-/// What the first frame of a server means for the client.
+/// The client's verdict on a server's response to the handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum HandshakeOutcome {
-    /// The server belongs to the expected cluster, or the client does not expect any yet.
+    /// The server belongs to the expected cluster, or the client doesn't expect a particular cluster yet.
     Accepted {
         cluster: Option<ClusterId>,
-        /// Whether the server compares the cluster's history with what the client has seen.
+        /// Whether the server can check the cluster's history against what the client has seen (S12).
         compares: bool,
     },
-    /// The server belongs to another cluster.
+    /// The server belongs to a different cluster.
     Foreign,
-    /// The client can't use this server: it has another protocol or version, or no cluster.
+    /// The client can't use this server for another reason. For example, the server rejected the client,
+    /// speaks an incompatible protocol, or hasn't joined a cluster yet.
     Rejected,
 }
 
-/// Returns the first frame to a server. `nonce` identifies this client's process.
+/// Returns the handshake that the client sends to a server. The core passes `Options::attempt` as `nonce`.
 pub(super) fn hello(cluster: Option<ClusterId>, nonce: u64) -> Frame {
     Frame::Hello(Hello::of_client(cluster, BootNonce(nonce)))
 }
 
-/// Evaluates a server's first frame. `cluster` is the expected one, once known.
+/// Evaluates a server's response to the handshake. `cluster` is the expected cluster, if there is one.
 pub(super) fn evaluate(frame: &Frame, cluster: Option<ClusterId>) -> HandshakeOutcome {
     match frame {
         Frame::Hello(hello) => evaluate_hello(hello, cluster),
-        // Without an expected cluster in the client's handshake, the server can't know that the client is
-        // foreign.
+        // A server can only detect a cluster mismatch if the client's handshake named a cluster.
         Frame::Refusal(refusal) if refusal.reason == RefusalReason::ForeignCluster && cluster.is_some() => {
             HandshakeOutcome::Foreign
         }
@@ -46,7 +47,7 @@ fn evaluate_hello(hello: &Hello, cluster: Option<ClusterId>) -> HandshakeOutcome
     }
     match (cluster, hello.cluster) {
         (Some(expected), Some(found)) if expected != found => HandshakeOutcome::Foreign,
-        // A server without a cluster may still join the expected one, so it is not foreign.
+        // A server without a cluster may still join the expected one, so it doesn't count as foreign.
         (Some(_), None) => HandshakeOutcome::Rejected,
         (_, cluster) => HandshakeOutcome::Accepted { cluster, compares: hello.feature_level >= LEADERSHIPS },
     }

@@ -1,4 +1,4 @@
-//! What the driver and the core exchange: settings, inputs and outputs.
+//! The settings, inputs and outputs through which the driver communicates with the core.
 
 use std::time::Duration;
 

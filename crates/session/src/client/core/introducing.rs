@@ -1,4 +1,4 @@
-//! What the client reports of itself to each leader.
+//! Sends each leader a description of the client, for operators to see (S16).
 
 use atomix_protocol::LinkId;
 use atomix_protocol::handshake::{Hello, OPERATORS};
@@ -22,8 +22,9 @@ impl Core {
         self.server_feature_level
     }
 
-    /// Sends the introduction after the handshake of a main link. Each link repeats it, because an earlier
-    /// leader may not have logged it.
+    /// Records the server's feature version and sends the introduction, after the handshake on a main
+    /// connection. Every main connection repeats the introduction, because an earlier leader may not have
+    /// logged it.
     pub(super) fn introduce(&mut self, link: LinkId, server: &Hello) {
         self.server_feature_level = server.feature_level;
         if let Some(frame) = &self.introduction

@@ -1,38 +1,41 @@
-//! Keep-alives and their confirmation, which determine how long the session is certain to be valid (L2).
+//! Tracks keep-alives and their confirmations, which determine how long the session is guaranteed to remain
+//! valid (L2).
+//!
+//! Each keep-alive is identified by a *contact* number, which the leader repeats in its confirmation.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use atomix_protocol::LocalTime;
 
-/// Maximum number of keep-alives whose time of sending is remembered. The oldest ones are dropped first, because they
-/// promise the least.
+/// The maximum number of unconfirmed keep-alives whose send times are remembered. The oldest are forgotten
+/// first, because confirming them would extend the validity the least.
 const CONTACTS_REMEMBERED: usize = 64;
 
-/// The keep-alives of one session, over all its links.
+/// The keep-alives of one session, across all of its connections.
 #[derive(Debug, Default)]
 pub(super) struct Contacts {
-    /// Bound on clock drift (ρ).
+    /// The assumed bound on clock drift (ρ).
     clock_drift: f64,
-    /// Number of the last keep-alive sent. It ascends over all links of the session.
+    /// The number of the most recently sent keep-alive. Numbers keep increasing across connections.
     last: u64,
-    /// The time before the sending of each keep-alive that is not confirmed yet.
+    /// The number of each unconfirmed keep-alive, with the time just before it was sent.
     sent: VecDeque<(u64, LocalTime)>,
-    /// Number of the last keep-alive confirmed.
+    /// The number of the most recently confirmed keep-alive.
     confirmed: u64,
-    /// When the next one is due.
+    /// When the next keep-alive is due.
     next_at: Option<LocalTime>,
-    /// Until when the client counts as busy, because it has sent one late.
+    /// Until when the client considers itself overloaded, because it was late sending a keep-alive.
     busy_until: LocalTime,
-    /// Until when the session is certain to be valid. It moves back only by time that the clock has missed,
-    /// when the leader has lowered the timeout, or when `counts` becomes `false`.
+    /// The time until which the session is guaranteed to be valid. It only moves backward if the clock missed
+    /// some time, the leader lowered the timeout, or `revoke` was called.
     valid_until: LocalTime,
-    /// Until this time, a validity that has passed is not renewed, because the servers may have been restored
-    /// from a backup.
+    /// Until this time, confirmations don't renew a validity that has already run out, because the servers
+    /// may have been restored from a backup (S13).
     settled_at: LocalTime,
-    /// Whether the last confirmation came too early for that.
+    /// Whether the most recent confirmation couldn't renew the validity because of `settled_at`.
     is_unsettled: bool,
-    /// Whether confirmations extend the validity.
+    /// Whether confirmations extend the validity. Cleared by `revoke`.
     counts: bool,
 }
 
@@ -41,9 +44,11 @@ impl Contacts {
         Contacts { clock_drift, counts: true, ..Contacts::default() }
     }
 
-    /// Notes that a keep-alive is sent now, and returns its number. The next one is due after a third of the
-    /// timeout. A busy client waits half as long, because it will also be late to send that one, and to read
-    /// its confirmation.
+    /// Records that a keep-alive is about to be sent, and returns its number.
+    ///
+    /// The next keep-alive is due after a third of the session timeout. An overloaded client halves that
+    /// interval, because it will probably be late again, both in sending the keep-alive and in reading its
+    /// confirmation.
     pub(super) fn begin(&mut self, now: LocalTime, timeout: Duration) -> u64 {
         self.last += 1;
         if self.sent.len() == CONTACTS_REMEMBERED {
@@ -59,18 +64,19 @@ impl Contacts {
         self.last
     }
 
-    /// Stops keep-alives while there is no link.
+    /// Stops scheduling keep-alives until the next call to `begin`. Used while no connection is bound.
     pub(super) fn pause(&mut self) {
         self.next_at = None;
     }
 
-    /// Ends the validity for good. Later confirmations do not renew it.
+    /// Ends the validity permanently, so that later confirmations don't renew it.
     pub(super) fn revoke(&mut self) {
         self.counts = false;
         self.valid_until = LocalTime::ZERO;
     }
 
-    /// Corrects for time that the clock has missed: earlier moments lie further back than the clock showed.
+    /// Compensates for time that the clock missed, by moving the send times and the validity back by that
+    /// amount.
     pub(super) fn add_missed_time(&mut self, missed: Duration) {
         let missed = u64::try_from(missed.as_micros()).unwrap_or(u64::MAX);
         for (_, sent) in &mut self.sent {
@@ -79,8 +85,11 @@ impl Contacts {
         self.valid_until.0 = self.valid_until.0.saturating_sub(missed);
     }
 
-    /// Notes that the servers may have been restored from a backup. Until `settled_at`, another client may
-    /// rely on what the lost history granted to it. A session whose validity has passed must wait that long (S13).
+    /// Records that the servers may have been restored from a backup (S13).
+    ///
+    /// Until `settled_at`, another client may still rely on a lock that the restored cluster doesn't know
+    /// about. A session whose validity has run out must therefore wait until then before it becomes valid
+    /// again.
     pub(super) fn unsettled_until(&mut self, settled_at: LocalTime) {
         self.settled_at = self.settled_at.max(settled_at);
     }
@@ -97,7 +106,7 @@ impl Contacts {
         self.next_at
     }
 
-    /// Returns when an unconfirmed keep-alive was sent.
+    /// Returns when the given keep-alive was sent, if it is still unconfirmed.
     pub(super) fn sent_at(&self, contact: u64) -> Option<LocalTime> {
         self.sent.iter().find(|(number, _)| *number == contact).map(|(_, sent)| *sent)
     }
@@ -106,22 +115,23 @@ impl Contacts {
         self.confirmed < self.last
     }
 
-    /// Notes that all keep-alives through `contact` are confirmed. Returns whether any of them was
-    /// unconfirmed.
+    /// Records that all keep-alives up to and including `contact` are confirmed, and updates the validity.
+    /// Returns `false` if `contact` was already confirmed or was never sent.
     pub(super) fn confirm(&mut self, contact: u64, timeout: Duration) -> bool {
         if contact <= self.confirmed || contact > self.last {
             return false;
         }
         self.confirmed = contact;
         while let Some((_, sent)) = self.sent.pop_front_if(|(number, _)| *number <= contact) {
-            // The leader's clock may run fast, and this one slow.
+            // Assume the worst case, in which the leader's clock runs fast and ours runs slow.
             let drift_factor = (1.0 - self.clock_drift) / (1.0 + self.clock_drift);
             let valid = timeout.mul_f64(drift_factor.clamp(0.0, 1.0));
             let continues_validity = sent < self.valid_until;
             let is_settled = self.settled_at <= sent;
             self.is_unsettled = !continues_validity && !is_settled;
             if self.counts && (continues_validity || is_settled) {
-                // The leader may have counted the contact right after it was sent, however late it confirms.
+                // Count from the send time. The leader may have restarted the session's timeout right after
+                // that, no matter how late the confirmation arrives.
                 self.valid_until = sent + valid;
             }
         }

@@ -1,81 +1,87 @@
-//! State of one link to a server.
+//! The state of one connection to a server, including the detection of an unresponsive server.
 
 use std::time::Duration;
 
 use atomix_protocol::handshake::Hello;
 use atomix_protocol::{Address, ClusterId, LinkId, LocalTime, ServerId};
 
-/// Number of turns in which the client must find a link silent, before the turn that gives it up.
+/// The number of loop iterations that must find a connection unresponsive before a further one times it out.
 ///
-/// Time alone proves nothing: on a busy runtime, an answer that has arrived needs several turns to reach the
-/// core. The checks fill the end of the response timeout, so they delay only a client that is late for them.
+/// Elapsed time isn't enough, because on a busy runtime, a response that has already arrived can take several
+/// iterations to reach the core. The checks are scheduled within the last part of the response timeout, so
+/// they only extend the timeout if the client is running late.
 const SILENCE_CHECKS: u32 = 4;
-/// Planned time between two of those turns.
+/// The scheduled interval between two checks.
 const CHECK_PAUSE: Duration = Duration::from_millis(25);
-/// Minimum time between them. Every timer is slightly late, and those delays must not add up.
+/// The minimum interval between two checks. It is shorter than `CHECK_PAUSE` so that the small delays of
+/// successive timers don't add up.
 const MIN_CHECK_PAUSE: Duration = Duration::from_millis(20);
 
-/// Progress of a link.
+/// How far the setup of a connection has progressed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum LinkStage {
-    /// The driver is connecting.
+    /// The driver is establishing the connection.
     #[default]
     Dialing,
-    /// The client has sent its handshake.
+    /// The client sent its handshake and is waiting for the server's.
     Handshake,
-    /// The client has sent the request to open the session or to attach the link.
+    /// The client asked to open the session, or to attach it to this connection.
     Binding,
-    /// The client has asked the server for a relay. The handshake with the next server follows.
+    /// The client asked the server to act as a relay. If the server agrees, the client repeats the handshake
+    /// with the server behind it.
     Relaying,
-    /// The link is in use.
+    /// The session is attached, and the connection is ready for use.
     Bound,
 }
 
-/// One link.
+/// A connection to a server.
 #[derive(Debug, Default)]
 pub(super) struct Link {
     pub(super) id: LinkId,
     pub(super) to: Address,
     pub(super) stage: LinkStage,
-    /// Cluster that the server reported in its handshake.
+    /// The cluster that the server reported in its handshake.
     pub(super) cluster: Option<ClusterId>,
-    /// Id of that server.
+    /// The server ID from the handshake.
     pub(super) server: Option<ServerId>,
-    /// The server's handshake, which holds for each use of a spare.
+    /// The server's handshake. It is kept so that a spare can become the main connection without a new one.
     pub(super) hello: Option<Box<Hello>>,
-    /// Whether the link was a spare, on which a leader has announced itself or has confirmed a keep-alive late.
+    /// Whether this was a spare connection before it became the main connection, either because a new leader
+    /// announced itself on it or because the old leader confirmed a keep-alive late.
     pub(super) was_spare: bool,
-    /// Whether the client gives the link up for its silence.
+    /// Whether the client stopped using the connection because it timed out.
     pub(super) has_timed_out: bool,
-    /// Whether that server understands a request for a relay.
+    /// Whether the server supports acting as a relay.
     pub(super) offers_relay: bool,
-    /// Whether that server can answer linearizable reads as a follower.
+    /// Whether the server can serve linearizable reads as a follower (Q6).
     pub(super) has_read_index: bool,
-    /// Whether a server of the cluster has answered at the dialled address.
+    /// Whether a server of the cluster responded at the dialed address. Also set when the server is known to
+    /// be busy or the client cancels the attempt, so that the address isn't recorded as unreachable.
     pub(super) has_answered: bool,
-    /// Number of relays that the client has asked for on this link.
+    /// The number of relays that the client requested on this connection.
     pub(super) relays: u8,
-    /// The leader's address, as the last of these relays has named it.
+    /// The leader's address, as named by the last of those relays.
     pub(super) leader: Option<Address>,
-    /// When the client dialled the link.
+    /// When the client dialed the connection.
     pub(super) dialed: LocalTime,
-    /// When the client last sent its handshake.
+    /// When the client most recently sent its handshake.
     pub(super) greeted: LocalTime,
-    /// Time that the answer to that handshake took.
+    /// How long the server took to respond to that handshake.
     pub(super) round_trip: Duration,
-    /// Timeout of the current stage, until the link is in use.
+    /// The deadline for the current stage. Unused once the connection is bound.
     pub(super) give_up: LocalTime,
-    /// Since when a request has had no response of any kind.
+    /// Since when the client has been waiting for a response without receiving any. `None` if no response is
+    /// outstanding.
     pub(super) silent_since: Option<LocalTime>,
-    /// Whether a keep-alive was sent since then. A working server answers it even while it must hold back
-    /// another reply.
+    /// Whether a keep-alive was sent since the last response. A working server confirms a keep-alive even
+    /// while it has to hold back another response.
     pub(super) probed: bool,
-    /// Number of checks that have found this silence.
+    /// The number of checks that found the connection unresponsive since the last response.
     pub(super) checks: u32,
-    /// Earliest time of the next check.
+    /// The earliest time for the next check.
     pub(super) next_check: LocalTime,
-    /// Whether a keep-alive was confirmed on the link: its server is the leader, and a quorum follows it.
-    /// A direct link that replaces a relayed one to the same server inherits this.
+    /// Whether a keep-alive was confirmed on this connection, which proves that it leads to a leader with a
+    /// quorum. A direct connection inherits this flag when it replaces a relayed one to the same server.
     pub(super) confirmed: bool,
 }
 
@@ -84,7 +90,7 @@ impl Link {
         Link { id, to, dialed, give_up: dialed + timeout, ..Link::default() }
     }
 
-    /// Returns what a spare keeps of a former main link.
+    /// Returns the state with which this main connection continues as a spare.
     pub(super) fn as_spare(&self, now: LocalTime) -> Link {
         Link {
             hello: self.hello.clone(),
@@ -98,29 +104,30 @@ impl Link {
         self.stage == LinkStage::Bound
     }
 
-    /// Returns whether the link has reached a leader without a relay.
+    /// Returns whether a leader confirmed a keep-alive on this connection, and no relay is involved.
     pub(super) fn leads_directly(&self) -> bool {
         self.confirmed && self.relays == 0
     }
 
-    /// Notes that a request was sent that needs an answer.
+    /// Records that the client sent a request that needs a response.
     pub(super) fn asked(&mut self, now: LocalTime) {
         self.silent_since.get_or_insert(now);
     }
 
-    /// Notes that a keep-alive was sent.
+    /// Records that the client sent a keep-alive.
     pub(super) fn probed(&mut self) {
         self.probed = true;
     }
 
-    /// Notes that a frame has arrived. `awaits` states whether other answers are still missing.
+    /// Records that a response arrived. `awaits` says whether other responses are still outstanding.
     pub(super) fn heard(&mut self, now: LocalTime, awaits: bool) {
         self.silent_since = awaits.then_some(now);
         self.probed = false;
         self.checks = 0;
     }
 
-    /// Returns when to send a keep-alive, so that its answer arrives before the link is given up.
+    /// Returns when to probe an unresponsive server with a keep-alive. This is halfway through the timeout,
+    /// so that the confirmation has time to arrive.
     pub(super) fn probe_at(&self, response_timeout: Duration) -> Option<LocalTime> {
         if !self.is_bound() || self.probed {
             return None;
@@ -128,7 +135,7 @@ impl Link {
         self.silent_since.map(|since| since + response_timeout / 2)
     }
 
-    /// Returns when [`Link::check_timeout`] is due if no further frame arrives.
+    /// Returns when [`Link::check_timeout`] must next be called if no response arrives first.
     pub(super) fn deadline(&self, response_timeout: Duration) -> Option<LocalTime> {
         if !self.is_bound() {
             return Some(self.give_up);
@@ -137,7 +144,7 @@ impl Link {
         self.silent_since.map(|since| self.next_check.max(since + wait))
     }
 
-    /// Counts a check of the silence if one is due. Returns whether the link has timed out.
+    /// Performs a check if one is due, and returns whether the connection has timed out.
     pub(super) fn check_timeout(&mut self, now: LocalTime, response_timeout: Duration) -> bool {
         if self.deadline(response_timeout).is_none_or(|at| now < at) {
             return false;

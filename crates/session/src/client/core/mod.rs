@@ -5,7 +5,18 @@
 //! connections and moves frames.
 //!
 //! The client's main connection goes to the leader, and carries commands, queries, keep-alives and events. An
-//! optional read connection goes to a server that the application chooses, and carries only queries.
+//! optional read connection goes to a server that the application chooses, and carries only queries. The
+//! client may also open side connections to look for a better route to the leader, and keep spare connections
+//! to the other voters for a fast failover.
+//!
+//! The source uses these terms:
+//!
+//! - A *link* is a connection to a server. A link is *bound* once the session is attached to it.
+//! - A *call* is a command or a query. A call is *queued* while the limits on concurrent calls hold it back,
+//!   and *in flight* after that, even if there is no connection to send it on yet.
+//! - The core *reports* a result by passing it to the driver, which may happen some time after the server's
+//!   response arrived.
+//! - The session's *validity* is the time until which it is guaranteed not to have expired.
 
 pub(crate) mod admission;
 mod closings;
@@ -60,18 +71,18 @@ use crate::client::session::{SessionEnd, SessionState};
 #[derive(Debug)]
 pub struct Core {
     options: Options,
-    /// The frame that introduces this client.
+    /// The encoded `Introduction` frame, which describes this client to operators.
     introduction: Option<Bytes>,
-    /// Feature level of the server at the latest main link.
+    /// The feature version of the server on the most recent main connection.
     server_feature_level: u32,
     router: Router,
-    /// The main link, to the leader.
+    /// The main connection, which goes to the leader or to a server that may be the leader.
     link: Option<Link>,
-    /// When to dial the main link next. `None` while there is one, or if there is no server to dial.
+    /// When to dial the next main connection. `None` while there is one, or if no server is known.
     dial_at: Option<LocalTime>,
-    /// The read link.
+    /// The read connection.
     reader: Option<Link>,
-    /// When to dial the read link next.
+    /// When to dial the next read connection.
     reader_at: Option<LocalTime>,
     reader_failures: u32,
     reader_use: ReaderUse,
@@ -79,25 +90,26 @@ pub struct Core {
     spares: Spares,
     /// See [`Core::set_outlived`].
     is_outlived: bool,
-    /// The last link id used.
+    /// The most recently assigned link ID.
     last_link: u64,
-    /// Main links given up because their server did not respond, since a leader last confirmed a keep-alive.
+    /// The number of bound main connections that timed out since a leader last confirmed a keep-alive.
     unresponsive_links: u32,
-    /// Time that the last confirmed keep-alive took on the main link.
+    /// How long the most recent keep-alive on the current main connection took to be confirmed.
     confirmation_time: Option<Duration>,
-    /// Until when the leader counts as busy with the other clients that have found it, and the time that it may take.
+    /// After a slow search for the leader, the time until which the leader is assumed to be busy with other
+    /// reconnecting clients, and the longer response timeout to use until then.
     busy_leader: (LocalTime, Duration),
-    /// The session, once it is open.
+    /// The session's ID, once the session is open.
     session: Option<SessionId>,
-    /// Whether a request to open the session was sent. The session may then exist although no answer has
-    /// arrived.
+    /// Whether the client sent a request to open the session. If it did, the session may exist even though no
+    /// response has arrived.
     open_sent: bool,
-    /// Session timeout (τ): as requested, then as committed.
+    /// The session timeout (τ). This is the requested value until the cluster reports the one that it chose.
     timeout: Duration,
-    /// Cluster of the session.
+    /// The ID of the cluster that the session belongs to.
     cluster: Option<ClusterId>,
     window: Window,
-    /// The first command that has gone into flight since the last turn.
+    /// The first command that is in flight but hasn't been passed to `send_commands` yet.
     unsent: Option<Sequence>,
     resend: Resend,
     closings: Closings,
@@ -105,45 +117,52 @@ pub struct Core {
     events: Sequencer,
     contacts: Contacts,
     closing: Option<Closing>,
-    /// Maximum bytes of calls that wait for their turn.
+    /// The maximum total size of the queued calls, in bytes.
     waiting_bytes: usize,
-    /// Since when servers refuse commands for the client's log rate, and none was applied.
+    /// When the servers started rejecting commands because of this client's write rate limit. Cleared
+    /// whenever a command is applied.
     throttled_since: Option<LocalTime>,
-    /// The state last reported.
+    /// The session state that was most recently reported to the driver.
     state: SessionState,
     end: Option<SessionEnd>,
-    /// Whether the client gave the session up by itself. The cluster may then still keep it.
+    /// Whether the client abandoned the session by itself, in which case it may still exist in the cluster.
     gave_up: bool,
-    /// Since when, and why, servers deny this client.
+    /// When the servers started denying this client access, and why.
     denied: Option<(LocalTime, Denial)>,
-    /// The right that the latest refused request has lacked.
+    /// The permission that the most recently rejected request was missing.
     missing_right: Option<MissingRight>,
     /// The last server that said it isn't the leader, and the leader that it named. Only used in errors.
     last_redirect: Option<(Address, Option<Address>)>,
     status_wanted: bool,
-    /// Highest index in any reply, answer or event, and at least the session id.
+    /// The highest log index seen in a response or event. Once the session is open, this is at least the
+    /// session's ID (Q1).
     seen: Index,
-    /// Latest leadership that a server has reported.
+    /// The newest leadership that a server reported. The client presents it when it connects, so that the
+    /// servers can detect that they lost history (S12).
     leadership: Option<Leadership>,
-    /// Highest index in any result or event that was given to the caller.
+    /// The highest log index of any result or event that was passed to the driver. No older query result may
+    /// be reported after it (Q2).
     delivered: Index,
     outputs: Vec<Output>,
 }
 
-/// Commands to send again on this link, after a gap or a refusal.
+/// The schedule for resending commands on the current main connection, after the server reported a gap or
+/// rejected a command.
 #[derive(Debug, Default)]
 struct Resend {
-    /// When to send again, and from which sequence on.
+    /// When to resend, and the first sequence number to resend.
     due: Option<(LocalTime, Sequence)>,
-    /// Lowest unanswered sequence at the last resend. While it stays the same, pauses grow.
+    /// The lowest unanswered sequence number when the previous resend was scheduled. The pause grows as long
+    /// as this number doesn't advance.
     stuck_at: Option<Sequence>,
     tries: u32,
-    /// The last gap after which commands were sent again at once. Further reports of it wait for a pause.
+    /// The most recent gap that triggered an immediate resend. If the server reports the same gap again, the
+    /// client pauses before resending.
     answered_gap: Option<Sequence>,
 }
 
-/// Pause before commands are sent again to a busy server, or after a repeated gap. It doubles up to the
-/// maximum pause.
+/// The initial pause before commands are resent after a rejection or a repeated gap. The pause doubles up to
+/// `MAX_RESEND_PAUSE`.
 const RESEND_PAUSE: Duration = Duration::from_millis(5);
 const MAX_RESEND_PAUSE: Duration = Duration::from_millis(500);
 
@@ -201,8 +220,8 @@ impl Core {
 
     /// Submits a command, and returns the sequence number that was assigned to it.
     ///
-    /// If the command is still queued in the client at `deadline`, it fails as *not done*. If it was already
-    /// sent, it fails as *unknown*, but the client keeps resending it until a server responds.
+    /// If the command is still queued in the client at `deadline`, it fails as *not done*. If it is already
+    /// in flight, it fails as *unknown*, but the client keeps sending it until a server responds.
     ///
     /// # Errors
     /// Returns an error if the queue of waiting calls is full (see [`Core::with_waiting_bytes`]), the command
@@ -271,18 +290,19 @@ impl Core {
         let follows = self.window.last_submitted();
         let completed = self.window.last_completed();
         let after_sequence = match consistency {
-            // The answer is reported after the results of the instance's earlier commands, so it must not be
-            // older than these.
+            // The query's result is reported after those of earlier commands on the same instance, so it must
+            // reflect these commands.
             Consistency::Causal => {
                 let own = instance.and_then(|instance| self.window.unreported(Some(instance)));
                 own.map_or(completed, |(_, last)| last)
             }
             Consistency::Sequential | Consistency::Linearizable => follows,
         };
-        // A follower may learn of a commit a heartbeat later. The results behind the query would wait as long.
+        // A query that must see an unfinished command goes to the leader. A follower might not learn of the
+        // commit until the next heartbeat, which would also delay all results behind the query.
         let is_behind_command = after_sequence > completed;
         let suits_reader = match consistency {
-            // Only the leader can answer some of the queries that name no instance.
+            // Some queries without an instance can only be answered by the leader.
             Consistency::Linearizable => instance.is_some() && self.reads_at_follower(now),
             Consistency::Sequential | Consistency::Causal => !self.reader_use.is_only_linearizable,
         };
@@ -325,7 +345,7 @@ impl Core {
             Input::Closed(link) => self.on_closed(now, link),
             Input::Frame(link, bytes) => {
                 self.on_frame(now, link, &bytes);
-                // Frames come in batches. What they have made due can wait for the end of the turn.
+                // Frames arrive in batches, so leave `advance` to the `drain` call that ends the batch.
                 return self.report_state(now);
             }
         }
@@ -397,8 +417,9 @@ impl Core {
         self.router.servers()
     }
 
-    /// Takes the addresses of members that are known before the first connection. Unlike configured addresses, the
-    /// client forgets them when the cluster reports others.
+    /// Sets the addresses of cluster members that are known before the first connection.
+    ///
+    /// Unlike the configured addresses, these are forgotten once the cluster reports its current members.
     #[doc(hidden)]
     pub fn begin_with_members(&mut self, addresses: Vec<Address>) {
         self.router.learn(Servers { configuration: Index::ZERO, addresses });
@@ -420,7 +441,8 @@ impl Core {
         self.contacts.settled_at()
     }
 
-    /// Returns whether a leader serves the client, and its session is only suspended until [`Core::settled_at`].
+    /// Returns `true` if the client is in contact with a leader, and the session is suspended only because it
+    /// has to wait until [`Core::settled_at`].
     #[doc(hidden)]
     #[must_use]
     pub fn is_settling(&self) -> bool {
@@ -465,7 +487,7 @@ impl Core {
         self.options.command_bytes
     }
 
-    /// Does everything that is due.
+    /// Performs all work that is due at `now`.
     fn advance(&mut self, now: LocalTime) {
         self.leave_to_timeout();
         if self.state.is_final() {
@@ -484,8 +506,8 @@ impl Core {
         self.report_state(now);
     }
 
-    /// Reports a change of the session's state. It is suspended unless the main link leads to a leader that
-    /// has confirmed a keep-alive, and the session's validity has not passed.
+    /// Updates the session's state, and reports it if it changed. The session is connected only if the leader
+    /// confirmed a keep-alive on the main connection and the validity hasn't run out.
     fn report_state(&mut self, now: LocalTime) {
         if self.state.is_final() {
             return;

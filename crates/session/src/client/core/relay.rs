@@ -1,7 +1,8 @@
-//! Reaching the leader through another server, and finding the direct way again (S17).
+//! Reaches the leader through a relay, and switches back to a direct connection when possible (S17).
 //!
-//! A *side link* is a link beside the main one. It tries the addresses that the main link passes over, so
-//! that a black hole delays nothing. If it finds a better way, it becomes the main link.
+//! A *side connection* (`side_link` in the code) runs alongside the main connection, and tries the addresses
+//! that the main connection skips. An address that silently drops packets therefore doesn't delay the
+//! session. If a side connection finds a better route, it becomes the main connection.
 
 use std::time::Duration;
 
@@ -17,24 +18,26 @@ use super::handshake::{self, HandshakeOutcome};
 use super::link::{Link, LinkStage};
 use super::{Core, Input, Output};
 
-/// Pause between two side links while the client searches for the leader.
+/// The pause between side connections while the client is searching for the leader.
 const SEARCH_PAUSE: Duration = Duration::from_millis(250);
-/// Pause between two side links while a relay works. It doubles up to the maximum pause.
+/// The initial pause between side connections while the client has a working relay. The pause doubles up to
+/// `MAX_RELAYED_PAUSE`.
 const RELAYED_PAUSE: Duration = Duration::from_secs(1);
 const MAX_RELAYED_PAUSE: Duration = Duration::from_secs(30);
 
-/// The side links of a session.
+/// The state of a session's side connections. At most one is open at a time.
 #[derive(Debug, Default)]
 pub(super) struct SideLinks {
     pub(super) link: Option<Link>,
-    /// Id of the latest side link, unless it has become the main link.
+    /// The ID of the most recent side connection, unless it became the main connection.
     last: Option<LinkId>,
-    /// Earliest time for the next one.
+    /// The earliest time to dial the next side connection.
     next_at: LocalTime,
-    /// Side links that have found no direct way to the leader while a relay worked.
+    /// The number of side connections that found no direct route to the leader while a relay was working.
     failures: u32,
-    /// The relayed link that a side link has replaced. It carries the keep-alives until the session is
-    /// attached again, because the leader attaches no link during a slow call.
+    /// The relayed connection that a side connection replaced. It keeps carrying keep-alives until the
+    /// session is attached to the new connection, because the leader doesn't attach sessions while a slow
+    /// call to a resource is running (W1).
     pub(super) replaced: Option<LinkId>,
 }
 
@@ -57,7 +60,8 @@ impl Core {
         self.last_redirect.clone()
     }
 
-    /// The server at the main link does not lead. The client asks it for a relay, or dials another one.
+    /// Handles a response saying that the server on the main connection isn't the leader. The client either
+    /// asks that server to act as a relay, or moves on to another server.
     pub(super) fn on_not_leader(&mut self, now: LocalTime, leader: Option<Address>) {
         let failover_timeout = self.failover_timeout();
         let Some(link) = &mut self.link else { return };
@@ -66,12 +70,14 @@ impl Core {
         }
         self.last_redirect = Some((link.to.clone(), leader.clone()));
         self.router.heard_of(leader.as_ref(), failover_timeout);
-        // If the leader's address has led to this server, it means something else in this client's network.
+        // If the server names the very address that we dialed, that address leads to a different server in
+        // the client's network than in the cluster's.
         let is_misled = link.relays == 0 && leader.as_ref() == Some(&link.to);
         let needs_relay = is_misled || self.router.needs_relay(leader.as_ref());
-        // Only a relay that knew no leader is extended. Otherwise an earlier leader would stay in the way.
+        // Add a second relay only if the first one didn't know the leader. Otherwise, we have reached a
+        // former leader, which would remain in the route as an unnecessary hop.
         let may_extend = link.relays < MOST_RELAYS && link.leader.is_none() && leader.is_some();
-        // A spare may have carried the session before, and a server relays no such link.
+        // A server doesn't relay a connection that has carried a session, which a former spare may have done.
         let is_unused = link.stage == LinkStage::Binding && !link.was_spare;
         let may_ask = link.offers_relay && is_unused && (link.relays == 0 || may_extend);
         if needs_relay && may_ask {
@@ -88,7 +94,7 @@ impl Core {
         self.leave_follower(now, next);
     }
 
-    /// Handles a frame of the server that the client has asked for a relay.
+    /// Handles a frame from a server that the client asked to act as a relay.
     pub(super) fn on_relay_answer(&mut self, now: LocalTime, bytes: &Bytes) {
         if RelayFrame::decode(bytes) == Some(RelayFrame::Granted) {
             return self.send_hello(now, LinkRole::Main);
@@ -104,7 +110,7 @@ impl Core {
         }
     }
 
-    /// Notes the way of the main link, on which a leader has confirmed a keep-alive.
+    /// Records the route of the main connection after a leader confirmed a keep-alive on it.
     pub(super) fn record_route(&mut self) {
         let Some(link) = &self.link else { return };
         self.router.found_at(&link.to, link.relays > 0);
@@ -113,7 +119,7 @@ impl Core {
         }
     }
 
-    /// Notes what the end of the main link shows about its address.
+    /// Records what the loss of the main connection `link` reveals about the reachability of its address.
     pub(super) fn note_end(&mut self, now: LocalTime, link: &Link) {
         if !link.has_answered {
             self.router.reach.unanswered(&link.to, link.give_up <= now);
@@ -123,12 +129,12 @@ impl Core {
         self.side_links.next_at = self.side_links.next_at.min(now + SEARCH_PAUSE);
     }
 
-    /// Returns the main link, if it is relayed and works.
+    /// Returns the main connection if it is relayed and a leader has confirmed a keep-alive on it.
     fn relayed_link(&self) -> Option<&Link> {
         self.link.as_ref().filter(|link| link.confirmed && link.relays > 0)
     }
 
-    /// Returns when the side link is given up, or when the next one is dialled.
+    /// Returns when the current side connection times out or, if there is none, when to dial the next one.
     pub(super) fn side_link_deadline(&self) -> Option<LocalTime> {
         if let Some(side_link) = &self.side_links.link {
             return Some(side_link.give_up);
@@ -140,7 +146,7 @@ impl Core {
         is_wanted.then_some(self.side_links.next_at)
     }
 
-    /// Gives up the side link, or dials the next one, if that is due.
+    /// Times out the current side connection and dials the next one, if either is due.
     pub(super) fn advance_side_link(&mut self, now: LocalTime) {
         let is_due = |core: &Core| core.side_link_deadline().is_some_and(|at| at <= now);
         if !is_due(self) {
@@ -153,7 +159,8 @@ impl Core {
             }
         }
         let (leader, timeout) = match self.relayed_link() {
-            // The relay may have led to a later leader than it had named.
+            // The relay may have connected us to a newer leader than the one it named, so use every fourth
+            // attempt to try the other addresses.
             Some(_) if self.side_links.failures % 4 == 3 => (None, self.options.connect_timeout),
             Some(link) => (link.leader.clone(), self.options.connect_timeout),
             None => (None, self.router.attempt_timeout().min(self.options.connect_timeout)),
@@ -168,7 +175,8 @@ impl Core {
         self.side_links.link = Some(side_link);
     }
 
-    /// Handles an input of a side link, of a replaced link, or of one that the client has closed.
+    /// Handles an input for a side connection or a replaced relayed connection. Inputs for connections that
+    /// the client already closed also end up here, and are ignored.
     pub(super) fn on_side_link_input(&mut self, now: LocalTime, id: LinkId, input: &Input) {
         if self.side_links.replaced == Some(id) {
             return self.on_replaced_link_input(id, input);
@@ -194,7 +202,8 @@ impl Core {
         }
     }
 
-    /// Takes only confirmations from a replaced link. The leader repeats all else on the main link.
+    /// Handles an input for a replaced connection. Only confirmations and pings matter, because the leader
+    /// repeats everything else on the new main connection.
     fn on_replaced_link_input(&mut self, id: LinkId, input: &Input) {
         let Input::Frame(_, bytes) = input else {
             self.side_links.replaced = None;
@@ -209,8 +218,8 @@ impl Core {
         }
     }
 
-    /// Makes a side link the main link, if it has reached the server behind the relay, or has been faster
-    /// than the main link.
+    /// Handles a successful handshake on a side connection. It becomes the main connection if it reached the
+    /// server behind the relay, or if the main connection hasn't had a response yet.
     fn on_side_link_answered(&mut self, now: LocalTime, mut side_link: Link, frame: &Frame) {
         let Frame::Hello(hello) = frame else { return };
         let is_shortcut = self.relayed_link().is_some_and(|link| link.server == hello.server);
@@ -219,7 +228,7 @@ impl Core {
             return self.end_side_link(now, &side_link, true);
         }
         if let Some(link) = &mut self.link {
-            // Its attempt has not failed.
+            // The client is canceling this attempt, so don't record its address as unreachable.
             link.has_answered = true;
         }
         if is_shortcut {
@@ -230,7 +239,7 @@ impl Core {
         }
         self.dial_at = None;
         self.side_links.last = None;
-        // The leader is the same, so the session is not suspended while it moves.
+        // A shortcut leads to the same leader, so the session shouldn't be suspended during the switch.
         side_link.confirmed = is_shortcut;
         side_link.round_trip = now.since(side_link.greeted);
         self.link = Some(side_link);

@@ -1,4 +1,4 @@
-//! Handles the responses of servers.
+//! Handles the responses that arrive on the main and read connections.
 
 use std::time::Duration;
 
@@ -20,8 +20,8 @@ use super::{Core, Output};
 use crate::client::outcome::{NotDone, Outcome, SessionError};
 use crate::client::session::SessionEnd;
 
-/// How long servers must deny handshakes before the client gives up. A follower may not have applied a new
-/// rule or token yet.
+/// How long the servers must keep denying the client's handshake before it gives up. One denial isn't enough,
+/// because a follower may not have applied a new ACL rule or access token yet.
 const DENIED_FOR: Duration = Duration::from_millis(500);
 
 impl Core {
@@ -44,8 +44,8 @@ impl Core {
                 }
             }
             (ClientResponse::NotAnswered { ticket, reason }, _, true) => {
-                // The read server has redirected the query, or may have old rules. So only the leader can
-                // answer it.
+                // If the read server redirected the query, retry it at the leader. Do the same if it forbade
+                // the query, because its ACL rules may be outdated.
                 let redirected = matches!(reason, NotAnswered::Redirect(_) | NotAnswered::Forbidden);
                 if let Some(number) = self.queries.sent_on(id, ticket) {
                     self.queries.retry(now, number, redirected && role == LinkRole::Reader);
@@ -76,11 +76,13 @@ impl Core {
             (ClientResponse::Refused { detail }, _, _) => {
                 self.last_redirect = None;
                 self.outputs.push(Output::Refused(brief(detail)));
-                // A server with a lower limit than this client's refuses a long query in this way.
+                // This is how a server rejects an oversized query if its size limit is lower than the
+                // client's.
                 self.count_closing_of_queries(now, id, GIVE_UP_SOON);
                 self.leave(now, role);
             }
-            // A spare shows the credentials of the time at which it was opened.
+            // A spare carries the credentials that the client had when it was opened, which may be outdated.
+            // Try a new connection instead of ending the session.
             (ClientResponse::Denied(_), _, false)
                 if self.link.as_ref().is_some_and(|link| link.was_spare) =>
             {
@@ -90,13 +92,15 @@ impl Core {
                 self.denied = Some((now, denial));
                 self.finish(SessionEnd::Denied);
             }
-            // Other responses have no meaning at this stage.
+            // Ignore responses that don't apply at this stage.
             _ => {}
         }
     }
 
-    /// A server has denied the handshake of the main link. A session that is open outlasts a limit of
-    /// connections.
+    /// Handles a denied handshake on the main connection.
+    ///
+    /// The client tries again until the same denial has lasted for `DENIED_FOR`, and then ends the session.
+    /// However, a connection limit never ends a session that is already open.
     pub(super) fn on_handshake_denied(&mut self, now: LocalTime, denial: Denial) {
         let since = match self.denied {
             Some((since, earlier)) if earlier == denial => since,
@@ -117,7 +121,8 @@ impl Core {
         self.denied.map(|(_, denial)| denial)
     }
 
-    /// Keeps the reason of the refusal that follows. The server at the read link may have old rules.
+    /// Records the missing permission that explains the rejection that follows. Reports from the read
+    /// connection are ignored, because its server may have outdated ACL rules.
     pub(super) fn on_missing_right(&mut self, role: LinkRole, missing: MissingRight) {
         if role == LinkRole::Main {
             self.missing_right = Some(missing);
@@ -130,8 +135,8 @@ impl Core {
         self.missing_right.as_ref()
     }
 
-    /// Handles responses on the read link. That server may lag behind or be cut off, so only a response of
-    /// the leader can end the session.
+    /// Handles the remaining responses on the read connection. Its server may be lagging or partitioned, so
+    /// an error closes only that connection. Only the leader can end the session.
     fn on_reader_response(&mut self, now: LocalTime, response: ClientResponse) {
         match response {
             ClientResponse::Attached(attached) if self.session == Some(attached.session) => {
@@ -140,14 +145,14 @@ impl Core {
                     reader.stage = LinkStage::Bound;
                 }
             }
-            // Events are taken from the main link only, where they are in order.
+            // Accept events only from the main connection, where they arrive in order.
             ClientResponse::Event(..) | ClientResponse::Status(_) => {}
             _ => self.leave(now, LinkRole::Reader),
         }
     }
 
-    /// Takes the state of the cluster's history. The server at the other link may have reported a later
-    /// leadership already (S12).
+    /// Records a server's report on the cluster's history (S12). Only the newest leadership is kept, because
+    /// the server on the other connection may already have reported a later one.
     fn on_history(&mut self, now: LocalTime, history: History) {
         if self.leadership.map(|known| known.since) < history.leadership.map(|latest| latest.since) {
             self.leadership = history.leadership;
@@ -155,20 +160,20 @@ impl Core {
         self.contacts.unsettled_until(now + Duration::from_millis(history.settled_in_ms));
     }
 
-    /// Begins to use the session that the cluster has opened.
+    /// Starts using the session that the cluster opened.
     fn on_opened(&mut self, now: LocalTime, opened: &Opened) {
-        // The answer is a repetition, or belongs to another attempt.
+        // Ignore a duplicate response, or one that belongs to a different attempt.
         if self.session.is_some() || opened.attempt != self.options.attempt {
             return;
         }
         self.session = Some(opened.session);
-        // A session's id is the index of the entry that opened it.
+        // A session's ID is the log index of the entry that opened it.
         self.seen = self.seen.max(Index(opened.session.0));
         self.outputs.push(Output::Opened(opened.session));
         self.on_main_link_bound(now, opened.timeout_ms);
     }
 
-    /// Ends the command that the reply is for (S5).
+    /// Handles the response to a command (S5).
     fn on_reply(&mut self, now: LocalTime, header: ReplyHeader, body: Bytes) {
         self.seen = self.seen.max(header.index);
         let result = match header.outcome {
@@ -184,29 +189,31 @@ impl Core {
         self.end_command(now, header.sequence, result, header.event_index);
     }
 
-    /// Handles a command that the server refused before logging it. The client sends a skip for its sequence,
-    /// because no later command is applied before the sequence is consumed. An earlier copy of the command
-    /// may be in the log, so only the reply to the skip shows the outcome (S4).
+    /// Handles a command that the server rejected without logging it (S4).
+    ///
+    /// No later command can be applied until this sequence number is used, so the client either retries the
+    /// command or sends a skip in its place. An earlier copy of the command may already be in the log, so the
+    /// outcome is only known once the server responds to the skip.
     fn on_not_logged(&mut self, now: LocalTime, sequence: Sequence, reason: NotLogged) {
         let waits = self.waits_after(now, reason);
         let needs_skip = self.window.refuse(sequence, reason, waits);
-        // A skip needs room too. If the server has none, the client sends it after a pause, and only one at a
-        // time.
+        // A skip also needs capacity on the server, so send it immediately only if the rejection wasn't
+        // temporary and no resend is scheduled.
         if needs_skip && !window::is_temporary(reason) && self.resend.due.is_none() {
-            // The server refuses the later commands of the window as a gap, and the client then sends them
-            // again.
+            // The server reports a gap for the later commands in flight, which makes the client resend them.
             self.send_commands(now, sequence, sequence);
         } else {
             self.resend_later(now, sequence);
         }
     }
 
-    /// Sends commands again after a gap. The server reports the gap for each later command in flight. Only
-    /// the first report causes an immediate resend (S3).
+    /// Resends commands after the server reported a gap in the sequence (S3). The server reports the same gap
+    /// for every later command in flight, so only the first report triggers an immediate resend.
     fn on_gap(&mut self, now: LocalTime, expected: Sequence) {
         let lowest = self.window.lowest_unanswered();
         let last = self.window.last_admitted();
-        // A server that expects a sequence outside the window lags behind, or answers an old request.
+        // If the expected sequence number isn't in flight, the server is lagging or is responding to an old
+        // request.
         let plausible = (lowest..=last).contains(&expected);
         if plausible && self.resend.due.is_none() && self.resend.answered_gap != Some(expected) {
             self.resend.answered_gap = Some(expected);
@@ -216,7 +223,8 @@ impl Core {
         }
     }
 
-    /// Extends the session's validity, and notes that the server at the main link is the leader (L2).
+    /// Handles a confirmed keep-alive, which extends the session's validity (L2) and proves that the main
+    /// connection leads to the leader.
     fn on_confirmed(&mut self, now: LocalTime, contact: u64) {
         if let Some(sent) = self.contacts.sent_at(contact) {
             self.confirmation_time = Some(now.since(sent));
@@ -239,7 +247,7 @@ impl Core {
         }
         let end = match reason {
             EndReason::Closed => SessionEnd::Closed,
-            // The session may have been closed already, and the answer lost.
+            // The request to close may have succeeded earlier, and its response may have been lost.
             EndReason::Unknown if self.closing.is_some() => SessionEnd::Closed,
             EndReason::Expired | EndReason::Unknown | EndReason::WrongKey => SessionEnd::Expired,
             EndReason::TakenOver => SessionEnd::TakenOver,

@@ -1,7 +1,8 @@
-//! Reports the results of commands and queries, for each instance in the order of the calls (S11).
+//! Reports the results of commands and queries, in call order for each resource instance (S11).
 //!
-//! Results can arrive in another order: a query may use the read link, wait for a quorum round, or be
-//! retried. A result then waits for those of the instance's earlier calls, but not beyond its own deadline.
+//! Responses can arrive out of order, because a query may use the read connection, wait for a quorum round,
+//! or be retried. A result then waits for those of earlier calls on the same instance, but never beyond its
+//! own deadline.
 
 use atomix_protocol::{Index, LocalTime, Sequence};
 
@@ -10,7 +11,7 @@ use super::{Core, Output};
 use crate::client::outcome::{NotDone, Outcome, SessionError};
 
 impl Core {
-    /// Takes the result of a command. It is reported after the event at `event`.
+    /// Records the result of a command, to be reported after the event at index `event` is delivered.
     pub(super) fn end_command(
         &mut self,
         now: LocalTime,
@@ -23,13 +24,13 @@ impl Core {
             self.report_stream(now, stream);
         }
         if was_sole {
-            // The next command has waited for this answer.
+            // Commands are being sent one at a time, and the next one was waiting for this response.
             self.send_commands(now, sequence.next(), self.window.last_submitted());
         }
     }
 
-    /// Takes the result of a query. It is reported after the event at `event`, which may still be on its way
-    /// because the read link is ahead of the main link.
+    /// Records the result of a query, to be reported after the event at index `event` is delivered. That
+    /// event may not have arrived yet if the read connection is ahead of the main connection.
     pub(super) fn end_query(
         &mut self,
         now: LocalTime,
@@ -45,15 +46,18 @@ impl Core {
         }
     }
 
-    /// Drops a query without a result, and reports the results that have waited for it.
+    /// Removes a query without reporting a result for it, and reports the results that were waiting behind
+    /// it.
     pub(super) fn drop_query(&mut self, now: LocalTime, number: u64) {
         let instance = self.queries.question(number).and_then(|question| question.instance);
         self.queries.remove(number);
         self.report_stream(now, instance);
     }
 
-    /// Reports the results that have waited for events. Answers come first, because the results of commands
-    /// may have higher indexes, below which no answer may be reported.
+    /// Reports the results that were waiting for the events that have now been delivered.
+    ///
+    /// Queries go first. A command's result may have a higher log index, and once that is reported, older
+    /// query results have to be discarded (Q2).
     pub(super) fn report_after_events(&mut self, now: LocalTime) {
         let through = self.events.last();
         let streams = self.window.release(through);
@@ -65,7 +69,7 @@ impl Core {
         }
     }
 
-    /// Ends the calls whose deadline has passed. Calls with equal deadlines end in their order.
+    /// Times out the calls whose deadlines have passed. Calls with the same deadline time out in call order.
     pub(super) fn expire_calls(&mut self, now: LocalTime) {
         loop {
             let command = self.window.first_deadline().filter(|(at, _)| *at <= now);
@@ -86,7 +90,7 @@ impl Core {
         }
     }
 
-    /// Ends all calls in their order, because the session has ended.
+    /// Completes all outstanding calls in call order, because the session ended.
     pub(super) fn abandon_calls(&mut self) {
         let mut commands = self.window.abandon().into_iter().peekable();
         for (number, follows) in self.queries.abandon() {
@@ -98,8 +102,8 @@ impl Core {
         commands.for_each(|ending| self.report_command(ending));
     }
 
-    /// Reports the result of a query if no earlier call of its instance is in progress, and then the results
-    /// behind it.
+    /// Reports the result of a query, unless an earlier call on its instance is unfinished. Then reports any
+    /// results that were waiting behind it.
     fn report_query(&mut self, now: LocalTime, number: u64) {
         match self.queries.question(number).and_then(|question| question.instance) {
             Some(instance) => self.report_stream(now, Some(instance)),
@@ -107,7 +111,8 @@ impl Core {
         }
     }
 
-    /// Reports the results of a stream, up to the first call that is still in progress.
+    /// Reports the results of a stream's commands and queries in call order, stopping at the first unfinished
+    /// call.
     fn report_stream(&mut self, now: LocalTime, stream: Stream) {
         while let Some((number, follows)) = stream.and_then(|instance| self.queries.first_of(instance)) {
             self.report_commands(now, stream, follows);
@@ -123,7 +128,7 @@ impl Core {
         let lowest = self.window.lowest_unanswered();
         self.window
             .report(stream, through, |ending| complete(&mut self.outputs, &mut self.delivered, ending));
-        // The cluster makes progress, so a pending close waits longer.
+        // The session is making progress, so extend the deadline of a pending close.
         if let Some(closing) = &mut self.closing
             && self.window.lowest_unanswered() > lowest
         {
@@ -135,8 +140,10 @@ impl Core {
         complete(&mut self.outputs, &mut self.delivered, ending);
     }
 
-    /// Reports the result of a query, if it has one. Returns whether it did. An answer that is older than
-    /// anything reported before is dropped, and the query is sent again (Q2).
+    /// Reports the result of a query if it is ready, and returns whether it was reported.
+    ///
+    /// If the response is older than something that was already reported, it is discarded and the query is
+    /// retried (Q2).
     fn report_answer(&mut self, now: LocalTime, number: u64) -> bool {
         let Some(result) = self.queries.result(number, self.events.last()) else { return false };
         if let Ok(Outcome { index, .. }) = *result {

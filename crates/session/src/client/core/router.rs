@@ -1,4 +1,9 @@
-//! Chooses the server to try next in the search for the leader (§6.1), and when.
+//! Decides which server to try next in the search for the leader (§6.1), when to try it, and how long to wait
+//! for it.
+//!
+//! The client knows two kinds of addresses. *Configured* addresses come from the application, and *reported*
+//! addresses are those of the current members, as sent by a server. A *hint* is the address to try next after
+//! a server named the leader. A search lasts until a leader confirms a keep-alive.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,61 +15,68 @@ use rand::{Rng, SeedableRng};
 
 use super::reach::Reach;
 
-/// Maximum pause before the first attempt after the link to a leader is lost. It spreads the attempts of many
-/// clients.
+/// The maximum random pause before the first attempt after the connection to the leader is lost. It keeps
+/// clients from all reconnecting at the same instant.
 const SPREAD: Duration = Duration::from_millis(5);
-/// Pause before the second attempt. An election takes about 50 ms, so the first attempts follow each other
-/// every 10 to 20 ms.
+/// The pause before the second attempt. An election takes about 50 ms, so the first few attempts are only 10
+/// to 20 ms apart.
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
-/// Maximum pause between two attempts, while servers answer quickly.
+/// The maximum pause between two attempts, not counting the extra backoff for overloaded servers.
 const MAX_PAUSE: Duration = Duration::from_millis(250);
-/// Time from the dial to the answer above which a server counts as overloaded.
+/// A server that takes longer than this to turn the client away, counting from the dial, is considered
+/// overloaded.
 const SLOW_ANSWER: Duration = Duration::from_millis(500);
 
-/// Initial timeout of an attempt. A frozen process still accepts connections, so only a timeout detects
-/// it.
+/// The initial timeout for each step of an attempt. A frozen process still accepts connections, so only a
+/// timeout can detect it.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(250);
-/// An attempt may take this many times as long as the slowest one before it, up to [`MAX_ADAPTIVE_TIMEOUT`].
-/// After a change of leader, all clients connect at once. If they gave up, each would queue again, and cost
-/// its server another connection.
+/// An attempt may take this many times as long as the slowest earlier one, up to [`MAX_ADAPTIVE_TIMEOUT`].
+///
+/// All clients connect at the same time after a leader change. A client that timed out too early would have
+/// to queue again, and would cost the server another connection.
 const TIMEOUT_FACTOR: u32 = 4;
 const MAX_ADAPTIVE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Tries the known servers in turn, but first those that a server has named as leader. Pauses grow until a
-/// leader confirms a keep-alive.
+/// The state of the search for the leader.
+///
+/// The router rotates through the known servers, but follows hints first. The pause between attempts grows
+/// until a leader confirms a keep-alive.
 #[derive(Debug)]
 pub(super) struct Router {
-    /// Addresses that the cluster has reported, then the other ones that the user configured.
+    /// The reported addresses, followed by the configured addresses that aren't among them.
     servers: Vec<Address>,
-    /// Addresses that the user configured.
+    /// The configured addresses.
     named: Vec<Address>,
-    /// Number of addresses that the cluster has reported.
+    /// The number of reported addresses at the start of `servers`.
     reported: usize,
-    /// Index of the configuration with those addresses.
+    /// The log index of the cluster configuration that the reported addresses came from.
     configuration: Index,
-    /// Position of the next server in turn.
+    /// The position in `servers` of the next server in the rotation.
     cursor: usize,
     hint: Option<Address>,
-    /// Whether the client follows the next hint without a pause. Only one hint per search: two servers that
-    /// name each other must not cause a busy loop.
+    /// Whether the next hint may be followed without a pause. This is allowed only once per search, so that
+    /// two servers that name each other as the leader can't cause a busy loop.
     free_hint: bool,
-    /// A server that did not respond, and the number of picks that still pass over it. So a frozen leader is
-    /// not tried first, even while other servers still name it.
+    /// An unresponsive server, and the number of picks that will still skip it. This keeps the client from
+    /// going straight back to a frozen leader that other servers still name.
     avoided: Option<(Address, usize)>,
-    /// Attempts since a leader last confirmed a keep-alive.
+    /// The number of failed attempts in the current search.
     failures: u32,
-    /// Maximum time for which one of them has waited for a server that had accepted the connection.
+    /// The longest wait for a live server in the current search, which determines the adaptive timeout. A
+    /// leader change raises this value in advance.
     slowest: Duration,
-    /// The leader whose closed link has started this search, or whose successor a server has named.
+    /// The former leader, if its connection closed or a server named its successor. Its machine may be gone,
+    /// so dials to it don't get the adaptive timeout.
     lost_leader: Option<Address>,
-    /// The leader that the client has left, until a server names another one.
+    /// The leader that the client left because it stopped responding or stepped down. Cleared when a server
+    /// names a different leader.
     left_leader: Option<Address>,
-    /// Servers that have reported another cluster since then, in their last answer.
+    /// The addresses whose most recent response in the current search came from a different cluster.
     foreign: BTreeSet<Address>,
-    /// Cluster of the last server that has accepted the client.
+    /// The cluster of the most recent server that accepted the client's handshake.
     cluster: Option<ClusterId>,
     pub(super) reach: Reach,
-    /// Position of the next reported server for a side link.
+    /// The position of the next reported address to try with a side connection.
     side_link_cursor: usize,
     random: Xoshiro256PlusPlus,
 }
@@ -72,7 +84,7 @@ pub(super) struct Router {
 impl Router {
     pub(super) fn new(servers: Vec<Address>, seed: u64) -> Self {
         let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
-        // Clients begin at different servers.
+        // Start at a random server, to spread clients over the cluster.
         let cursor = usize::try_from(random.next_u64() % servers.len().max(1) as u64).unwrap_or(0);
         Router {
             named: servers.clone(),
@@ -95,13 +107,16 @@ impl Router {
         }
     }
 
-    /// Takes the cluster's current addresses. Configured addresses that are not among them are tried only
-    /// after all reported ones have failed, because they may be obsolete.
+    /// Records the member addresses that a server reported.
+    ///
+    /// Configured addresses that aren't among them may be obsolete, so they are tried only after the reported
+    /// ones have failed.
     pub(super) fn learn(&mut self, told: Servers) {
         let Servers { configuration, mut addresses } = told;
         addresses.truncate(limits::MEMBERS);
-        // A server that lags behind reports an older configuration.
-        // Of the same one, an earlier server may have omitted addresses that led to another cluster then.
+        // Ignore an older configuration, which a lagging server may report. Accept a longer list for the same
+        // configuration, because the previous list may have omitted addresses that led to a different cluster
+        // at the time.
         let is_outdated = (configuration, addresses.len()) <= (self.configuration, self.reported);
         if addresses.is_empty() || is_outdated {
             return;
@@ -112,19 +127,19 @@ impl Router {
         self.servers = addresses.iter().chain(others).cloned().collect();
     }
 
-    /// Returns the reported addresses, then those that only the user has configured.
+    /// Returns the reported addresses, followed by the remaining configured ones.
     pub(super) fn servers(&self) -> &[Address] {
         &self.servers
     }
 
-    /// Returns how many servers take turns now.
+    /// Returns how many of `servers`, counting from the start, are currently in the rotation.
     fn rotation_len(&self) -> usize {
-        // The reported servers get two rounds of their own.
+        // Make two passes over the reported addresses before including the configured ones.
         let failures = usize::try_from(self.failures).unwrap_or(usize::MAX);
         if failures < 2 * self.reported { self.reported } else { self.servers.len() }
     }
 
-    /// Returns the server to try next. `None` if no server is known.
+    /// Returns the server to try next, or `None` if no server is known.
     pub(super) fn pick(&mut self) -> Option<Address> {
         let avoided = self.avoided.take();
         if let Some((server, picks)) = &avoided
@@ -153,7 +168,8 @@ impl Router {
         Some(server)
     }
 
-    /// Returns the next address in turn of those that may answer a client that is outside.
+    /// Returns the next address in the rotation that is worth dialing for a client that expects to need a
+    /// relay.
     fn next_entry_point(&mut self) -> Option<Address> {
         let count = self.servers.len();
         let mut places = (0..count).map(|step| (self.cursor + step) % count);
@@ -162,8 +178,8 @@ impl Router {
         Some(self.servers[place].clone())
     }
 
-    /// Returns the reported address that a side link tries next. Those that were never tried come first.
-    /// Unless the side link looks for the leader, it passes over those that have answered.
+    /// Returns the reported address that a side connection should try next, preferring addresses that were
+    /// never tried. Addresses that already responded are skipped unless `looks_for_leader` is set.
     pub(super) fn pick_for_side_link(&mut self, looks_for_leader: bool) -> Option<Address> {
         let count = self.reported;
         let places = (0..count).map(|step| (self.side_link_cursor + step) % count);
@@ -177,45 +193,50 @@ impl Router {
         &self.servers[..self.reported]
     }
 
-    /// Returns whether a reported address was never tried.
+    /// Returns whether any reported address hasn't been tried yet.
     pub(super) fn has_untried(&self) -> bool {
         self.reported().iter().any(|server| !self.reach.was_tried(server))
     }
 
-    /// As [`Reach::is_outside`].
+    /// See [`Reach::is_outside`].
     pub(super) fn is_outside(&self) -> bool {
         self.reach.is_outside(self.reported())
     }
 
-    /// As [`Reach::needs_relay`].
+    /// See [`Reach::needs_relay`].
     pub(super) fn needs_relay(&self, leader: Option<&Address>) -> bool {
         self.reach.needs_relay(leader, self.reported())
     }
 
-    /// As [`Reach::found`].
+    /// See [`Reach::found`].
     pub(super) fn found_at(&mut self, server: &Address, is_relayed: bool) {
         self.reach.found(server, is_relayed, &self.servers[..self.reported]);
     }
 
-    /// Notes that the server at an address has accepted the client.
+    /// Records that `server` accepted the client's handshake. `relays` says whether it offered to act as a
+    /// relay.
     pub(super) fn answered(&mut self, server: &Address, cluster: Option<ClusterId>, relays: bool) {
         self.cluster = cluster.or(self.cluster);
         self.foreign.remove(server);
         self.reach.answered(server, relays);
     }
 
-    /// Returns the cluster that has named an address. `None` if the user has configured it.
+    /// Returns the cluster that `server` should belong to, given that the client learned the address from
+    /// that cluster. Returns `None` for a configured address.
     pub(super) fn cluster_at(&self, server: &Address) -> Option<ClusterId> {
         self.cluster.filter(|_| !self.named.contains(server))
     }
 
-    /// Passes over `server` until the others have been tried, because it did not respond.
+    /// Skips the unresponsive `server` until the other servers have been tried.
     pub(super) fn avoid(&mut self, server: Address) {
         self.avoided = Some((server, self.rotation_len()));
     }
 
-    /// Notes that the link to the leader has closed. That server has most likely ended, and the first other
-    /// voter then campaigns first. So the search begins there, with `failover_timeout` for each step.
+    /// Records that the connection to the leader closed.
+    ///
+    /// The leader has most likely exited, in which case the first of the other voters is the first to
+    /// campaign. The search therefore starts there, and allows `failover_timeout` for each step, up to
+    /// `MAX_ADAPTIVE_TIMEOUT`.
     pub(super) fn lose_leader(&mut self, leader: &Address, failover_timeout: Duration) {
         if self.reported().contains(leader)
             && let Some(successor) = self.reported().iter().position(|server| server != leader)
@@ -226,20 +247,24 @@ impl Router {
         }
     }
 
-    /// Notes that the leader has fallen silent or stepped down. Other servers may be gone too, so timeouts stay
-    /// short until a server names a successor.
+    /// Records that the leader stopped responding or stepped down. Other servers may be down too, so timeouts
+    /// stay short until a server names a successor.
     pub(super) fn leave_leader(&mut self, leader: &Address) {
         self.left_leader = Some(leader.clone()).filter(|leader| self.reported().contains(leader));
     }
 
-    /// Notes the leader that a server has named. All clients hurry to a new leader, so it gets an attempt with
-    /// `failover_timeout`, even if a shorter one has failed. A relay would only add to its load.
+    /// Records which leader a server named.
+    ///
+    /// All clients connect to a new leader at the same time. If the server named a successor to the leader
+    /// that the client left, the client therefore dials it directly with `failover_timeout`, even if a
+    /// shorter attempt already failed. Using a relay would only add to the new leader's load.
     pub(super) fn heard_of(&mut self, leader: Option<&Address>, failover_timeout: Duration) {
         self.reach.heard_of(leader);
         if let Some(leader) = leader
             && let Some(left) = self.left_leader.take_if(|left| left != leader)
         {
-            // A leader often hands over because it stops, and a pod's address vanishes with it.
+            // A leader often transfers leadership because it is shutting down, and a pod's address disappears
+            // with the pod.
             self.lost_leader = Some(left);
             self.avoided.take_if(|(avoided, _)| avoided == leader);
             self.reach.retry_leader();
@@ -247,27 +272,30 @@ impl Router {
         }
     }
 
-    /// Notes that a leader has announced itself on a spare, which ends the search.
+    /// Records that a new leader announced itself on a spare connection, so the client no longer needs a
+    /// hint.
     pub(super) fn announced(&mut self, leader: &Address, failover_timeout: Duration) {
         self.heard_of(Some(leader), failover_timeout);
         self.hint = None;
     }
 
-    /// Notes that the leader which the client had left has answered after this `silence`. That ends the search.
-    /// The leader may freeze next, so its silence extends the timeout only up to `max_timeout`.
+    /// Records that the leader that the client had left responded after all, having been unresponsive for
+    /// `silence`.
+    ///
+    /// The adaptive timeout grows to reflect that delay, but only up to `max_timeout`, because the leader may
+    /// still be about to freeze.
     pub(super) fn resumed(&mut self, leader: &Address, silence: Duration, max_timeout: Duration) {
         self.avoided.take_if(|(avoided, _)| avoided == leader);
         self.hint = None;
         self.waited(silence.min(max_timeout / TIMEOUT_FACTOR));
     }
 
-    /// Returns the leader that a server has named, until the client has tried it.
+    /// Returns the hint, unless the client has already picked it.
     pub(super) fn hint(&self) -> Option<&Address> {
         self.hint.as_ref()
     }
 
-    /// Resets the search after a leader has confirmed a keep-alive, and so has shown that a quorum follows
-    /// it.
+    /// Ends the search. Called when a leader confirms a keep-alive, which proves that a quorum follows it.
     pub(super) fn found(&mut self) {
         self.failures = 0;
         self.slowest = Duration::ZERO;
@@ -277,15 +305,18 @@ impl Router {
         self.foreign.clear();
     }
 
-    /// Notes a failed attempt or a lost link. Returns when to try next.
+    /// Records a failed attempt or a lost connection, and returns when to try again.
     pub(super) fn failed(&mut self, now: LocalTime) -> LocalTime {
         let pause = self.pause();
         self.failures = self.failures.saturating_add(1);
         now + pause
     }
 
-    /// Returns a further pause after a server has needed `answer_time` to turn the client away. A slow answer
-    /// means overload, which quick retries would keep up. A client that knows where the leader is goes on.
+    /// Returns an additional random pause, up to `longest`, after a server took `answer_time` to turn the
+    /// client away.
+    ///
+    /// A slow response indicates overload, which quick retries would prolong. There is no additional pause if
+    /// the client has a hint to follow.
     pub(super) fn backoff(&mut self, answer_time: Duration, longest: Duration) -> Duration {
         match answer_time.checked_sub(SLOW_ANSWER) {
             Some(excess) if self.hint.is_none() => self.up_to(longest.min(2 * excess)),
@@ -293,7 +324,7 @@ impl Router {
         }
     }
 
-    /// Notes that the tried server is not the leader. Returns when to try next.
+    /// Records that the server that was just tried isn't the leader, and returns when to try again.
     pub(super) fn redirected(&mut self, now: LocalTime, leader: Option<Address>) -> LocalTime {
         let named = leader.is_some();
         self.hint = leader;
@@ -304,42 +335,47 @@ impl Router {
         self.failed(now)
     }
 
-    /// Notes that `server` belongs to another cluster. Returns whether this holds for most servers, which
-    /// means that the cluster is lost. A single one may have been moved or mistyped.
+    /// Records that `server` belongs to a different cluster.
+    ///
+    /// Returns `true` if that is now the case for most servers, which means that the client's cluster is
+    /// gone. A single such address isn't enough, because it may have been reassigned or mistyped.
     pub(super) fn is_lost(&mut self, server: &Address) -> bool {
         self.foreign.insert(server.clone());
         self.reach.met_foreign(server);
         if self.reach.knows_only_alias(self.reported()) {
-            // The reported addresses may never have led to the cluster from here.
+            // The reported addresses may never have led to this cluster from the client's network, so they
+            // prove nothing.
             return false;
         }
-        // Only current addresses count. Former addresses of the cluster may belong to any other server now.
+        // Count only the cluster's current addresses, because its former ones may now belong to any other
+        // server.
         let current = if self.reported > 0 { &self.servers[..self.reported] } else { &self.servers[..] };
         let foreign = current.iter().filter(|server| self.foreign.contains(server)).count();
         foreign * 2 > current.len()
     }
 
-    /// Notes how long an attempt has waited for a server that may be busy.
+    /// Records how long an attempt waited for a server that may just be busy.
     pub(super) fn waited(&mut self, time: Duration) {
         self.slowest = self.slowest.max(time);
     }
 
-    /// Returns the time that a server may take because earlier attempts were slow.
+    /// Returns the timeout that is justified by the slowest attempt in the current search.
     pub(super) fn adaptive_timeout(&self) -> Duration {
         self.slowest.saturating_mul(TIMEOUT_FACTOR).min(MAX_ADAPTIVE_TIMEOUT)
     }
 
-    /// Returns the timeout of each step of an attempt.
+    /// Returns the timeout for each step of an attempt.
     pub(super) fn attempt_timeout(&self) -> Duration {
         self.least_timeout().max(self.adaptive_timeout())
     }
 
-    /// Returns the timeout of the first step. The machine of a lost leader may be gone.
+    /// Returns the timeout for dialing `server`. A lost leader doesn't get the adaptive timeout, because its
+    /// machine may be gone.
     pub(super) fn dial_timeout(&self, server: &Address) -> Duration {
         if self.lost_leader.as_ref() == Some(server) { self.least_timeout() } else { self.attempt_timeout() }
     }
 
-    /// Returns a time that grows each time all servers have been tried.
+    /// Returns the minimum timeout for each step, which doubles after each pass over the servers.
     fn least_timeout(&self) -> Duration {
         let rounds = self.failures / u32::try_from(self.rotation_len().max(1)).unwrap_or(u32::MAX);
         ATTEMPT_TIMEOUT.saturating_mul(1 << rounds.min(6))
@@ -351,11 +387,11 @@ impl Router {
         }
         let steps = self.failures.min(32) - 1;
         let pause = (0..steps).fold(FIRST_PAUSE, |pause, _| (pause * 4 / 3).min(MAX_PAUSE));
-        // Reduced by up to a quarter, so that the attempts of many clients spread.
+        // Subtract a random jitter of up to a quarter, to spread out the attempts of different clients.
         pause - self.up_to(pause / 4)
     }
 
-    /// Draws a time.
+    /// Returns a random duration between zero and `longest`, inclusive.
     pub(super) fn up_to(&mut self, longest: Duration) -> Duration {
         let micros = u64::try_from(longest.as_micros()).unwrap_or(u64::MAX);
         Duration::from_micros(self.random.next_u64() % micros.saturating_add(1))

@@ -1,6 +1,7 @@
-//! Sends commands and queries, and chooses the link of a query.
+//! Sends and resends commands and queries, and chooses the connection for each query.
 //!
-//! A call only goes into flight when it is submitted. The core encodes it with the other calls of the turn.
+//! Submitting a call doesn't encode it. The calls that go into flight are normally encoded together, in the
+//! next iteration of the driver's loop.
 
 use std::time::Duration;
 
@@ -11,22 +12,24 @@ use atomix_protocol::{LocalTime, Sequence};
 use super::connection::LinkRole;
 use super::{Core, MAX_RESEND_PAUSE, Output, RESEND_PAUSE};
 
-/// Time for which linearizable reads go to the leader, after the read link has cost one of them a second attempt.
+/// How long linearizable reads go to the leader after the read connection failed or forced a query to be
+/// retried.
 const READER_AVOIDED: Duration = Duration::from_secs(1);
-/// That time doubles after each further failure, up to this maximum.
+/// The upper bound for that period, which doubles after each repeated failure.
 const MAX_AVOIDANCE: Duration = Duration::from_secs(30);
 
-/// Which reads the read link gets.
+/// Determines which queries may use the read connection.
 #[derive(Debug, Default)]
 pub(super) struct ReaderUse {
     pub(super) is_only_linearizable: bool,
-    /// End and length of the last time without linearizable reads.
+    /// When the most recent period of sending linearizable reads to the leader ends. `avoided_for` is the
+    /// length of that period.
     avoided_until: LocalTime,
     avoided_for: Duration,
 }
 
 impl Core {
-    /// Sends the calls that are in flight and wait to be sent.
+    /// Sends the in-flight calls that are due to be sent or resent.
     pub(super) fn send_calls(&mut self, now: LocalTime) {
         if let Some(first) = self.unsent.take() {
             self.send_commands(now, first, self.window.last_admitted());
@@ -37,7 +40,7 @@ impl Core {
         }
     }
 
-    /// Returns whether a linearizable read should go to the server at the read link.
+    /// Returns whether a linearizable read should use the read connection.
     pub(super) fn reads_at_follower(&self, now: LocalTime) -> bool {
         let leader = self.link.as_ref().and_then(|link| link.server);
         let is_fit =
@@ -45,25 +48,27 @@ impl Core {
         is_fit && self.reader_use.avoided_until <= now
     }
 
-    // Implements Q6 of protocol/reads.md.
+    // Sends linearizable reads to the leader for a while. Implements Q6 of protocol/reads.md.
     pub(super) fn avoid_reader(&mut self, now: LocalTime) {
         let ReaderUse { avoided_until, avoided_for, .. } = &mut self.reader_use;
         if now < *avoided_until {
             return;
         }
-        // Each try at a server that lags delays some reads, so the tries become rare.
+        // Every attempt to use a lagging server delays some reads, so back off exponentially.
         let is_repeated = now < *avoided_until + *avoided_for;
         *avoided_for = if is_repeated { MAX_AVOIDANCE.min(2 * *avoided_for) } else { READER_AVOIDED };
         *avoided_until = now + *avoided_for;
     }
 
-    /// Leaves sequential and causal reads to the leader, although there is a read link.
+    /// Restricts the read connection to linearizable reads. Sequential and causal reads then go to the
+    /// leader.
     #[doc(hidden)]
     pub fn read_only_linearizably_at_follower(&mut self) {
         self.reader_use.is_only_linearizable = true;
     }
 
-    /// Sends the unanswered commands from `from` through `through`, in order.
+    /// Sends the unanswered in-flight commands in `from..=through`, in order. Does nothing unless the main
+    /// connection is bound.
     pub(super) fn send_commands(&mut self, now: LocalTime, from: Sequence, through: Sequence) {
         let Some(link) = self.bound_link() else { return };
         let Some(session) = self.session else { return };
@@ -75,14 +80,14 @@ impl Core {
             self.outputs.push(Output::Send(link, buffer.command(link, &header, body)));
         });
         if self.outputs.len() > before {
-            // Each command carries the acknowledgement of events.
+            // Every command also acknowledges the events that were delivered so far.
             self.events.acknowledging();
             self.note_request(now, link);
         }
     }
 
-    /// Schedules the commands from `from` on to be sent again. The pause grows while the lowest unanswered
-    /// sequence stays the same.
+    /// Schedules a resend of the commands starting at `from`. The pause grows as long as the lowest
+    /// unanswered sequence number doesn't advance.
     pub(super) fn resend_later(&mut self, now: LocalTime, from: Sequence) {
         if let Some((_, earliest)) = &mut self.resend.due {
             *earliest = from.min(*earliest);
@@ -111,7 +116,7 @@ impl Core {
             let Some(link) = self.link_mut(role).map(|link| link.id) else { continue };
             let accepts = |leader_only: bool| match role {
                 LinkRole::Reader => !leader_only,
-                // Without a read link, the leader answers all queries.
+                // Without a bound read connection, all queries go to the leader.
                 LinkRole::Main => leader_only || !reader,
             };
             let before = self.outputs.len();

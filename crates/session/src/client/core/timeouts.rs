@@ -1,4 +1,8 @@
-//! How long a client waits for a server. It must leave a frozen one soon, and must stay with a busy one.
+//! Decides how long the client waits for a server.
+//!
+//! The client must leave a frozen server quickly, so that it finds the new leader before its session's
+//! validity runs out. However, it should stay with a server that is only busy, because reconnecting would add
+//! to the load. See `docs/internals/protocol/failover.md`.
 
 use std::time::Duration;
 
@@ -8,28 +12,33 @@ use super::Core;
 use super::connection::LinkRole;
 use super::link::LinkStage;
 
-/// Lower bound of the time that a server may leave a request without response.
+/// The lower bound for the base response timeout.
 const MIN_RESPONSE_TIMEOUT: Duration = Duration::from_millis(200);
-/// Upper bound of that time, until links have failed to respond.
+/// The upper bound for the base response timeout. The actual timeout can be longer if servers are slow or
+/// unresponsive.
 const MAX_RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
-/// Replaces the maximum time if the leader is near, plus four round trips. By then the servers have usually
-/// replaced a frozen leader.
+/// On a working main connection, the base response timeout is capped at this value plus four round trips. By
+/// then, the servers have usually replaced a frozen leader.
 const NEAR_TIMEOUT: Duration = Duration::from_millis(360);
-/// A client that notices a timeout so much later is busy itself. It may not have read the answer yet.
+/// If the client notices a timeout more than this late, it is overloaded itself, and the response may have
+/// arrived without being read yet.
 pub(super) const OWN_DELAY: Duration = Duration::from_millis(50);
 
 impl Core {
-    /// Returns how long a server may leave a request without any response. This is a quarter of the session
-    /// timeout, within bounds, so that the client leaves a hanging leader in time to find the next one. It
-    /// doubles if other links did not respond either, because a new connection does not make a slow cluster
-    /// faster. For the same reason, it grows after slow answers.
+    /// Returns how long the client waits on a bound connection without receiving any response.
+    ///
+    /// The base value is a quarter of the session timeout, within fixed bounds, which leaves enough time to
+    /// find the successor of a frozen leader. Reconnecting doesn't make a slow cluster faster, so the timeout
+    /// doubles for each consecutive main connection that timed out, up to three times. On the main
+    /// connection, signs of a busy leader can also raise it to as much as half the session timeout.
     pub(super) fn response_timeout(&self, role: LinkRole) -> Duration {
         let usual = (self.timeout / 4).clamp(MIN_RESPONSE_TIMEOUT, MAX_RESPONSE_TIMEOUT);
         let Some(link) = self.link.as_ref().filter(|_| role == LinkRole::Main) else {
             return usual * (1 << self.unresponsive_links.min(3));
         };
         let limit = match (self.unresponsive_links, self.confirmation_time) {
-            // A keep-alive also waits for the next heartbeat, so the handshake shows the distance better.
+            // A keep-alive may also wait for the next heartbeat, so the handshake is usually the better
+            // measure of the round-trip time.
             (0, Some(time)) => usual.min(NEAR_TIMEOUT + time.min(link.round_trip) * 4),
             (links, _) => usual * (1 << links.min(3)),
         };
@@ -37,8 +46,10 @@ impl Core {
         limit.max(slow.max(self.busy_leader.1).max(self.patience_with_leader()).min(self.timeout / 2))
     }
 
-    /// Keeps the timeout of a slow search for a session timeout. The clients that find the leader later make
-    /// it slower still. If the first ones left it for that, they would all come again.
+    /// After a slow search, keeps using the search's longer timeout for one session timeout.
+    ///
+    /// Clients that find the leader later will slow it down further. If the earlier clients left it for that
+    /// reason, they would all have to reconnect.
     pub(super) fn note_busy_leader(&mut self, now: LocalTime) {
         let adaptive_timeout = self.router.adaptive_timeout();
         if !adaptive_timeout.is_zero() {
@@ -48,13 +59,16 @@ impl Core {
         }
     }
 
-    /// Returns the time that a new leader gets for each step, because all clients connect to it at once.
+    /// Returns the timeout for each step of connecting to a new leader, which all clients are doing at the
+    /// same time.
     pub(super) fn failover_timeout(&self) -> Duration {
         self.timeout / 4
     }
 
-    /// Keeps a dial that must `wait` for its turn at a live server. If the dial fails later, that server is
-    /// still not unreachable, so the client asks for no relay to it.
+    /// Extends the timeout of a dial that a live server has queued, and that is expected to `wait` this long.
+    ///
+    /// Even if the dial fails later, the server isn't considered unreachable, so the client won't ask for a
+    /// relay to it.
     #[doc(hidden)]
     pub fn note_busy_dial(&mut self, now: LocalTime, id: LinkId, wait: Duration) {
         let Some(link) = self.link.as_mut().filter(|link| link.id == id) else { return };
@@ -71,7 +85,8 @@ impl Core {
         now + timeout
     }
 
-    /// Notes how long the main link has waited for a frame before it is in use.
+    /// Records how long the main connection waited for a frame during its setup, which feeds the adaptive
+    /// timeout.
     pub(super) fn note_wait(&mut self, now: LocalTime) {
         let Some(link) = self.link.as_mut().filter(|link| !link.is_bound()) else { return };
         if link.stage == LinkStage::Handshake {
@@ -80,7 +95,7 @@ impl Core {
         self.router.waited(now.since(link.dialed));
     }
 
-    /// Closes links that have exceeded their timeout.
+    /// Stops using the main and read connections if they have timed out.
     pub(super) fn give_up_links(&mut self, now: LocalTime) {
         if self.check_timeout(now, LinkRole::Main) {
             self.give_up_main_link(now);
@@ -105,7 +120,8 @@ impl Core {
             link.give_up = latest.min(now + self.router.adaptive_timeout());
             return;
         } else if link.stage != LinkStage::Dialing {
-            // A machine that is gone accepts no connection, and says nothing about the load of the others.
+            // The server accepted the connection, so it may just be busy. A dial that times out doesn't
+            // count, because a machine that is gone says nothing about the load on the others.
             self.router.waited(now.since(link.dialed));
         }
         if link.leads_directly() {

@@ -1,7 +1,8 @@
-//! Calls that wait for the next session, within their timeout (S14).
+//! Carries calls over from an ended session to the next one, as long as their deadline hasn't passed (S14).
 //!
-//! Only a call that the ended session has certainly not done goes on. The next session gets these calls in
-//! the order in which the program has made them, whether or not it polls their futures.
+//! A call is carried over only if it definitely had no effect in the ended session. The calls are submitted
+//! to the new session in the order in which the application made them, whether or not it is polling their
+//! futures.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -27,32 +28,34 @@ pub enum CallKind {
     Query,
 }
 
-/// Submits a call in the session in which its resource is open now.
+/// A function that submits a call in whichever session currently has the call's resource open.
 pub(super) type Submit = Box<dyn Fn() -> Completion + Send + Sync>;
 
-/// The calls of one client that have no result yet. Lock order: the table, then a call, then a session.
+/// A client's unfinished recoverable calls.
+///
+/// To avoid deadlocks, always lock the table first, then a call, and then a session.
 #[derive(Default)]
 pub(super) struct Calls {
     table: Mutex<CallTable>,
-    /// Bytes of the calls that have had to wait for a session.
+    /// The total size of the unfinished calls that had to wait for a session.
     waiting_bytes: Arc<AtomicUsize>,
 }
 
 #[derive(Default)]
 struct CallTable {
-    /// The last number of a call.
+    /// The number of the most recent call.
     last: u64,
     calls: BTreeMap<u64, Arc<PendingCall>>,
-    /// Whether the client is opening its resources in a new session. New calls then wait behind the earlier
-    /// ones.
+    /// Whether the client is reopening its resources in a new session. In the meantime, new calls queue up
+    /// behind the ones that are already waiting.
     is_reopening: bool,
 }
 
 struct PendingCall {
     number: u64,
     kind: CallKind,
-    /// Whether it is a command of a client that held a guard. The guard may have protected it, so it ends
-    /// with its session.
+    /// Whether this is a command that was submitted while the application held a guard. Such a command may
+    /// have relied on the guard, so it never moves to a new session.
     is_guarded: bool,
     bytes: usize,
     deadline: Option<LocalTime>,
@@ -63,7 +66,7 @@ struct PendingCall {
 struct CallState {
     stage: CallStage,
     waker: Option<Waker>,
-    /// Set once the call has had to wait for a session.
+    /// Set the first time that the call has to wait for a session.
     wait: Option<Wait>,
 }
 
@@ -71,11 +74,12 @@ enum CallStage {
     Waiting,
     Submitted(Completion),
     Ended(Result<Outcome, SessionError>),
-    /// The caller has the result.
+    /// The result was returned to the caller. Also serves as a placeholder while a new call is set up.
     Taken,
 }
 
-/// The timer of a call that has had to wait, and its share of the waiting bytes.
+/// The deadline timer of a call that had to wait, and the call's share of `Calls::waiting_bytes`. Dropping
+/// this value releases both.
 struct Wait {
     _timer: Option<Subscription>,
     bytes: usize,
@@ -119,7 +123,7 @@ impl Calls {
         RecoverableCall { call, client: client.clone(), has_caller: true }
     }
 
-    /// Makes new calls wait, until [`Calls::resume`].
+    /// Makes new calls wait until [`Calls::resume`] is called.
     pub(super) fn suspend(&self) {
         locked(&self.table).is_reopening = true;
     }
@@ -128,14 +132,14 @@ impl Calls {
         locked(&self.table).is_reopening
     }
 
-    /// Submits the waiting calls in their order, because their resources are open again.
+    /// Submits the waiting calls in their original order. Called once the client has reopened its resources.
     pub(super) fn resume(&self, client: &Arc<RecoveringSession>) {
         let mut table = locked(&self.table);
         table.is_reopening = false;
         table.decide(client, |call| CallStage::Submitted((call.submit)()));
     }
 
-    /// Ends the waiting calls, because no session will open soon.
+    /// Fails the waiting calls. Called when no new session is expected soon.
     pub(super) fn refuse(&self, client: &Arc<RecoveringSession>) {
         locked(&self.table).decide(client, |_| not_done(NotDone::SessionEnded));
     }
@@ -147,7 +151,7 @@ impl Calls {
 }
 
 impl CallTable {
-    /// Gives each waiting call its next stage.
+    /// Moves each waiting call to the stage that `next` returns, in call order, and wakes all callers.
     fn decide(&self, client: &Arc<RecoveringSession>, next: impl Fn(&PendingCall) -> CallStage) {
         for call in self.calls.values() {
             let mut state = locked(&call.state);
@@ -163,7 +167,8 @@ impl CallTable {
 }
 
 impl PendingCall {
-    /// Takes the result of the session, if it is there.
+    /// Processes the session's result for this call if it has arrived. This lets a call make progress even
+    /// when its future isn't being polled.
     fn settle(self: &Arc<Self>, state: &mut CallState, client: &Arc<RecoveringSession>) {
         if let CallStage::Submitted(completion) = &mut state.stage
             && let Some(result) = completion.try_take()
@@ -184,7 +189,8 @@ impl PendingCall {
         }
     }
 
-    /// Lets the call wait for the next session, if one may come and the call has room.
+    /// Makes the call wait for the next session. Fails the call instead if it is guarded, if no new session
+    /// is expected, or if too many bytes are already waiting.
     fn wait(self: &Arc<Self>, state: &mut CallState, client: &Arc<RecoveringSession>) {
         state.stage = if self.is_guarded || !client.is_worth_waiting() {
             not_done(NotDone::SessionEnded)
@@ -195,8 +201,8 @@ impl PendingCall {
         };
     }
 
-    /// Counts the call's bytes and starts its timer, unless that was done before. Returns whether the call
-    /// has room.
+    /// Adds the call to the waiting bytes and starts its timer, unless it already waited before. Returns
+    /// `false` if the call would exceed the limit on waiting bytes.
     fn begin_wait(self: &Arc<Self>, state: &mut CallState, client: &Arc<RecoveringSession>) -> bool {
         if state.wait.is_some() {
             return true;
@@ -205,7 +211,7 @@ impl PendingCall {
         let before = waiting_bytes.fetch_add(self.bytes, Ordering::Relaxed);
         let wait = Wait { _timer: self.start_timer(client), bytes: self.bytes, waiting_bytes };
         if before + self.bytes > client.policy.waiting_bytes {
-            // Dropping `wait` gives its bytes back, and stops its timer.
+            // Dropping `wait` subtracts its bytes again and stops its timer.
             return false;
         }
         state.wait = Some(wait);
@@ -243,11 +249,11 @@ impl PendingCall {
     }
 }
 
-/// The caller's end of a call.
+/// The caller's handle to a call that can move to the next session.
 pub(crate) struct RecoverableCall {
     call: Arc<PendingCall>,
     client: Arc<RecoveringSession>,
-    /// False if a background task stands in for a caller that has dropped its future.
+    /// `false` if the caller dropped its future and a background task is polling the call instead.
     has_caller: bool,
 }
 
@@ -271,8 +277,8 @@ impl RecoverableCall {
 }
 
 impl Drop for RecoverableCall {
-    /// A command that waits for a session, or may have to, must still take effect. So a background task
-    /// awaits it.
+    /// Hands an unfinished command to a background task. Dropping the future must not cancel a command, even
+    /// if the command is waiting for a session or may still have to.
     fn drop(&mut self) {
         let mut state = locked(&self.call.state);
         self.call.settle(&mut state, &self.client);

@@ -1,4 +1,7 @@
-//! Guards that the program holds, and where it has taken them.
+//! Tracks the guards that the application holds, and where it acquired them.
+//!
+//! By default, a client doesn't open a new session while the application holds a guard. Logs and error
+//! messages list these guards to help the developer find the code that is blocking recovery.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,11 +12,13 @@ use tokio::sync::watch;
 
 use super::locked;
 
-/// Maximum number of guards that a text names.
+/// The maximum number of guards that a message lists for one client, and the maximum number of such clients.
 const MAX_NAMED: usize = 3;
 
-/// The guards of the clients in this process that wait for them. The error of a call is a released unit
-/// variant with no room for a name, so its text takes the names from here.
+/// The guards of every client in this process whose recovery is blocked by them.
+///
+/// This is a global because `NotDone::SessionEnded` was released as a unit variant, so it can't carry the
+/// guards' descriptions. Its `Display` implementation looks them up here instead.
 static BLOCKING_RECOVERY: Mutex<Vec<Weak<Guards>>> = Mutex::new(Vec::new());
 
 /// The place where the application acquired a guard, which is shown in logs and error messages.
@@ -47,7 +52,7 @@ impl fmt::Display for GuardOrigin {
     }
 }
 
-/// The guards of one client.
+/// The guards that the application holds through one client.
 #[derive(Debug, Default)]
 pub(super) struct Guards {
     pub(super) count: watch::Sender<usize>,
@@ -56,7 +61,7 @@ pub(super) struct Guards {
 
 #[derive(Debug, Default)]
 struct GuardTable {
-    /// The last number of a guard.
+    /// The number of the most recently added guard.
     last: u64,
     origins: BTreeMap<u64, GuardOrigin>,
 }
@@ -72,7 +77,7 @@ impl Guards {
         Guard(Some((self.clone(), number)))
     }
 
-    /// Names the oldest guards. `None` if the program holds no guard.
+    /// Returns a description of the oldest guards, or `None` if the application holds none.
     pub(super) fn names(&self) -> Option<String> {
         let held = locked(&self.held);
         let mut names: Vec<_> = held.origins.values().take(MAX_NAMED).map(ToString::to_string).collect();
@@ -82,7 +87,7 @@ impl Guards {
         (!names.is_empty()).then(|| names.join(", and "))
     }
 
-    /// Sets whether the client waits for these guards.
+    /// Records whether these guards are currently blocking their client's recovery.
     pub(super) fn set_blocking_recovery(self: &Arc<Self>, blocks_recovery: bool) {
         let mut all = locked(&BLOCKING_RECOVERY);
         all.retain(|other| other.strong_count() > 0 && other.as_ptr() != Arc::as_ptr(self));
@@ -109,14 +114,14 @@ impl Drop for Guard {
     }
 }
 
-/// The end of an error's text, which names the guards that hold up a recovery in this process. Empty if there
-/// are none.
+/// Formats the suffix of an error message that lists the guards that are blocking a recovery in this process.
+/// Writes nothing if there are none.
 pub(crate) struct BlockingGuards;
 
 impl fmt::Display for BlockingGuards {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let clients: Vec<_> = locked(&BLOCKING_RECOVERY).iter().filter_map(Weak::upgrade).collect();
-        // The last one to be held up has most likely caused the error.
+        // Start with the most recently blocked client, which is the most likely source of the error.
         for names in clients.iter().rev().filter_map(|guards| guards.names()).take(MAX_NAMED) {
             write!(f, "; a client in this process can't recover until the application drops {names}")?;
         }

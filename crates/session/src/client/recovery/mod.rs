@@ -1,4 +1,7 @@
-//! A client that opens a new session when the last one has ended.
+//! Session recovery, which lets a client continue in a new session after the previous one ended (S14).
+//!
+//! This module doesn't open sessions. The client crate does that, and passes each new session to
+//! `RecoveringSession::follow`, which reopens the client's resources and resubmits the waiting calls.
 
 mod calls;
 mod guards;
@@ -91,7 +94,7 @@ pub struct RecoveryPolicy {
 /// The future that a [`Renewal`] returns.
 pub type Renewing = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// Maximum number of renewals that run at the same time.
+/// The maximum number of renewals that run concurrently.
 const RENEWED_AT_ONCE: usize = 64;
 
 /// A deprecated alias for [`RecoveringSession`].
@@ -110,11 +113,11 @@ pub struct RecoveringSession {
     inner: Mutex<Inner>,
     policy: RecoveryPolicy,
     guards: Arc<Guards>,
-    /// Whether guards have held up the recovery for so long that calls wait for it no more.
+    /// Whether guards have blocked recovery for so long that calls should fail instead of waiting.
     is_overdue: AtomicBool,
     calls: Calls,
-    /// Whether later sessions may follow. During a recovery, receivers are also notified without a change of
-    /// the value.
+    /// Whether the client may still open new sessions. The channel also signals each step of a recovery, by
+    /// notifying its receivers without changing the value.
     goes_on: watch::Sender<bool>,
     locals: Locals,
 }
@@ -164,7 +167,7 @@ impl RecoveringSession {
         let mut inner = self.lock();
         let is_current = Arc::ptr_eq(&inner.current, since);
         if is_current {
-            // Dropped renewals are swept only when the vector would grow.
+            // Sweep out dropped renewals only when the vector is full, to amortize the cost.
             if inner.renewals.len() == inner.renewals.capacity() {
                 inner.renewals.retain(|renewal| renewal.strong_count() > 0);
             }
@@ -183,7 +186,7 @@ impl RecoveringSession {
         let mut inner = self.lock();
         let last = std::mem::replace(&mut inner.current, next.clone());
         let renewals = inner.renewals.clone();
-        // Dropping a session may run other code, so the lock is released first.
+        // Release the lock first, because dropping a session may run other code.
         drop(inner);
         drop(last);
         self.wake();
@@ -281,7 +284,8 @@ impl RecoveringSession {
         }
     }
 
-    /// Wakes tasks that wait in [`RecoveringSession::recovered`], so that they check their condition again.
+    /// Wakes the tasks that are waiting in [`RecoveringSession::recovered`], so that they recheck their
+    /// condition.
     fn wake(&self) {
         self.goes_on.send_modify(|_| ());
     }
@@ -345,11 +349,12 @@ impl RecoveringSession {
     /// Returns the error for a command that is submitted after the current session has ended.
     #[must_use]
     pub fn refusal(&self) -> NotDone {
-        // Guards matter only after the current session has ended.
+        // Guards only block recovery once the current session has ended.
         let is_held_up = self.holds_guards() && self.state().is_final();
         let goes_on = *self.goes_on.borrow();
         if is_held_up && goes_on {
-            // A caller can learn of the end before the client's supervisor does.
+            // A caller may notice that the session ended before the client's recovery task does. Register the
+            // guards now, so that this caller's error message already lists them.
             self.guards.set_blocking_recovery(true);
         }
         if goes_on && !is_held_up { NotDone::Recovering } else { NotDone::SessionEnded }
@@ -361,11 +366,12 @@ impl RecoveringSession {
 }
 
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // No code that can panic leaves a value half changed.
+    // Ignore poisoning, because no code that can panic leaves a value partly updated.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Runs renewals in `session`, some at a time. The future does not keep the client alive.
+/// Runs `renewals` in `session`, with at most `RENEWED_AT_ONCE` running concurrently. The future doesn't keep
+/// the client alive.
 async fn renew_all(
     client: &Weak<RecoveringSession>,
     renewals: Vec<Weak<dyn Renewal>>,
@@ -377,7 +383,7 @@ async fn renew_all(
         loop {
             let before = running.len();
             running.retain_mut(|renewal| renewal.as_mut().poll(cx).is_pending());
-            // A task may wait for the resource that has just been opened.
+            // A renewal finished, and a task may be waiting for the resource that it reopened.
             if running.len() < before
                 && let Some(client) = client.upgrade()
             {

@@ -1,4 +1,7 @@
-//! Queries from submission to answer. A query changes nothing, so the client can always send it again.
+//! Tracks each query from its submission until its result is reported.
+//!
+//! A query changes nothing, so it is always safe to resend. It keeps the same *number* throughout, but gets a
+//! new *ticket* each time it is sent, which lets the client ignore responses to earlier attempts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,59 +15,58 @@ use super::closings::ONE_BY_ONE;
 use crate::client::ascending::Ascending;
 use crate::client::outcome::{Outcome, SessionError};
 
-/// Pause before a query is sent for the third time. The first retry has no pause. Later pauses double up to
-/// the longest.
+/// The pause before the second retry of a query. The first retry is immediate, and later pauses double up to
+/// `MAX_PAUSE`.
 const FIRST_PAUSE: Duration = Duration::from_millis(5);
 const MAX_PAUSE: Duration = Duration::from_millis(320);
 
-/// Queries that have not ended yet.
+/// The queries whose results haven't been reported yet.
 #[derive(Debug, Default)]
 pub(super) struct Queries {
-    /// The last number given to a query or ticket.
+    /// The most recently assigned query number or ticket. Both come from this counter.
     last: u64,
     waiting: Ascending<u64, Query>,
-    /// Queries that wait for their turn. The others are in flight.
+    /// The numbers of the queued queries. All other queries are in flight.
     queued: Ascending<u64>,
-    /// Bytes that these queries count.
+    /// The total `waiting_size` of the queued queries.
     queued_bytes: usize,
     bytes_in_flight: usize,
-    /// The link and the query of each ticket. Each sending has a fresh ticket, so answers to an earlier one
-    /// are recognised.
+    /// The connection and query number for each ticket that is awaiting a response.
     tickets: Ascending<u64, (LinkId, u64)>,
-    /// Queries to send, and when.
+    /// The queries that need to be sent, ordered by when they are due.
     pending: Ascending<(LocalTime, u64)>,
-    /// Answers that wait for an event, by that event and the query's number.
+    /// The queries whose responses are waiting for an event, as pairs of event index and query number.
     held: BTreeSet<(Index, u64)>,
-    /// The queries of each instance, in the order of the calls.
+    /// The queries for each instance, in call order.
     by_instance: BTreeMap<InstanceId, Ascending<u64>>,
     deadlines: Ascending<(LocalTime, u64)>,
-    /// Ticket of the last query that was sent one by one.
+    /// The ticket of the most recent query that was sent one at a time because of repeated closings.
     sole_ticket: u64,
 }
 
-/// What a caller has asked.
+/// A query as the caller submitted it, with the requirements for answering it.
 #[derive(Debug)]
 pub(super) struct QueryRequest {
     pub(super) body: Bytes,
-    /// The instance that the query is for. A query without one is reported as soon as it is answered.
+    /// The instance that the query reads. A query without an instance doesn't wait for the results of other
+    /// calls.
     pub(super) instance: Option<InstanceId>,
     pub(super) consistency: Consistency,
-    /// The last command that was submitted before the query.
+    /// The last command that was submitted before this query.
     pub(super) follows: Sequence,
-    /// The server must have applied this command before it answers.
+    /// The command that the server must have applied before it responds (Q1).
     pub(super) after_sequence: Sequence,
     pub(super) deadline: Option<LocalTime>,
-    /// Whether only the leader may answer, so that the query must not use the read link.
+    /// Whether the query must go to the leader instead of using the read connection.
     pub(super) leader_only: bool,
 }
 
-/// One query.
 #[derive(Debug)]
 struct Query {
     question: QueryRequest,
-    /// Number of failed attempts.
+    /// The number of failed attempts.
     tries: u32,
-    /// Number of links that a server has closed while the query was in flight.
+    /// The number of times that a connection closed while this query was awaiting a response on it.
     closings: u8,
     stage: QueryStage,
 }
@@ -72,18 +74,19 @@ struct Query {
 #[derive(Debug)]
 // Implements Q1 of protocol/reads.md.
 enum QueryStage {
-    /// Waiting for its turn. The query is in `queued`.
+    /// The query is waiting to go into flight, and is listed in `queued`.
     Queued,
-    /// To be sent at this time. The query is in `pending`.
+    /// The query is due to be sent at this time, and is listed in `pending`.
     Pending(LocalTime),
-    /// Sent with this ticket. The query is in `tickets`.
+    /// The query was sent with this ticket, and is listed in `tickets`.
     Sent(u64),
-    /// Answered. The result waits for this event, and for the results of the instance's earlier calls.
+    /// The query has a result, which must wait for the event at this index and for the results of earlier
+    /// calls on the same instance.
     Answered(Index, Result<Outcome, SessionError>),
 }
 
 impl Query {
-    /// Counts a failed attempt, and returns the pause before the next one. The pause grows with each attempt.
+    /// Counts a failed attempt, and returns the pause before the next one.
     fn next_pause(&mut self) -> Duration {
         let pause = match self.tries {
             0 => Duration::ZERO,
@@ -95,7 +98,7 @@ impl Query {
 }
 
 impl Queries {
-    /// Adds a query that waits for its turn, and returns its number.
+    /// Queues a query, and returns its number.
     pub(super) fn submit(&mut self, question: QueryRequest) -> u64 {
         let number = self.next();
         if let Some(deadline) = question.deadline {
@@ -114,14 +117,15 @@ impl Queries {
         self.waiting.get(number).map(|query| &query.question)
     }
 
-    /// Returns the first query of an instance, and the last command that was submitted before it.
+    /// Returns the number of the oldest query for `instance`, and the last command that was submitted before
+    /// it.
     pub(super) fn first_of(&self, instance: InstanceId) -> Option<(u64, Sequence)> {
         let number = self.by_instance.get(&instance)?.first()?;
         Some((number, self.question(number)?.follows))
     }
 
-    /// Puts the first waiting query into flight, if the commands through `admitted` are all that it must see.
-    /// Returns whether it did.
+    /// Moves the first queued query into flight, unless it must see a command after `admitted`. Returns
+    /// whether a query was moved.
     pub(super) fn admit_next(&mut self, now: LocalTime, admitted: Sequence) -> bool {
         let Some(number) = self.queued.first() else { return false };
         let Some(query) = self.waiting.get(number).filter(|query| query.question.after_sequence <= admitted)
@@ -138,7 +142,7 @@ impl Queries {
         self.queued.get(number).is_some()
     }
 
-    /// Returns whether a query is in flight that waits to be sent.
+    /// Returns whether any in-flight query is waiting to be sent.
     pub(super) fn has_pending(&self) -> bool {
         !self.pending.is_empty()
     }
@@ -159,8 +163,9 @@ impl Queries {
         self.queued_bytes
     }
 
-    /// Takes the queries that are due and that `accepts` admits, and passes them to `send` for `link`, in
-    /// order of submission. `accepts` gets whether only the leader may answer.
+    /// Calls `send`, in call order, for each query that is due and may use `link`.
+    ///
+    /// `accepts` decides whether a query may use `link`, given the query's `leader_only` flag.
     pub(super) fn send(
         &mut self,
         now: LocalTime,
@@ -178,7 +183,8 @@ impl Queries {
             if query.closings < ONE_BY_ONE {
                 return true;
             }
-            // Of the queries that may have made a server close the link, only one is in flight.
+            // This query may have caused the server to close the connection. Send only one such query at a
+            // time, to find out which one is responsible.
             let may_go = !has_sole;
             has_sole = true;
             may_go
@@ -202,12 +208,12 @@ impl Queries {
         }
     }
 
-    /// Keeps the result of a query until it is reported. `event` must be delivered first.
+    /// Stores the result of a query until it is reported, which must not happen before `event` is delivered.
     pub(super) fn answer(&mut self, number: u64, event: Index, result: Result<Outcome, SessionError>) {
         self.set_stage(number, QueryStage::Answered(event, result));
     }
 
-    /// Returns the result of a query, if it is answered and needs no event after `delivered`.
+    /// Returns the result of a query if it has one and isn't waiting for an event after `delivered`.
     pub(super) fn result(&self, number: u64, delivered: Index) -> Option<&Result<Outcome, SessionError>> {
         match &self.waiting.get(number)?.stage {
             QueryStage::Answered(event, result) if *event <= delivered => Some(result),
@@ -215,13 +221,14 @@ impl Queries {
         }
     }
 
-    /// Makes [`Queries::release`] return an answered query when this event is delivered (Q2).
+    /// Holds back an answered query until `event` is delivered, at which point [`Queries::release`] returns
+    /// it (Q2).
     pub(super) fn hold(&mut self, number: u64, event: Index) {
         self.held.insert((event, number));
     }
 
-    /// Returns the queries whose answers have waited for events up to `through`, in the order of the indexes
-    /// that they read.
+    /// Returns the queries that were waiting for events up to `through`, ordered by the log index that each
+    /// one read.
     pub(super) fn release(&mut self, through: Index) -> Vec<u64> {
         let released = self.held.extract_if(..=(through, u64::MAX), |_| true);
         let mut numbers: Vec<u64> = released.map(|(_, number)| number).collect();
@@ -230,7 +237,8 @@ impl Queries {
         numbers
     }
 
-    /// Schedules a query again after a failed attempt.
+    /// Schedules a retry after a failed attempt. If `leader_only` is set, the query goes to the leader from
+    /// now on.
     pub(super) fn retry(&mut self, now: LocalTime, number: u64, leader_only: bool) {
         let Some(query) = self.waiting.get_mut(number) else { return };
         query.question.leader_only |= leader_only;
@@ -238,11 +246,11 @@ impl Queries {
         self.reschedule(number, now + pause);
     }
 
-    /// Schedules a query again whose answer is older than what the client has reported.
+    /// Schedules a retry of a query whose response was older than something the client already reported (Q2).
     ///
-    /// The later queries of its instance go with it, because their answers would be older than its new one.
-    /// All become linearizable: the leader answers those in order, and is never behind the client, as a
-    /// follower may be each time.
+    /// Later in-flight queries for the same instance are retried too, because their responses would be older
+    /// than the new response to this query. All of them become linearizable reads at the leader, which
+    /// answers them in order and is never behind the client. A follower could be behind on every attempt.
     pub(super) fn retry_at_leader(&mut self, now: LocalTime, first: u64) {
         let Some(query) = self.waiting.get_mut(first) else { return };
         let at = now + query.next_pause();
@@ -260,7 +268,7 @@ impl Queries {
         }
     }
 
-    /// Schedules the queries of a lost link again, under fresh tickets.
+    /// Schedules an immediate resend of the queries that were awaiting a response on a lost connection.
     pub(super) fn link_lost(&mut self, now: LocalTime, link: LinkId) {
         let lost: Vec<u64> = self.sent_over(link).collect();
         for number in lost {
@@ -268,8 +276,11 @@ impl Queries {
         }
     }
 
-    /// Notes that the server has closed a link. Returns the query that was sent one by one, if that has
-    /// happened too often. Unless `is_only_cause`, the closing does not count against that query.
+    /// Counts a closing of `link` against the queries that were awaiting a response on it, and returns the
+    /// first one that has reached `limit` closings.
+    ///
+    /// For a query that is already being sent one at a time, the closing counts only if `is_only_cause` is
+    /// set.
     pub(super) fn count_closing(&mut self, link: LinkId, is_only_cause: bool, limit: u8) -> Option<u64> {
         let mut given_up = None;
         for number in self.sent_over(link).collect::<Vec<_>>() {
@@ -284,30 +295,31 @@ impl Queries {
         given_up
     }
 
-    /// Returns whether a query is in flight that was sent one by one.
+    /// Returns whether a query that was sent one at a time is still awaiting its response.
     fn has_sole(&self) -> bool {
         self.tickets.get(self.sole_ticket).is_some()
     }
 
-    /// Returns whether a query was sent on `link` and has no answer yet.
+    /// Returns whether any query is awaiting a response on `link`.
     pub(super) fn awaits_answer(&self, link: LinkId) -> bool {
         self.sent_over(link).next().is_some()
     }
 
-    /// Ends all queries, because the session has ended. Returns each with the command that it follows, in the
-    /// order of the calls.
+    /// Removes all queries because the session ended. Returns their numbers in call order, each with the last
+    /// command that was submitted before it.
     pub(super) fn abandon(&mut self) -> Vec<(u64, Sequence)> {
         let ended = self.waiting.iter().map(|(number, query)| (number, query.question.follows)).collect();
         *self = Queries { last: self.last, ..Queries::default() };
         ended
     }
 
-    /// Returns the earliest deadline, and its query.
+    /// Returns the earliest deadline and the query that it belongs to.
     pub(super) fn first_deadline(&self) -> Option<(LocalTime, u64)> {
         self.deadlines.first()
     }
 
-    /// Returns when the next query is due among those that `accepts` admits.
+    /// Returns when the next query is due to be sent, considering only those whose `leader_only` flag
+    /// satisfies `accepts`.
     pub(super) fn next_send(&self, accepts: impl Fn(bool) -> bool) -> Option<LocalTime> {
         let may_go = |query: &Query| {
             accepts(query.question.leader_only) && (query.closings < ONE_BY_ONE || !self.has_sole())
@@ -316,17 +328,17 @@ impl Queries {
         self.pending.iter().find(|((_, number), ())| accepted(*number)).map(|((at, _), ())| at)
     }
 
-    /// Returns the query that waits for the answer to a ticket on this link.
+    /// Returns the query that was sent on `link` with `ticket`, if it is still awaiting that response.
     pub(super) fn sent_on(&self, link: LinkId, ticket: u64) -> Option<u64> {
         self.tickets.get(ticket).filter(|(on, _)| *on == link).map(|(_, number)| *number)
     }
 
-    /// Returns the queries that wait for an answer on this link.
+    /// Returns the queries that are awaiting a response on `link`.
     fn sent_over(&self, link: LinkId) -> impl Iterator<Item = u64> {
         self.tickets.iter().filter(move |(_, (on, _))| *on == link).map(|(_, (_, number))| *number)
     }
 
-    /// Returns the queries of an instance from the number `first` on.
+    /// Returns the queries for `instance` whose numbers are `first` or higher.
     fn of_instance(&self, instance: InstanceId, first: u64) -> impl Iterator<Item = u64> {
         let numbers = self.by_instance.get(&instance).into_iter().flat_map(Ascending::iter);
         numbers.map(|(number, ())| number).filter(move |number| *number >= first)
@@ -353,7 +365,7 @@ impl Queries {
         };
     }
 
-    /// Ends a query. Returns its result, if it was answered.
+    /// Removes a query, and returns its result if it has one.
     pub(super) fn remove(&mut self, number: u64) -> Option<Result<Outcome, SessionError>> {
         let Query { question, stage, .. } = self.waiting.remove(number)?;
         match stage {

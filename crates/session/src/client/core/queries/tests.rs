@@ -1,4 +1,4 @@
-//! Tests of the queries by themselves.
+//! Tests for `Queries` in isolation from the rest of the core.
 
 use super::*;
 

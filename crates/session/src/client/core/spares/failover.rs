@@ -1,7 +1,9 @@
-//! A change of leader with spares: the new leader announces itself on them, so the client need not search (S18).
+//! Failover with spare connections (S18). A new leader announces itself on the spares, so the client doesn't
+//! have to search for it.
 //!
-//! Until then the client sends nothing on its spares, because the questions of a crowd would starve the election.
-//! A spare may be dead unnoticed, so the wait is short, and the usual search follows it.
+//! The client sends nothing on its spares while it waits, because thousands of clients asking for the leader
+//! would starve the election. A spare may have died unnoticed, so the wait is short, and the client then
+//! falls back to the usual search.
 
 use std::mem;
 use std::time::Duration;
@@ -17,19 +19,20 @@ use crate::client::core::link::Link;
 use crate::client::core::timeouts::OWN_DELAY;
 use crate::client::core::{Core, Output};
 
-/// Time that a change of leader may take for each session. A new connection with TLS costs several times as much.
+/// The time per session that a failover with spares is expected to take. Opening a new TLS connection costs
+/// several times as much.
 const TIME_PER_SESSION: Duration = Duration::from_micros(250);
-/// Minimum wait for an announcement. An election after a crash takes about as long.
+/// The minimum time to wait for an announcement, which is roughly how long an election takes after a crash.
 const MIN_WAIT: Duration = Duration::from_millis(50);
 
-/// The wait for an announcement.
+/// The state of a client that is waiting for a new leader to announce itself.
 #[derive(Debug)]
 pub(super) struct Wait {
     until: LocalTime,
     is_extended: bool,
     former_leader: Option<ServerId>,
-    /// Address of that server, if it must be dialled once. Only this client's link may have failed, and then no
-    /// announcement comes.
+    /// The former leader's address, if the client should redial it once before waiting. If only this client's
+    /// connection failed, there will be no new leader and no announcement.
     retry: Option<Address>,
 }
 
@@ -40,25 +43,30 @@ impl Voter {
 }
 
 impl Core {
-    /// Returns the time in which the whole crowd should have moved to a new leader.
+    /// Returns how long it should take for all of the cluster's clients to move to a new leader.
     fn expected_failover_time(&self) -> Duration {
         TIME_PER_SESSION * self.spares.sessions
     }
 
-    /// Returns how long a busy leader may take to answer. If only this client is cut off from it, the rest of the
-    /// session timeout must suffice to find a relay.
+    /// Returns how long a busy leader may take to respond.
+    ///
+    /// The result is capped because this client may be the only one that is cut off from the leader. It then
+    /// needs the rest of the session timeout to find a relay.
     fn busy_leader_timeout(&self) -> Duration {
         self.expected_failover_time().min(self.timeout * 2 / 5)
     }
 
-    /// Returns whether the client has a spare to each voter that could succeed this leader.
+    /// Returns whether the client has a usable spare to every voter that could succeed `leader`.
     fn has_all_spares(&self, leader: Option<ServerId>) -> bool {
         self.keeps_spares()
             && self.spares.voters.iter().all(|voter| Some(voter.id) == leader || voter.is_ready())
     }
 
-    /// Returns how long the leader may be silent because all its clients have sent at once. If it has failed
-    /// instead, its successor ends the wait.
+    /// Returns how long to tolerate an unresponsive leader, which may just be handling a burst from all of
+    /// its clients.
+    ///
+    /// Returns zero unless the client has all of its spares. With them, waiting is safe, because the
+    /// successor of a failed leader would announce itself.
     pub(in crate::client::core) fn patience_with_leader(&self) -> Duration {
         let is_covered = self.link.as_ref().is_some_and(|link| self.has_all_spares(link.server));
         if is_covered { self.busy_leader_timeout() } else { Duration::ZERO }
@@ -68,10 +76,11 @@ impl Core {
         now + self.expected_failover_time().max(MIN_WAIT).min(self.failover_timeout())
     }
 
-    /// Begins to wait for an announcement, if the main link that has ended had reached a leader.
+    /// Starts waiting for an announcement after the main connection `link` was lost, provided that it led
+    /// directly to a leader.
     pub(in crate::client::core) fn await_announcement(&mut self, now: LocalTime, link: &Link) {
         self.spares.pause();
-        // After a timeout, the client has waited already.
+        // After a timeout, the client has already waited long enough.
         if self.keeps_spares() && (link.leads_directly() || link.was_spare) && !link.has_timed_out {
             let has_stepped_down = self.spares.position(link.id).is_some() || self.router.hint().is_some();
             self.spares.wait = Some(Wait {
@@ -83,8 +92,8 @@ impl Core {
         }
     }
 
-    /// Returns the wait, if the client has a spare to the leader that a server has named, or else to each voter that
-    /// could win.
+    /// Returns the current wait if an announcement can be expected. That requires a spare to the leader that
+    /// a server named or, if none was named, to every voter that could win.
     fn useful_wait(&self) -> Option<&Wait> {
         let wait = self.spares.wait.as_ref()?;
         let expects_announcement = match self.router.hint() {
@@ -96,13 +105,13 @@ impl Core {
         expects_announcement.then_some(wait)
     }
 
-    /// Returns when to dial the next main link.
+    /// Returns when to dial the next main connection, allowing for any wait for an announcement.
     pub(in crate::client::core) fn next_dial(&self) -> Option<LocalTime> {
         let at = self.dial_at?;
         Some(self.useful_wait().filter(|wait| wait.retry.is_none()).map_or(at, |wait| at.max(wait.until)))
     }
 
-    /// Returns the server to dial as the main link, if that is due.
+    /// Returns the server to dial for the main connection, or `None` if no dial is due.
     pub(in crate::client::core) fn server_to_dial(&mut self, now: LocalTime) -> Option<Address> {
         let due = self.next_dial().filter(|at| *at <= now)?;
         let is_useful = self.useful_wait().is_some();
@@ -113,7 +122,8 @@ impl Core {
         } else if let Some(wait) = wait.filter(|wait| !wait.is_extended && due == wait.until)
             && now.since(due) > OWN_DELAY
         {
-            // This client is busy itself, and may not have read the announcement yet.
+            // The client is running late itself, so the announcement may have arrived without being read yet.
+            // Extend the wait once.
             self.spares.wait = Some(Wait { until: self.end_of_wait(now), is_extended: true, ..wait });
             return None;
         }
@@ -121,7 +131,8 @@ impl Core {
         retry.or_else(|| self.router.pick())
     }
 
-    /// Makes the spare to a new leader the main link.
+    /// Switches to the spare on which a leader announced itself, unless the client already knows of that term
+    /// or a later one.
     pub(super) fn on_announcement(&mut self, now: LocalTime, position: usize, announcement: Announcement) {
         if announcement.term <= self.spares.term {
             return;
@@ -135,12 +146,13 @@ impl Core {
         self.attach_over_spare(now);
     }
 
-    /// Ends the search, and puts a spare into the place of the main link.
+    /// Makes the spare at `position` the main connection, replacing any current connection or attempt.
     pub(super) fn take_spare(&mut self, now: LocalTime, position: usize) {
         let spare = mem::take(&mut self.spares.voters[position].spare);
         let Spare::Ready(Link { id, to, hello, round_trip, .. }) = spare else { return };
         if let Some(link) = &mut self.link {
-            // A dial that the client gives up does not show that it needs a relay.
+            // The client is canceling this attempt, so don't record the address as unreachable, which could
+            // make the client use a relay.
             link.has_answered = true;
             if link.leads_directly() {
                 self.router.leave_leader(&link.to);
@@ -153,12 +165,13 @@ impl Core {
             Some(Link { hello, round_trip, was_spare: true, ..Link::new(id, to, now, Duration::ZERO) });
     }
 
-    /// Attaches the session to the main link, whose handshake took place earlier.
+    /// Attaches the session to a main connection that used to be a spare, reusing its earlier handshake.
     pub(super) fn attach_over_spare(&mut self, now: LocalTime) {
         let Some(Link { id, hello: Some(ref hello), .. }) = self.link else { return };
         let hello = hello.clone();
         self.on_handshake(now, LinkRole::Main, &Frame::Hello(*hello));
-        // The guards of a crowd depend on this confirmation, so it must not wait for a second round trip.
+        // Send a keep-alive without waiting for `Attached`. The application's guards depend on its
+        // confirmation, so it shouldn't take a second round trip.
         self.send_keep_alive(now, id);
         self.contacts.pause();
         let end_of_rush = now + self.busy_leader_timeout();
@@ -167,7 +180,8 @@ impl Core {
         }
     }
 
-    /// Ends the wait, and closes a second link to the server of the main link.
+    /// Closes any spare to the server of the main connection. If the main connection is bound, also stops
+    /// waiting for an announcement and closes the connection to an unresponsive former leader.
     pub(in crate::client::core) fn close_needless_spare(&mut self) {
         if self.bound_link().is_some() {
             self.spares.wait = None;
@@ -179,8 +193,8 @@ impl Core {
         }
     }
 
-    /// Leaves the server of the main link, which does not lead. The link stays as a spare if that voter lacks one.
-    /// `next` is when to dial the next main link.
+    /// Stops using the main connection because its server isn't the leader, and schedules the next dial for
+    /// `next`. If possible, the connection becomes the spare to that server instead of being closed.
     pub(in crate::client::core) fn leave_follower(&mut self, now: LocalTime, next: LocalTime) {
         let Some(link) = &self.link else { return };
         let knows_spares = link.hello.as_ref().is_some_and(|hello| hello.feature_level >= SPARES);
@@ -191,7 +205,8 @@ impl Core {
         let Some(voter) = voter.filter(|_| may_stay) else {
             return self.leave_until(now, LinkRole::Main, next);
         };
-        // A leader marks the links of invited clients itself when it steps down.
+        // A leader that steps down marks the connections of the clients that it invited as spares, so only
+        // the other clients have to send the mark.
         if !self.spares.is_invited {
             self.outputs.push(Output::Send(link.id, spares::mark()));
         }

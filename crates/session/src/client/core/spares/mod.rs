@@ -1,6 +1,8 @@
-//! Spare links to the other voters, so that a crowd of clients needs no handshakes after a failover (S18).
+//! Spare connections to the other voters, which let clients fail over without a new handshake (S18).
 //!
-//! This module opens and closes them. [`failover`] uses them, and [`silent`] keeps the link to a busy leader.
+//! In a cluster with many sessions, the leader sends each client an *invitation* that lists the voters to
+//! connect to. This module opens and closes the spares. [`failover`] switches to one of them after a leader
+//! change, and [`silent`] keeps the connection to an unresponsive leader as a spare.
 
 mod failover;
 mod silent;
@@ -18,34 +20,36 @@ use super::handshake::{self, HandshakeOutcome};
 use super::link::Link;
 use super::{Core, Input, Output};
 
-/// Minimum pause before a spare is dialled. A short command ends sooner, and so does the rush after a failover.
+/// The minimum delay before a spare is dialed. By then, a short-lived client has exited and the burst of
+/// reconnects after a failover is over.
 const QUIET: Duration = Duration::from_secs(5);
-/// Each session spreads the dials over this much more time. So a voter gets 200 handshakes per second.
+/// The maximum random delay before a spare is dialed grows by this much per session. Each voter therefore
+/// gets about 200 handshakes per second.
 const DIAL_SPACING: Duration = Duration::from_millis(5);
-/// Maximum number of times that the pause doubles, while a voter refuses the spare or can't be reached.
+/// How many times the delay can double while a voter keeps rejecting the spare or remains unreachable.
 const MAX_DOUBLINGS: u32 = 6;
-/// Time for the confirmation of a keep-alive, beyond four round trips, above which no spare is dialled.
+/// No spares are dialed while the latest keep-alive took longer than this, plus four round trips, to confirm.
 const SLOW_CONFIRMATION: Duration = Duration::from_millis(250);
-/// A process dials spares only below this share of its limit of open files.
+/// Spares are only dialed while the process uses less than this fraction of its open file limit.
 const PLENTY_OF_FILES: f64 = 0.5;
-/// A process closes its spares above this share.
+/// Spares are closed when the process uses more than this fraction of its open file limit.
 const SHORT_OF_FILES: f64 = 0.75;
 
-/// The spare links of a session.
+/// The spare connections of a session.
 #[derive(Debug, Default)]
 pub(super) struct Spares {
     voters: Vec<Voter>,
-    /// Size of the crowd.
+    /// The number of sessions in the cluster, according to the latest invitation.
     sessions: u32,
-    /// Whether the leader at the main link has sent an invitation.
+    /// Whether an invitation arrived on the current main connection.
     is_invited: bool,
-    /// Term of the last leader that has sent an invitation or an announcement.
+    /// The term of the most recent invitation or announcement.
     term: Term,
-    /// Set when the link to a leader has ended.
+    /// Set while the client is waiting for a new leader to announce itself.
     wait: Option<Wait>,
-    /// Share of its limit of open files that the process uses.
+    /// The fraction of its open file limit that the process uses.
     open_files: f64,
-    /// The last spare that has failed.
+    /// The most recent spare that failed, for `Core::is_scout`.
     pub(super) failed: Option<LinkId>,
 }
 
@@ -54,18 +58,19 @@ struct Voter {
     id: ServerId,
     address: Address,
     spare: Spare,
-    /// Spares in a row that did not last.
+    /// The number of consecutive spares that failed to open, or that closed within `QUIET` of their
+    /// handshake.
     failures: u32,
 }
 
 #[derive(Debug, Default)]
 enum Spare {
-    /// None is needed now.
+    /// There is no spare, and none is scheduled.
     #[default]
     Absent,
-    /// To be dialled at this time.
+    /// A spare will be dialed at this time.
     Due(LocalTime),
-    /// In its dial or its handshake.
+    /// The spare is being dialed or is waiting for the server's handshake.
     Opening(Link),
     Ready(Link),
 }
@@ -92,12 +97,12 @@ impl Spares {
         self.voters.iter().filter_map(|voter| voter.spare.deadline()).min()
     }
 
-    /// Returns the position of the voter to which this spare leads.
+    /// Returns the position in `voters` of the voter whose spare has this link ID.
     pub(super) fn position(&self, id: LinkId) -> Option<usize> {
         self.voters.iter().position(|voter| voter.spare.link().is_some_and(|link| link.id == id))
     }
 
-    /// Dials nothing more until the next leader has sent its invitation.
+    /// Cancels all scheduled dials until the next invitation arrives. Existing spares remain open.
     fn pause(&mut self) {
         self.is_invited = false;
         for voter in self.voters.iter_mut().filter(|voter| matches!(voter.spare, Spare::Due(_))) {
@@ -107,15 +112,16 @@ impl Spares {
 }
 
 impl Core {
-    /// Returns whether the client keeps spare links, so that its driver should call [`Core::note_open_files`].
+    /// Returns `true` if the client maintains spare connections, in which case the driver should call
+    /// [`Core::note_open_files`] regularly.
     #[doc(hidden)]
     #[must_use]
     pub fn keeps_spares(&self) -> bool {
         !self.spares.voters.is_empty()
     }
 
-    /// Takes the share of its limit of open files that the process uses. Spares give way to the program's other
-    /// files.
+    /// Reports the fraction of its open file limit that the process uses. If the fraction is too high, the
+    /// client closes its spares to leave file descriptors for the application.
     #[doc(hidden)]
     pub fn note_open_files(&mut self, now: LocalTime, share: f64) {
         self.spares.open_files = share;
@@ -160,7 +166,10 @@ impl Core {
         }
     }
 
-    /// Closes the spares if the leader has no crowd. Its invitation would have followed its first confirmation.
+    /// Closes all spares if the current leader doesn't want clients to keep any.
+    ///
+    /// Called for each confirmed keep-alive. An invitation would have followed the first confirmation, so the
+    /// client acts only from the second one on.
     pub(super) fn drop_uninvited_spares(&mut self) {
         if self.keeps_spares()
             && !self.spares.is_invited
@@ -170,7 +179,8 @@ impl Core {
         }
     }
 
-    /// Closes the spare to a voter, if there is one, and plans the next.
+    /// Closes the spare to a voter if there is one. Schedules a new spare if the client is invited and that
+    /// voter isn't the server of the main connection.
     fn replace_spare(&mut self, now: LocalTime, position: usize) {
         let Spares { voters, sessions, is_invited, .. } = &mut self.spares;
         let voter = &mut voters[position];
@@ -192,13 +202,13 @@ impl Core {
         self.replace_spare(now, position);
     }
 
-    /// Returns whether this client or its leader is too busy for handshakes that can wait.
+    /// Returns whether the client or its leader is too busy for handshakes that aren't urgent.
     fn is_overloaded(&self) -> bool {
         let distance = self.link.as_ref().map_or(Duration::ZERO, |link| link.round_trip * 4);
         self.confirmation_time.is_some_and(|time| time > SLOW_CONFIRMATION + distance)
     }
 
-    /// Does what is due.
+    /// Dials the spares that are due, and times out those that are taking too long to open.
     pub(super) fn advance_spares(&mut self, now: LocalTime) {
         for position in 0..self.spares.voters.len() {
             let voter = &self.spares.voters[position];
@@ -244,7 +254,8 @@ impl Core {
                 Err(_) if let Some(announcement) = Announcement::decode(bytes) => {
                     self.on_announcement(now, position, announcement);
                 }
-                // A former main link may still get what its server had sent or queued.
+                // A former main connection may still deliver frames that the server had already sent or
+                // queued.
                 _ => {}
             },
             _ => self.on_spare_failed(now, position),

@@ -1,9 +1,13 @@
-//! The link to a leader that has fallen silent stays open during the search for the next one (S18).
+//! Keeps the connection to an unresponsive leader open while the client searches for a new leader (S18).
 //!
-//! A leader with a crowd may only be busy, for example because all clients write at once. If they all made new
-//! connections then, their handshakes would overload it for longer than a session timeout. So a late confirmation
-//! of a keep-alive ends the search. Other frames don't: they show neither that the server still leads, nor that it
-//! hears this client. A frozen leader confirms nothing, and the search takes no longer for it.
+//! A leader with many clients may only be busy, for example because they all wrote at the same time. If they
+//! all reconnected, their handshakes would overload it for longer than a session timeout. The client
+//! therefore keeps the connection as a *silent* spare, and returns to it if the leader confirms a keep-alive
+//! after all.
+//!
+//! Other frames don't end the search, because they prove neither that the server is still the leader nor that
+//! it can hear this client. A frozen leader confirms nothing, so keeping its connection doesn't slow down the
+//! search.
 
 use std::mem;
 
@@ -21,10 +25,12 @@ impl Spare {
 }
 
 impl Core {
-    /// Leaves the main link after its timeout. In a crowd, the link takes the place of the spare to its server.
+    /// Stops using the main connection after it timed out. If the client maintains spares, it keeps the
+    /// connection as a silent spare if it can, and otherwise closes it.
     pub(in crate::client::core) fn leave_silent_link(&mut self, now: LocalTime) {
         let Some(link) = &self.link else { return };
-        // A server may keep a request to close waiting, until the link ends.
+        // Don't keep the connection while the session is closing. The server may be holding back the request
+        // to close, and processes it when the connection closes.
         let is_needed = link.is_bound() && link.relays == 0 && self.closing.is_none();
         let may_stay = is_needed && self.spares.open_files <= SHORT_OF_FILES;
         let voter = self.spares.voters.iter_mut().find(|voter| link.server == Some(voter.id));
@@ -37,7 +43,8 @@ impl Core {
         self.main_link_gone(now, next);
     }
 
-    /// Returns to a silent leader that has confirmed a keep-alive, unless a later leader has announced itself.
+    /// Returns to an unresponsive leader that confirmed a keep-alive after all, unless a newer leader has
+    /// already announced itself.
     pub(super) fn on_late_confirmation(&mut self, now: LocalTime, position: usize, contact: u64) {
         self.contacts.confirm(contact, self.timeout);
         if self.link.as_ref().is_some_and(|link| link.was_spare) {
@@ -47,7 +54,8 @@ impl Core {
         let leader = Address::clone(&link.to);
         let silence = now.since(link.silent_since.unwrap_or(now));
         if self.link.as_ref().is_some_and(|link| link.stage == LinkStage::Binding) {
-            // This link can't become a spare: a successor may attach the session, and would announce nothing there.
+            // The search already sent `Attach` on this connection, so it can't become a spare. A new leader
+            // might attach the session to it, and would then never announce itself there.
             self.leave_until(now, LinkRole::Main, now);
         }
         self.take_spare(now, position);
@@ -55,7 +63,8 @@ impl Core {
         self.attach_over_spare(now);
     }
 
-    /// Closes the silent link, because the search has ended, or because a server may lack room for the next link.
+    /// Closes the silent spare. Called when the search is over, or when a server rejects a handshake, because
+    /// the silent spare may be using up a connection limit.
     pub(in crate::client::core) fn close_silent_link(&mut self) {
         for voter in self.spares.voters.iter_mut().filter(|voter| voter.spare.is_silent()) {
             self.outputs.extend(mem::take(&mut voter.spare).link().map(|link| Output::Close(link.id)));

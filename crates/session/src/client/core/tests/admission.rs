@@ -1,4 +1,4 @@
-//! Calls that wait for their turn.
+//! Tests for calls that are queued because of the in-flight limits or a busy server.
 
 use atomix_protocol::access::Limit;
 use atomix_protocol::limits::{REQUEST_BYTES_IN_FLIGHT, WAITING_CALL_BYTES};

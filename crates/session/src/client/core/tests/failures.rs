@@ -1,4 +1,5 @@
-//! Responses that a client meets only after a lost link, when a server knows more or less than the client.
+//! Tests for responses that a client only gets after losing a connection, when a server knows more or less
+//! about the session than the client does.
 
 use super::*;
 

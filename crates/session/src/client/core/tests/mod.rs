@@ -1,4 +1,4 @@
-//! Tests the core with crafted frames, also in orders in which no correct server sends them.
+//! Tests that feed handcrafted frames to the core, including sequences that no correct server would send.
 
 mod admission;
 mod failures;

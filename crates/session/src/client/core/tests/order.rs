@@ -1,4 +1,4 @@
-//! The results of an instance come in the order of its calls (S11).
+//! Tests that the results for each resource instance are reported in call order (S11).
 
 use atomix_protocol::client::{NotAnswered, QueryHeader};
 

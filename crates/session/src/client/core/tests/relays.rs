@@ -1,4 +1,4 @@
-//! Tests the move from a relayed link to a direct one.
+//! Tests for switching from a relayed connection to a direct one.
 
 use atomix_protocol::Term;
 use atomix_protocol::relay::RelayFrame;

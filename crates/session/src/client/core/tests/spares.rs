@@ -1,4 +1,5 @@
-//! A spare is only a shortcut: whatever is wrong with it, the client soon goes on as it would without.
+//! Tests for spare connections (S18). A spare is only an optimization, so whatever goes wrong with one, the
+//! client must soon continue as it would without it.
 
 use atomix_protocol::Term;
 use atomix_protocol::access::Denial;

@@ -1,4 +1,9 @@
-//! Commands from submission to result: sequences, order and deadlines.
+//! Tracks each command from its submission until its result is reported, including its sequence number, its
+//! deadline, and the order of the results.
+//!
+//! The servers apply a session's commands strictly in sequence, so no number can be left out. If a command is
+//! rejected before it is logged and won't be retried, or if it times out while it is queued, the client sends
+//! a *skip* in its place. A skip is an empty command that only uses up the sequence number (S4).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -13,37 +18,40 @@ use super::admission::waiting_size;
 use crate::client::ascending::Ascending;
 use crate::client::outcome::{NotDone, Outcome, SessionError};
 
-/// Result of a command.
+/// A command's sequence number and its result.
 pub(super) type Ending = (Sequence, Result<Outcome, SessionError>);
 
-/// Commands whose results are reported in order: those of one instance, or those without an instance (S11).
+/// Identifies a group of commands whose results are reported in order (S11). Each resource instance has its
+/// own stream, and all commands without an instance share one.
 pub(super) type Stream = Option<InstanceId>;
 
-/// After a burst, the window keeps memory for at most this many commands.
+/// The capacity, in commands, that the window shrinks back to after a burst.
 const KEPT_CAPACITY: usize = 2_048;
 
-/// Submitted commands, until they are answered and their results have been reported to the callers.
+/// The submitted commands. Each remains here until it and all earlier commands have been both answered and
+/// reported.
 #[derive(Debug, Default)]
 pub(super) struct Window {
-    /// Sequence of the first command in `commands`, or of the next one to be submitted.
+    /// The sequence number of the first command in `commands`, or of the next command if there are none.
     lowest: Sequence,
-    /// Commands without gaps from `lowest` on. The first one is unanswered, or its result was not reported.
+    /// The commands with consecutive sequence numbers starting at `lowest`. The first one is either
+    /// unanswered or unreported.
     commands: VecDeque<Command>,
-    /// Number of the last commands, which wait for their turn. The others are in flight.
+    /// The number of queued commands, which are at the back of `commands`. All others are in flight.
     queued: usize,
-    /// Bytes that these commands count.
+    /// The total `waiting_size` of the queued commands.
     queued_bytes: usize,
-    /// Bytes of the commands that are in flight and have no answer.
+    /// The total size of the commands that are in flight and unanswered.
     bytes_in_flight: usize,
-    /// Streams with unreported results: the first and the last sequence of each.
+    /// The first and last sequence numbers of each stream that has unreported results.
     streams: BTreeMap<Stream, (Sequence, Sequence)>,
-    /// All events up to this index were delivered.
+    /// The log index up to which all events have been delivered.
     events: Index,
-    /// Unreported answers that wait for an event.
+    /// The commands whose responses are waiting for an event to be delivered, ordered by that event's index.
     waiting: BTreeSet<(Index, Sequence)>,
-    /// Deadlines of the commands whose results were not reported.
+    /// The deadlines of the commands whose results haven't been reported.
     deadlines: Ascending<(LocalTime, Sequence)>,
-    /// Number of commands that were sent and are unanswered.
+    /// The number of commands that were sent and haven't been answered.
     unanswered: u64,
     retries: u64,
 }
@@ -52,17 +60,18 @@ pub(super) struct Window {
 struct Command {
     body: Bytes,
     stream: Stream,
-    /// The next command of the same stream.
+    /// The next command in the same stream.
     next: Option<Sequence>,
     deadline: Option<LocalTime>,
-    /// Whether it was sent at least once and so may have taken effect.
+    /// Whether the command was sent at least once, and may therefore have taken effect.
     sent: bool,
-    /// Why the server refused it before logging it. From then on it is sent as a skip.
+    /// Why the server rejected the command without logging it, or `Busy` if the command timed out while it
+    /// was queued. Once this is set, a skip is sent instead of the command.
     refused: Option<NotLogged>,
-    /// Whether the library has submitted it by itself. It is sent again as it is when a server is busy or
-    /// full, because no caller could submit it again.
+    /// Whether the library submitted the command on its own initiative. No caller could retry such a command,
+    /// so it is resent instead of skipped if the server is busy or out of space.
     is_reserved: bool,
-    /// Whether its result was reported to the caller.
+    /// Whether the result was reported to the caller. After a timeout, this is set even without a response.
     reported: bool,
     answer: Option<Answer>,
 }
@@ -70,7 +79,7 @@ struct Command {
 #[derive(Debug)]
 struct Answer {
     result: Result<Outcome, SessionError>,
-    /// The event that must be delivered before the result.
+    /// The index of the event that must be delivered before the result is reported.
     event: Index,
 }
 
@@ -79,14 +88,15 @@ impl Window {
         Window { lowest: Sequence(1), ..Window::default() }
     }
 
-    /// Adds a command that waits for its turn, and returns its sequence (S2).
+    /// Queues a command, and returns its sequence number (S2).
     pub(super) fn submit(&mut self, body: Bytes, deadline: Option<LocalTime>) -> Sequence {
         let sequence = self.last_submitted().next();
         if let Some(deadline) = deadline {
             self.deadlines.insert((deadline, sequence), ());
         }
         let stream = Envelope::instance(&body);
-        // The commands of a stream form a list, so that a result waits only for those of its own stream.
+        // Link the commands of each stream into a list, so that a result only waits for earlier results of
+        // the same stream.
         let (_, last) = self.streams.entry(stream).or_insert((sequence, sequence));
         let before = std::mem::replace(last, sequence);
         if let Some(before) = self.command_mut(before) {
@@ -98,19 +108,19 @@ impl Window {
         sequence
     }
 
-    /// Marks a command that the library has submitted by itself.
+    /// Marks a command as one that the library submitted on its own initiative.
     pub(super) fn reserve(&mut self, sequence: Sequence) {
         if let Some(command) = self.command_mut(sequence) {
             command.is_reserved = true;
         }
     }
 
-    /// Returns whether the first waiting command is reserved. `None` if no command waits.
+    /// Returns whether the first queued command is reserved, or `None` if no command is queued.
     pub(super) fn is_next_reserved(&self) -> Option<bool> {
         self.commands.get(self.commands.len() - self.queued).map(|command| command.is_reserved)
     }
 
-    /// Puts the first waiting command into flight.
+    /// Moves the first queued command into flight.
     pub(super) fn admit_next(&mut self) {
         let Some(command) = self.commands.get(self.commands.len() - self.queued) else { return };
         self.queued -= 1;
@@ -118,7 +128,7 @@ impl Window {
         self.bytes_in_flight += command.body.len();
     }
 
-    /// Returns the sequence of the last command that has gone into flight.
+    /// Returns the sequence number of the last command that left the queue.
     pub(super) fn last_admitted(&self) -> Sequence {
         Sequence(self.lowest.0 + self.in_flight() - 1)
     }
@@ -143,8 +153,8 @@ impl Window {
         self.commands.is_empty()
     }
 
-    /// Returns the lowest sequence whose result was not reported. The servers must keep replies from there
-    /// on.
+    /// Returns the lowest sequence number that is still unanswered or unreported. The servers must keep the
+    /// responses from this number on.
     pub(super) fn lowest_unanswered(&self) -> Sequence {
         self.lowest
     }
@@ -153,23 +163,23 @@ impl Window {
         Sequence(self.lowest.0 + self.len() - 1)
     }
 
-    /// Returns the sequence up to which all commands have ended.
+    /// Returns the sequence number up to which all commands have been both answered and reported.
     pub(super) fn last_completed(&self) -> Sequence {
         self.lowest.previous()
     }
 
-    /// Returns whether a command was sent and has no answer yet.
+    /// Returns whether any command was sent and hasn't been answered yet.
     pub(super) fn awaits_answer(&self) -> bool {
         self.unanswered > 0
     }
 
-    /// Returns the first command that has no answer.
+    /// Returns the first command that hasn't been answered.
     pub(super) fn first_without_answer(&self) -> Option<Sequence> {
         let position = self.commands.iter().position(|command| command.answer.is_none())?;
         Some(Sequence(self.lowest.0 + position as u64))
     }
 
-    /// Returns whether the client sends a skip in place of a command.
+    /// Returns whether the client is sending a skip instead of this command.
     pub(super) fn is_skipped(&mut self, sequence: Sequence) -> bool {
         self.command_mut(sequence).is_some_and(|command| command.refused.is_some())
     }
@@ -178,18 +188,18 @@ impl Window {
         self.retries
     }
 
-    /// Returns the earliest deadline, and its command.
+    /// Returns the earliest deadline and the command that it belongs to.
     pub(super) fn first_deadline(&self) -> Option<(LocalTime, Sequence)> {
         self.deadlines.first()
     }
 
-    /// Returns the first and the last command of a stream with unreported results.
+    /// Returns the first and last sequence numbers of a stream, or `None` if it has no unreported results.
     pub(super) fn unreported(&self, stream: Stream) -> Option<(Sequence, Sequence)> {
         self.streams.get(&stream).copied()
     }
 
-    /// Passes the unanswered commands in flight from `from` through `through` to `send`, in order. A skip has no
-    /// body.
+    /// Calls `send`, in order, for each unanswered in-flight command in `from..=through`. For a skip, the
+    /// body is `None`.
     pub(super) fn send(
         &mut self,
         from: Sequence,
@@ -217,21 +227,23 @@ impl Window {
         }
     }
 
-    /// Takes the answer to a command, which is not reported before the events up to `event` have been
-    /// delivered. Returns the stream to [`report`](Window::report), unless the answer was not expected.
+    /// Stores the result of a command, to be reported once the events up to `event` have been delivered.
+    ///
+    /// Returns the stream to pass to [`report`](Window::report), or `None` if no response was expected for
+    /// this command.
     pub(super) fn answer(
         &mut self,
         sequence: Sequence,
         result: Result<Outcome, SessionError>,
         event: Index,
     ) -> Option<Stream> {
-        // A command that was never sent can't have an answer.
+        // Ignore a duplicate response, or a response to a command that was never sent.
         let command =
             self.command_mut(sequence).filter(|command| command.sent && command.answer.is_none())?;
         command.answer = Some(Answer { result, event });
         let stream = command.stream;
         let reported = command.reported;
-        // An answered command is never sent again, so its body is dropped.
+        // An answered command is never resent, so free its body.
         self.bytes_in_flight -= std::mem::take(&mut command.body).len();
         self.unanswered -= 1;
         if event > self.events && !reported {
@@ -240,8 +252,8 @@ impl Window {
         Some(stream)
     }
 
-    /// Notes that all events up to `through` were delivered. Returns the streams whose results had to wait
-    /// for them.
+    /// Records that all events up to `through` were delivered, and returns the streams whose results were
+    /// waiting for them.
     pub(super) fn release(&mut self, through: Index) -> Vec<Stream> {
         self.events = through;
         let ready = self.waiting.extract_if(..=(through, Sequence(u64::MAX)), |_| true);
@@ -249,16 +261,18 @@ impl Window {
         ready.into_iter().filter_map(|sequence| Some(self.command_mut(sequence)?.stream)).collect()
     }
 
-    /// Notes that the server refused a command before logging it. Returns whether to send its skip now (S4).
+    /// Records that the server rejected a command without logging it (S4). Returns `true` if this turns the
+    /// command into a skip.
     ///
-    /// With `waits`, the command is sent again as it is, as long as its caller waits.
+    /// If `waits` is set, the command itself is retried for as long as its caller is still waiting.
     pub(super) fn refuse(&mut self, sequence: Sequence, reason: NotLogged, waits: bool) -> bool {
         match self.command_mut(sequence) {
-            // No caller could submit this command again, so it is never skipped for a temporary cause.
+            // No caller could retry a reserved command, so it is never skipped for a temporary reason.
             Some(command) if command.is_reserved && is_temporary(reason) => false,
             Some(command) if command.is_reserved && reason == NotLogged::Limit(Limit::StateBytes) => false,
-            // Most servers lack the kind for now. If a release were skipped, the closing of its handle could pass
-            // later, and the grant would outlast its session.
+            // This rejection is temporary too: a majority of the servers doesn't currently support the
+            // resource type. If a release were skipped, the command that closes its handle could still
+            // succeed later, and the lock would then remain held even after the session ended.
             Some(command)
                 if command.is_reserved
                     && reason == NotLogged::Level
@@ -275,7 +289,7 @@ impl Window {
         }
     }
 
-    /// Returns the error for a command whose sequence was consumed by a skip.
+    /// Returns the error for a command whose sequence number was used up by a skip.
     pub(super) fn skipped(&mut self, sequence: Sequence) -> SessionError {
         let reason = self.command_mut(sequence).and_then(|command| command.refused);
         match reason {
@@ -284,10 +298,11 @@ impl Window {
         }
     }
 
-    /// Ends the command with the earliest deadline as unknown for its caller. It stays in the window until it
-    /// is answered. If the answer has arrived, that is the result, unless its event is still missing.
+    /// Times out the command with the earliest deadline, and returns the result to report.
     ///
-    /// A caller's command that still waits for its turn is not done. A skip takes its sequence.
+    /// A command that is still queued fails as *not done* and is replaced by a skip, unless it is reserved.
+    /// Any other command fails as *unknown*, except that a response that has already arrived is used if it
+    /// isn't waiting for an event. In every case, the command stays in the window until it is answered.
     pub(super) fn time_out(&mut self) -> Option<(Ending, Stream)> {
         let (deadline, sequence) = self.deadlines.first()?;
         self.deadlines.remove((deadline, sequence));
@@ -311,7 +326,8 @@ impl Window {
         Some(((sequence, result), stream))
     }
 
-    /// Ends all commands, because the session has ended.
+    /// Removes all commands because the session ended, and returns the results that haven't been reported
+    /// yet.
     pub(super) fn abandon(&mut self) -> Vec<Ending> {
         let mut endings = Vec::new();
         for command in std::mem::take(&mut self.commands) {
@@ -336,8 +352,8 @@ impl Window {
         endings
     }
 
-    /// Takes the results of a stream up to the command `through`: none before an earlier one, and none before
-    /// its event (S11).
+    /// Calls `report` for the available results of a stream, in order, up to and including the command
+    /// `through` (S11). Stops at the first command that is unanswered or is waiting for an event.
     pub(super) fn report(&mut self, stream: Stream, through: Sequence, mut report: impl FnMut(Ending)) {
         let events = self.events;
         let mut next = self.unreported(stream).map(|(first, _)| first);
@@ -350,7 +366,8 @@ impl Window {
             if !command.reported {
                 let is_due = |answer: &&mut Answer| answer.event <= events && sequence <= through;
                 let Some(answer) = command.answer.as_mut().filter(is_due) else { break };
-                // No code reads the result of a reported command.
+                // Move the result out and leave a placeholder, which is never used once the command is
+                // reported.
                 report((
                     sequence,
                     std::mem::replace(&mut answer.result, Err(SessionError::NotDone(NotDone::Busy))),
@@ -369,7 +386,7 @@ impl Window {
         self.drop_ended();
     }
 
-    /// Drops the first commands that are answered and reported.
+    /// Removes commands from the front of the window as long as they are both answered and reported.
     fn drop_ended(&mut self) {
         while self.commands.pop_front_if(|command| command.reported && command.answer.is_some()).is_some() {
             self.lowest = self.lowest.next();
@@ -389,8 +406,8 @@ impl Window {
     }
 }
 
-/// Returns whether the refusal has a temporary cause: the server is busy, its disk is full, or the client
-/// sends too much.
+/// Returns whether a command was rejected for a temporary reason: the server is busy, its disk is full, or
+/// the client is sending too much.
 pub(super) fn is_temporary(reason: NotLogged) -> bool {
     matches!(
         reason,
@@ -398,7 +415,7 @@ pub(super) fn is_temporary(reason: NotLogged) -> bool {
     )
 }
 
-/// Returns the caller's error for a command that a server refused before logging it.
+/// Returns the error to report for a command that the server rejected without logging it.
 pub(super) fn not_logged(reason: NotLogged) -> SessionError {
     SessionError::NotDone(match reason {
         NotLogged::Limit(Limit::BytesInFlight) => NotDone::TooManyBytes,

@@ -1,4 +1,4 @@
-//! Tests of the window by itself.
+//! Tests for `Window` in isolation from the rest of the core.
 
 use atomix_protocol::envelope::Operation;
 
