@@ -5,17 +5,18 @@ use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// Maximum size of the file.
+/// The maximum number of bytes to read from the file.
 const BYTES: usize = 256;
 /// Prefix of the line with the time at which a copy was detected.
 // Other versions match on this text, so never reword it.
 const COPIED: &str = "copied ";
-/// Largest difference between the clock of the file system and the system clock.
+/// The largest difference that we tolerate between a file's `ctime` and the time at which we wrote the file.
 const MAX_CLOCK_SKEW: Duration = Duration::from_millis(100);
-/// How long a restored directory counts as a copy, however often it is opened. Clients of the lost history
-/// may still hold locks during that time, and a server that restarts must take them into account too.
+/// How long a restored directory counts as a copy, even if it is reopened. During this time, clients may
+/// still hold locks that the copy has no record of, and a restarted server must allow for them too.
 const COPY_STATUS_DURATION: Duration = Duration::from_secs(3_600);
-/// How often the file is written again when a busy machine took longer than [`MAX_CLOCK_SKEW`].
+/// How many times to try recording the write time. An attempt fails if a busy machine delays it by more than
+/// [`MAX_CLOCK_SKEW`].
 const MAX_ATTEMPTS: usize = 3;
 
 /// Returns `true` if the directory that contains `file` may have been restored from a copy since the previous
@@ -47,8 +48,8 @@ fn compare(file: &File) -> io::Result<bool> {
         before.split_once(COPIED).map_or((before, None), |(before, at)| (before, Some(at)));
     let stayed = match before.strip_prefix(&*place) {
         None => false,
-        // An earlier version wrote no time. The time is also missing where the file system can't store it
-        // exactly.
+        // The write time is missing if an older version wrote the file, or if the file system can't store the
+        // time exactly.
         Some("") => true,
         Some(written) => {
             let time = metadata.modified()?;
@@ -56,16 +57,17 @@ fn compare(file: &File) -> io::Result<bool> {
         }
     };
     let now = nanoseconds(SystemTime::now())?;
-    // A new file holds no earlier description, so there is no copy to remember.
+    // A new file is empty. It counts as a copy for this call only, and isn't recorded as one.
     let is_copy = !stayed && !before.is_empty();
     let copied = if is_copy { Some(now) } else { copied.and_then(|at| at.trim_end().parse().ok()) };
     let copied = copied.filter(|at: &u128| now.saturating_sub(*at) < COPY_STATUS_DURATION.as_nanos());
-    // Errors are ignored: on a full disk the file may keep its old content.
+    // Ignore errors, because the disk may be full. The file then keeps its old contents.
     let _ = describe(file, &place, &copied.map_or_else(String::new, |at| format!("{COPIED}{at}\n")));
     Ok(!stayed || copied.is_some())
 }
 
-/// Writes the file's identity and the time of this write.
+/// Durably writes the file's identity (`place`), the time of this write, and the `copied` line. Omits the
+/// time if the file's timestamps can't be made to match it.
 fn describe(file: &File, place: &str, copied: &str) -> io::Result<()> {
     for _ in 0..MAX_ATTEMPTS {
         let now = SystemTime::now();
@@ -80,7 +82,7 @@ fn describe(file: &File, place: &str, copied: &str) -> io::Result<()> {
 }
 
 fn write(file: &File, text: &str) -> io::Result<()> {
-    // Overwrites in place, because a power cut must not leave an empty file.
+    // Overwrite the file in place, so that a power failure can't leave it empty.
     file.write_all_at(text.as_bytes(), 0)?;
     file.set_len(text.len() as u64)
 }
@@ -90,7 +92,8 @@ fn line(written: SystemTime) -> io::Result<String> {
     Ok(format!("written {}\n", nanoseconds(written)?))
 }
 
-/// Whether the file's `ctime` is close to `time`. Programs can't set the `ctime`, so a copy has a later one.
+/// Returns whether the file's `ctime` is close to `time`. Programs can't set the `ctime`, so a copied file
+/// has a newer one.
 fn is_changed_at(file: &File, time: SystemTime) -> io::Result<bool> {
     let metadata = file.metadata()?;
     let changed = i128::from(metadata.ctime()) * 1_000_000_000 + i128::from(metadata.ctime_nsec());

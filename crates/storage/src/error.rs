@@ -1,4 +1,4 @@
-//! The errors of a storage.
+//! The error type for storage backends.
 
 use thiserror::Error;
 

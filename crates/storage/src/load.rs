@@ -1,4 +1,4 @@
-//! Reads a published snapshot from its beginning to its end.
+//! Reads a whole published snapshot and verifies its checksum.
 
 use std::io::{self, Read};
 
@@ -7,7 +7,7 @@ use bytes::{Buf, Bytes};
 
 use crate::{StorageError, StorageReader};
 
-/// Bytes of a snapshot that are read at once.
+/// The maximum number of bytes to request from the reader at a time.
 const READ_BYTES: usize = 1 << 20;
 
 /// Reads a whole published snapshot into memory and verifies its checksum.
@@ -18,7 +18,7 @@ const READ_BYTES: usize = 1 << 20;
 /// Returns an error if the device fails, or if the snapshot doesn't match `meta`.
 pub fn load(reader: &mut dyn StorageReader, meta: &SnapshotMeta) -> Result<Bytes, StorageError> {
     let mut whole = Vec::new();
-    // The stream keeps the error.
+    // The read error can be ignored here, because `stream` returns it.
     stream(reader, meta, |bytes| _ = bytes.read_to_end(&mut whole))?;
     Ok(whole.into())
 }
@@ -37,7 +37,7 @@ pub fn stream<T>(
 ) -> Result<T, StorageError> {
     let mut pieces = SnapshotStream { reader, meta, piece: Bytes::new(), offset: 0, crc: 0, failure: None };
     let consumed = consume(&mut pieces);
-    // Corruption further on may be why the consumer has given up.
+    // Verify whatever the consumer didn't read. Corruption may be the reason that it stopped early.
     while pieces.fill()? {
         pieces.piece.clear();
     }
@@ -47,16 +47,17 @@ pub fn stream<T>(
 struct SnapshotStream<'a> {
     reader: &'a mut dyn StorageReader,
     meta: &'a SnapshotMeta,
-    /// The unread part of the last piece.
+    /// The unread part of the current chunk.
     piece: Bytes,
-    /// End of that piece, and the checksum through it.
+    /// The offset at which the current chunk ends. `crc` covers all bytes before this offset.
     offset: u64,
     crc: u32,
     failure: Option<StorageError>,
 }
 
 impl SnapshotStream<'_> {
-    /// Returns whether there are unread bytes. An error repeats itself.
+    /// Reads the next chunk if necessary, and returns whether there are unread bytes. After a failure, every
+    /// call returns the same error.
     fn fill(&mut self) -> Result<bool, StorageError> {
         if self.failure.is_none() && self.piece.is_empty() {
             self.failure = self.read_next().err();

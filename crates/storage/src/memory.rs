@@ -1,4 +1,4 @@
-//! Storage in memory.
+//! An in-memory storage backend.
 
 use std::sync::Arc;
 
@@ -19,16 +19,16 @@ use crate::{Recovered, SnapshotWriter, Storage, StorageError, StorageReader, Tak
 #[derive(Clone, Debug, Default)]
 pub struct MemoryStorage {
     image: Arc<Mutex<Image>>,
-    /// Number of this clone's recovery.
+    /// The value of `Image::recoveries` when this clone last recovered.
     recovery: u64,
 }
 
 #[derive(Debug, Default)]
 struct Image {
-    /// Number of the last recovery.
+    /// How many times any clone has recovered.
     recoveries: u64,
     recovered: Recovered,
-    /// The entry right before `entries`. Invariant: `entries` follow it without a gap.
+    /// The entry immediately before `entries`. Invariant: `entries` continue from it without gaps.
     base: EntryId,
     entries: Vec<Entry>,
     published: Option<(SnapshotMeta, Bytes)>,
@@ -42,7 +42,7 @@ impl MemoryStorage {
         Self::default()
     }
 
-    /// Locks the data for a change. Fails if another clone has recovered since.
+    /// Locks the data for writing. Fails if another clone recovered after this one did.
     fn owned(&self) -> Result<MutexGuard<'_, Image>, StorageError> {
         let image = self.image.lock();
         match image.recoveries == self.recovery {
@@ -84,8 +84,8 @@ impl Storage for MemoryStorage {
         image.finished = None;
         let start = image.published.as_ref().map_or(EntryId::ZERO, |(meta, _)| meta.last);
         if image.id_at(start.index) != Some(start) {
-            // Entries that recovery does not return leave the log, because consensus continues right after
-            // the snapshot.
+            // The log doesn't contain the snapshot's last entry. Discard the log, because Raft will continue
+            // immediately after the snapshot.
             image.truncate_after(start);
         }
         image.entries.iter().filter(|e| e.id.index > start.index).cloned().for_each(entry);

@@ -1,4 +1,4 @@
-//! Collects log entries up to a limit of bytes.
+//! Collects log entries up to a size limit.
 
 use atomix_protocol::Entry;
 
@@ -10,7 +10,7 @@ use atomix_protocol::Entry;
 #[derive(Debug)]
 pub struct Taken {
     entries: Vec<Entry>,
-    /// Bytes that are still free.
+    /// The number of bytes left before the limit is reached.
     room: u64,
 }
 
