@@ -1,14 +1,14 @@
-//! Encodes a batch for the log: its records, then a trailer. Long payloads are not copied.
+//! Encodes a batch for the log as a sequence of records followed by a trailer. Large payloads aren't copied.
 
 use atomix_protocol::{ClusterTime, Entry, EntryId, WriteBatch};
 
 use crate::format::{ALIGNMENT, HEADER, Kind, RecordHeader, record_bytes};
 
-/// Maximum size of a payload that is copied next to its header. A batch of short entries is then one part of
-/// a write, instead of two for each entry.
+/// Payloads up to this size are copied next to their headers. A batch of small entries can then be written
+/// from one buffer, instead of two buffers per entry.
 const MAX_COPIED_PAYLOAD: usize = 1_024;
 
-/// Position and key that all records of a batch share.
+/// The segment number, checksum seed and batch number that all records of a batch share.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct BatchPosition {
     pub(crate) segment: u64,
@@ -16,36 +16,38 @@ pub(crate) struct BatchPosition {
     pub(crate) batch: u64,
 }
 
-/// Returns the length of a batch in the log.
+/// Returns the number of bytes that a batch occupies in the log.
 pub(crate) fn batch_bytes(batch: &WriteBatch) -> u64 {
     let truncation = if batch.truncate_after.is_some() { record_bytes(0) } else { 0 };
     truncation + batch.entries.iter().map(entry_bytes).sum::<u64>() + record_bytes(8)
 }
 
-/// Returns the length of an entry's record.
+/// Returns the number of bytes that an entry's record occupies in the log.
 pub(crate) fn entry_bytes(entry: &Entry) -> u64 {
     record_bytes(entry.payload.len() as u64)
 }
 
-/// The bytes of a batch. Headers and short payloads are in `own`; long payloads are borrowed from the
-/// entries (D2).
+/// An encoded batch (D2). Headers and small payloads are stored in `own`, while large payloads are borrowed
+/// from the entries.
 #[derive(Debug)]
 pub(crate) struct EncodedBatch<'a> {
     own: Vec<u8>,
-    /// Long payloads, each with the length of `own` that precedes it.
+    /// The large payloads, each with the offset in `own` at which it belongs.
     payloads: Vec<(usize, &'a [u8])>,
     place: BatchPosition,
     chain: u32,
     count: u64,
-    /// Length so far.
+    /// The total length of the records encoded so far.
     length: u64,
-    /// Offset of the first entry's record, from the first record of the batch.
+    /// The offset of the first entry's record, relative to the batch's first record.
     pub(crate) entries_at: u64,
 }
 
 impl<'a> EncodedBatch<'a> {
-    /// Encodes a batch. `front` precedes it: the header of a new segment, or nothing. `scratch` is a buffer
-    /// to reuse.
+    /// Encodes a batch, reusing `scratch` as the buffer.
+    ///
+    /// `front` is placed before the batch, and is either empty or a new segment's header. `last` is the log's
+    /// last entry once the batch is applied.
     pub(crate) fn new(
         place: BatchPosition,
         chain: u32,
@@ -108,7 +110,7 @@ impl<'a> EncodedBatch<'a> {
         self.own.resize(self.own.len() + filled - payload, 0);
     }
 
-    /// Returns the bytes in order.
+    /// Returns the buffers to write, in order.
     pub(crate) fn parts(&self) -> Vec<&[u8]> {
         let mut parts = Vec::with_capacity(self.payloads.len() * 2 + 1);
         let mut from = 0;
@@ -121,7 +123,7 @@ impl<'a> EncodedBatch<'a> {
         parts
     }
 
-    /// Returns the CRC of the last record, which the next batch repeats as its `chain`.
+    /// Returns the CRC of the last record's header. The next batch's first record stores it as its `chain`.
     pub(crate) fn chain(&self) -> u32 {
         self.chain
     }

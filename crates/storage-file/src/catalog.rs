@@ -1,44 +1,51 @@
-//! The positions of log entries: a small index in memory, which the writer and the reader share.
+//! The catalog, a sparse in-memory index of where log entries are stored. The log writer and the reader share
+//! it.
+//!
+//! The catalog divides the log into *runs* of consecutive entries. For each run, it keeps the file offsets of
+//! a few entries, called *points*. To read an entry, the reader scans forward from the nearest preceding
+//! point.
 
 use atomix_protocol::{EntryId, Index, Term};
 
-/// Log bytes between two indexed positions. A read scans at most this much before it finds its first entry.
+/// The number of log bytes between two points, which limits how far a read scans to find its first entry.
 pub(crate) const POINT_BYTES: u64 = 64 << 10;
 
-/// The positions of log entries. It contains only durable entries: a batch is added after its sync.
+/// An index of the log's entries. A batch is added only after it is synced, so all of the entries are
+/// durable.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Catalog {
-    /// The entry right before the first one.
+    /// The entry immediately before the log's first entry.
     base: EntryId,
-    /// Invariant: ascending, without gap or overlap, starting right after `base`.
+    /// Invariant: the runs start immediately after `base`, and are in ascending order without gaps or
+    /// overlaps.
     runs: Vec<Run>,
-    /// First index of each term. Invariant: ascending in both fields, and covers all entries.
+    /// The first index of each term. Invariant: both fields are ascending, and every entry is covered.
     terms: Vec<(Index, Term)>,
-    /// Whether a truncation followed the last entry. Then the next entry starts a new run, because the
-    /// records in between belong to removed entries.
+    /// Whether the log was truncated since the last append. If so, the next entry starts a new run, so that
+    /// reads skip the records of the removed entries.
     broken: bool,
 }
 
-/// Consecutive entries of one segment without a truncation between them.
+/// Consecutive entries that are stored in one segment, with no truncation between them.
 #[derive(Clone, Debug)]
 struct Run {
     segment: u64,
     seed: u32,
     first: Index,
     last: Index,
-    /// Positions of some entries, always including the first. Invariant: ascending.
+    /// The indexes and file offsets of some entries, in ascending order. The first entry is always included.
     points: Vec<(Index, u64)>,
 }
 
-/// Position at which to start reading for an entry.
+/// Where to start scanning for an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Location {
     pub(crate) segment: u64,
-    /// Key of the CRCs in the segment.
+    /// The initial value of the CRCs in the segment's record headers.
     pub(crate) seed: u32,
-    /// Offset of a record at or before the entry.
+    /// The offset of the entry's record, or of an earlier record in the same run.
     pub(crate) offset: u64,
-    /// Last entry of the same run.
+    /// The index of the run's last entry.
     pub(crate) through: Index,
 }
 
@@ -57,7 +64,7 @@ impl Catalog {
         EntryId::new(self.term_of(run.last), run.last)
     }
 
-    /// Returns the id of the entry at `index`, or of the base.
+    /// Returns the ID of the entry at `index`, if that is the base or an entry in the log.
     pub(crate) fn id_at(&self, index: Index) -> Option<EntryId> {
         if index == self.base.index {
             return Some(self.base);
@@ -73,7 +80,8 @@ impl Catalog {
 
     /// See [`WriteBatch::truncate_after`](atomix_protocol::WriteBatch::truncate_after).
     pub(crate) fn truncate_after(&mut self, id: EntryId) {
-        // The log lacks that entry, so it restarts behind it, as after a received snapshot.
+        // If the log doesn't contain the entry, for example because a snapshot was installed, the log becomes
+        // empty and continues after that entry.
         if self.id_at(id.index) != Some(id) {
             *self = Catalog::after(id);
         }
@@ -86,8 +94,8 @@ impl Catalog {
         }
     }
 
-    /// Adds an entry whose record is at `offset` of a segment. Invariant: it follows the last entry, and its
-    /// term is not lower.
+    /// Adds an entry whose record is at `offset` in `segment`. The entry must directly follow the last one,
+    /// and must not have a lower term.
     pub(crate) fn append(&mut self, segment: u64, seed: u32, offset: u64, id: EntryId) {
         let last = self.last();
         assert_eq!(id.index, last.index.next(), "the log has a gap: {id:?} follows {last:?}");
@@ -136,7 +144,7 @@ impl Catalog {
         if self.runs.is_empty() {
             self.terms.clear();
         } else {
-            // The term of the first remaining entry stays, though it may have begun earlier.
+            // Keep the term of the first remaining entry, even if that term started in a dropped segment.
             let spans = self.terms.partition_point(|(first, _)| *first <= self.base.index.next());
             self.terms.drain(..spans.saturating_sub(1));
         }

@@ -135,11 +135,14 @@ pub trait Disk: Send {
     fn fork(&self) -> io::Result<Box<dyn Disk>>;
 }
 
-/// Gives a name a new file of at least `length` bytes that begins with `content`, durably. A crash leaves the
-/// old file or the new one. Overwriting would not do: the system may have to read a bad sector for that.
+/// Atomically and durably replaces a file with one that starts with `content` and is at least `length` bytes
+/// long.
+///
+/// We don't overwrite the file in place, because the operating system might have to read a bad sector to do
+/// so.
 ///
 /// # Errors
-/// [`StorageError::Full`] if there is no space; then the old file stays. Otherwise the device refused.
+/// Returns [`StorageError::Full`] if there is no space, in which case the old file is unchanged.
 pub(crate) fn replace(
     disk: &mut dyn Disk,
     name: &str,
@@ -154,10 +157,7 @@ pub(crate) fn replace(
     disk.sync_dir().map_err(failed("sync", "the data directory"))
 }
 
-/// Removes a file, unless it is lost already.
-///
-/// # Errors
-/// If the device refused.
+/// Removes a file, and succeeds if the file is already missing.
 pub(crate) fn remove(disk: &mut dyn Disk, name: &str) -> Result<(), StorageError> {
     match disk.remove(name) {
         Err(error) if is_missing(&error) => Ok(()),
@@ -165,13 +165,16 @@ pub(crate) fn remove(disk: &mut dyn Disk, name: &str) -> Result<(), StorageError
     }
 }
 
-/// Whether an operation has failed because its file is not in the directory.
+/// Returns whether an operation failed because its file doesn't exist.
 pub(crate) fn is_missing(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::NotFound
 }
 
-/// Whether a write into a file of `length` bytes has failed because the file is gone, or because it was cut
-/// short and has no space to grow again. The device itself has refused nothing then.
+/// Returns whether a write failed because something else deleted or truncated the file, and not because the
+/// device failed.
+///
+/// `length` is the file's expected length. A truncated file causes an error only if there is no space for it
+/// to grow again.
 pub(crate) fn is_lost(disk: &mut dyn Disk, name: &str, length: u64, error: &io::Error) -> bool {
     let is_short = |files: Vec<(String, u64)>| files.iter().any(|file| file.0 == name && file.1 < length);
     is_missing(error) || (is_full(error) && disk.list().is_ok_and(is_short))
@@ -181,13 +184,14 @@ fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
-/// Turns an I/O error into a message that names the operation and the file.
+/// Returns a function that converts an I/O error into `StorageError::Failed`, with a message that names the
+/// operation and the file.
 pub(crate) fn failed(what: &str, name: &str) -> impl FnOnce(io::Error) -> StorageError {
     move |error| StorageError::Failed(format!("can't {what} {name}: {error}"))
 }
 
-/// Like [`failed`], for operations that change nothing on a full disk. Their caller may retry when there
-/// is space.
+/// Like [`failed`], but reports a full disk as `StorageError::Full`. Use this only for operations that can
+/// safely be retried when there is space.
 pub(crate) fn failed_or_full(what: &str, name: &str) -> impl FnOnce(io::Error) -> StorageError {
     move |error| {
         if is_full(&error) {

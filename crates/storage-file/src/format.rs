@@ -1,21 +1,21 @@
-//! The binary format of the files: headers of manifests, segments, records and marks. All numbers are
+//! The binary format of manifest, segment and record headers, and of the sync mark. All numbers are
 //! little-endian.
 //!
-//! Three fields have the same place in every version: the magic number, the version after it, and the CRC in
-//! the last four of the first 64 bytes. So an older program can distinguish a newer format from corruption.
+//! In every version of the format, a file's first 64 bytes start with the magic number and the version, and
+//! end with a CRC. This lets an older server distinguish a newer format from corruption.
 
 use atomix_protocol::{ClusterTime, EntryId, GroupId, Identity, Index, Term};
 
-/// The version that is written, and the only one that is read.
+/// The format version that we write, which is also the only one that we can read.
 pub(crate) const VERSION: u16 = 2;
-/// The number of CRC-32C, the only checksum algorithm.
+/// The ID of CRC-32C, which is the only supported checksum algorithm.
 pub(crate) const CRC_32C: u8 = 1;
-/// Length of every header: of manifest copies, segments, records, marks and snapshots.
+/// The length of a sync mark, and of the header of a manifest copy, segment, record or snapshot.
 pub(crate) const HEADER: usize = 64;
 /// Records start at multiples of this number.
 pub(crate) const ALIGNMENT: u64 = 8;
-/// Length of the mark file. It has two slots in separate disk sectors, which are written in turn. So a torn
-/// write leaves the previous mark intact.
+/// The length of the sync mark's file. The file has two slots in separate disk sectors. They are written
+/// alternately, so a torn write leaves the previous mark intact.
 pub(crate) const MARK_BYTES: u64 = 1024;
 
 const MANIFEST_MAGIC: [u8; 8] = *b"ATOMIXMF";
@@ -26,7 +26,7 @@ pub(crate) const SEGMENT_AT: usize = 16;
 /// Offset of the CRC in a header.
 const CRC_AT: usize = HEADER - 4;
 
-/// Writes the fields of a header one after the other.
+/// Builds a header by appending one field at a time.
 pub(crate) struct Fields {
     bytes: [u8; HEADER],
     at: usize,
@@ -43,7 +43,7 @@ impl Fields {
         self
     }
 
-    /// Adds the CRC. `key` is its initial value.
+    /// Completes the header by adding its CRC, which uses `key` as its initial value.
     pub(crate) fn seal(mut self, key: u32) -> [u8; HEADER] {
         let crc = crc32c::crc32c_append(key, &self.bytes[..CRC_AT]);
         self.bytes[CRC_AT..].copy_from_slice(&crc.to_le_bytes());
@@ -51,7 +51,7 @@ impl Fields {
     }
 }
 
-/// Returns `N` bytes of a header at an offset.
+/// Returns the `N` bytes at offset `at` in a header.
 pub(crate) fn field<const N: usize>(header: &[u8; HEADER], at: usize) -> [u8; N] {
     let mut bytes = [0; N];
     bytes.copy_from_slice(&header[at..at + N]);
@@ -66,7 +66,7 @@ fn u64_at(header: &[u8; HEADER], at: usize) -> u64 {
     u64::from_le_bytes(field(header, at))
 }
 
-/// Whether the CRC of a header matches.
+/// Returns whether a header's CRC is correct, given the initial value `key`.
 pub(crate) fn is_sealed(header: &[u8; HEADER], key: u32) -> bool {
     u32_at(header, CRC_AT) == crc32c::crc32c_append(key, &header[..CRC_AT])
 }
@@ -92,7 +92,8 @@ impl<T> Decoded<T> {
     }
 }
 
-/// Magic number, version, checksum algorithm and group, which all files have in common.
+/// Starts a file header with the fields that all files share: the magic number, format version, checksum
+/// algorithm and Raft group.
 pub(crate) fn preamble(magic: [u8; 8]) -> Fields {
     Fields::new()
         .put(magic)
@@ -114,7 +115,8 @@ pub(crate) fn check_preamble(header: &[u8; HEADER], magic: [u8; 8]) -> Decoded<(
 /// The first 64 bytes of a manifest copy. The payload follows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ManifestHeader {
-    /// Increases with each change. Of two valid copies, the one with the higher generation applies.
+    /// Increases with each change. If both copies are valid, recovery uses the one with the higher
+    /// generation.
     pub(crate) generation: u64,
     pub(crate) length: u32,
     pub(crate) payload_crc: u32,
@@ -141,18 +143,20 @@ impl ManifestHeader {
 /// The first 64 bytes of a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SegmentHeader {
-    /// Number of the segment, as in its name. It is greater than that of the previous segment.
+    /// The segment's number, which is also in its file name. It is higher than the previous segment's number.
     pub(crate) segment: u64,
-    /// Number of the previous segment; zero if the log starts here. Segments with numbers between the two
-    /// were corrupted, and are no longer part of the log.
+    /// The previous segment's number, or zero if the log starts here. Any segments numbered between `follows`
+    /// and `segment` were abandoned because of corruption, and are no longer part of the log.
     pub(crate) follows: u64,
-    /// Offset at which the last batch in the previous segment ends. Bytes behind it are not part of the log.
+    /// The offset at which the previous segment's last batch ends. Any bytes after it aren't part of the log.
     pub(crate) at: u64,
-    /// Number of the first batch. Invariant: greater than that of any earlier batch.
+    /// The number of the segment's first batch. Invariant: it is higher than every earlier batch number.
     pub(crate) first_batch: u64,
-    /// Last entry of the log when the segment started.
+    /// The log's last entry at the time this segment was started.
     pub(crate) base: EntryId,
-    /// Initial value of the CRC chain: the CRC of the last record in the previous segment.
+    /// The initial value of the CRCs in this segment's record headers, and the first record's `chain`. This
+    /// is the CRC of the previous segment's last record header, or comes from `first_seed` if the log starts
+    /// here.
     pub(crate) seed: u32,
 }
 
@@ -191,16 +195,16 @@ fn narrow(number: u64) -> u32 {
     u32::try_from(number).expect("segments are shorter than 32 GiB, and fewer than 4 billion are skipped")
 }
 
-/// Kind of a record. Zero is not a kind, so zeros are never a record.
+/// The type of a record. Zero isn't a valid type, so zero-filled space is never mistaken for a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum Kind {
-    /// The log ends with the entry of this record's index and term.
+    /// Truncates the log so that it ends at the entry with this record's index and term.
     TruncateAfter = 1,
-    /// An entry. The payload of the record is the payload of the entry.
+    /// A log entry. The record's payload is the entry's payload.
     Entry = 2,
-    /// End of a batch. The payload is the number of its records. Index and term are those of the last entry
-    /// in the log.
+    /// The end of a batch. The payload is the number of other records in the batch, and the index and term
+    /// are those of the log's last entry.
     Trailer = 3,
 }
 
@@ -213,26 +217,26 @@ impl Kind {
 /// The first 64 bytes of a record (D2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RecordHeader {
-    /// Length of the payload, without the zeros that align the next record.
+    /// The length of the payload, excluding the padding that aligns the next record.
     pub(crate) length: u32,
     pub(crate) kind: Kind,
-    /// Number of the entry's kind; zero in other records.
+    /// The entry's `EntryKind` as a number, or zero if the record isn't an entry.
     pub(crate) entry_kind: u8,
     pub(crate) payload_crc: u32,
     pub(crate) segment: u64,
     pub(crate) batch: u64,
     pub(crate) id: EntryId,
     pub(crate) time: ClusterTime,
-    /// CRC of the previous record's header, which covers that whole record. In the first record of a segment,
-    /// the segment's seed.
+    /// The CRC of the previous record's header, which in turn covers that record's payload CRC. A segment's
+    /// first record stores the segment's seed instead.
     pub(crate) chain: u32,
 }
 
 impl RecordHeader {
-    /// Returns the bytes, and the value of `chain` for the next record.
+    /// Returns the encoded header, and the value of `chain` for the next record.
     ///
-    /// The segment's seed is the initial value of the CRC. No client knows it, so a payload that looks like a
-    /// record is never accepted as one.
+    /// The CRC is initialized with the segment's seed. Clients don't know the seed, so a payload that
+    /// imitates a record isn't accepted as one.
     pub(crate) fn encode(&self, seed: u32) -> ([u8; HEADER], u32) {
         let bytes = Fields::new()
             .put(self.length.to_le_bytes())
@@ -276,7 +280,8 @@ impl RecordHeader {
     }
 }
 
-/// Returns the length of a record with a payload of this length, including the aligning zeros.
+/// Returns the total length of a record that has `payload` bytes of payload, including its header and
+/// padding.
 pub(crate) const fn record_bytes(payload: u64) -> u64 {
     HEADER as u64 + payload.next_multiple_of(ALIGNMENT)
 }
@@ -322,16 +327,16 @@ impl Mark {
         })
     }
 
-    /// Returns the newer of the two marks in a mark file. An invalid mark was torn by a crash, because marks
-    /// are never synced.
+    /// Returns the newest valid mark in the contents of a mark file. An invalid slot is ignored, because
+    /// marks are normally written without a sync and a crash may have torn it.
     pub(crate) fn newest(file: &[u8]) -> Option<Mark> {
         let slots = file.chunks((MARK_BYTES / 2) as usize).filter_map(|slot| slot.first_chunk());
         slots.filter_map(Mark::decode).max_by_key(|mark| mark.batch)
     }
 }
 
-/// Returns the key of the first segment of a log. It depends on the server's identity, so that no client can
-/// know it.
+/// Returns the checksum seed for the first segment of a log. The seed is derived from the server's identity
+/// so that clients can't predict it.
 pub(crate) fn first_seed(identity: Option<Identity>, segment: u64) -> u32 {
     let identity = identity.map_or([0; 16], |identity| identity.incarnation.0.to_le_bytes());
     crc32c::crc32c_append(crc32c::crc32c(&identity), &segment.to_le_bytes())

@@ -1,4 +1,11 @@
-//! The writer of the log: appends batches, starts new segments, deletes old ones.
+//! The log writer, which appends batches, starts new segments and deletes old ones.
+//!
+//! The *tail* is the position at which the next batch will be written. Two kinds of segments are suspect:
+//!
+//! - An *abandoned* segment is one that recovery left out of the log, normally because of corruption. Its
+//!   file is kept until a leader has resent the lost entries.
+//! - A *distrusted* segment is one that existed when a running server found corruption (D11). It remains in
+//!   the log until a snapshot replaces it, and its file is then deleted instead of being reused.
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
@@ -17,7 +24,7 @@ use crate::recovery::{Segment, Survey, Tail};
 use crate::spares::Spares;
 use crate::{Disk, FileOptions, names};
 
-/// Zeros that overwrite the remains of a torn batch.
+/// A buffer of zeros for erasing the remains of a torn batch.
 static ZEROS: [u8; 64 << 10] = [0; 64 << 10];
 
 /// A segment of the log.
@@ -26,45 +33,46 @@ pub(crate) struct Extent {
     pub(crate) number: u64,
     /// Length of the file.
     pub(crate) length: u64,
-    /// End of the last durable batch.
+    /// The offset at which the last durable batch ends.
     pub(crate) end: u64,
 }
 
-/// The segments of the log, ascending. A segment leaves the list before its file goes.
+/// The log's segments in ascending order, shared with the scrub. A segment is removed from this list before
+/// its file is deleted or renamed.
 pub(crate) type Segments = Arc<Mutex<VecDeque<Extent>>>;
 
-/// The writer of the log.
+/// Appends batches to the log and manages its segments.
 pub(crate) struct Log {
     pub(crate) spares: Spares,
     catalog: Arc<Mutex<Catalog>>,
-    /// `None` if the next batch starts the log, or restarts it after corruption.
+    /// Where the next batch goes. `None` if that batch will start a new log, or restart the log after
+    /// corruption.
     tail: Option<Tail>,
     next_segment: u64,
-    /// Number of the next batch, if that batch starts the log.
+    /// The number to use for the next batch if there is no `tail`.
     first_batch: u64,
     pub(crate) segments: Segments,
-    /// Segments with a lower number may be corrupted, so their files are not reused.
+    /// Segments with a lower number may be corrupt, so their files aren't reused.
     trusted_from: u64,
-    /// Corrupt segments. They are kept until a leader has sent their entries again.
+    /// The numbers and lengths of the segments that recovery left out of the log. Their files are kept until
+    /// a leader has resent the lost entries.
     abandoned: Vec<(u64, u64)>,
-    /// Whether nothing was written since recovery found a corrupt end. Then the next start would find the
-    /// corruption again.
+    /// Whether recovery found the log corrupt and no batch was written since. While this is set, a restart
+    /// would find the same corruption again.
     ends_corrupt: bool,
-    /// The newest segment whose file was lost under a write, and how. A copy may have taken its name.
+    /// The newest segment whose file turned out to be lost during a write, with a description of the error.
+    /// Listing the directory may not reveal the loss, because a copy may have replaced the file.
     lost: Option<(u64, String)>,
-    /// Whether the next batch begins a short segment, although it fits into the current one.
+    /// Whether the next batch must start a short segment, even if it would fit in the current one.
     pub(crate) ends_early: bool,
-    /// A truncation that found no space. It is written with the next entries.
+    /// A truncation that couldn't be written because the disk was full. It is written with the next entries.
     deferred: Option<EntryId>,
     pub(crate) mark: MarkFile,
     scratch: Vec<u8>,
 }
 
 impl Log {
-    /// Continues the log after recovery, and removes the remains of a torn batch.
-    ///
-    /// # Errors
-    /// If the device refused.
+    /// Opens the log for writing after recovery, and erases the remains of any torn batch.
     pub(crate) fn resume(
         disk: &mut dyn Disk,
         options: &FileOptions,
@@ -77,8 +85,8 @@ impl Log {
             if restarts { Catalog::after(survey.usable_snapshot()) } else { survey.scanned.catalog.clone() };
         let mut tail = if restarts { None } else { survey.scanned.tail };
         if corrupt && let Some(tail) = &mut tail {
-            // A corrupt segment gets no more batches, and no number that a batch behind the corruption may have
-            // had is used again.
+            // Treat the corrupt segment as full, so that nothing more is written to it. Also skip every batch
+            // number that may have been used after the point of corruption.
             tail.length = tail.offset;
             tail.next_batch = survey.ending.batches + 1;
         }
@@ -106,8 +114,8 @@ impl Log {
             scratch: Vec::new(),
         };
         for (number, length) in dead {
-            // The next segment may get the number of this one. If it also got the same file, the remains of
-            // one torn batch could complete another one.
+            // The next segment may reuse this segment's number. If it also reused the file, the remains of
+            // two torn batches could combine into one that looks complete.
             if survey.ending.remains_in.contains(&number) {
                 log.spares.discard(disk, number)?;
             } else {
@@ -123,29 +131,31 @@ impl Log {
         Ok(log)
     }
 
-    /// Makes the files match the result of recovery. A crash may interrupt this at any point, because the
-    /// next recovery decides the same again.
+    /// Makes the last batch durable, and erases the remains of any torn batch after it.
+    ///
+    /// A crash may safely interrupt this at any point, because the next recovery will reach the same result.
     fn repair(&mut self, disk: &mut dyn Disk, survey: &Survey) -> Result<(), StorageError> {
         let Some(tail) = self.tail else { return Ok(()) };
         let name = names::segment(tail.segment);
         let last = survey.scanned.last.clone();
         let marked = survey.mark.is_some_and(|mark| mark.batch + 1 == tail.next_batch);
-        // The mark covers whole batches only. It does not cover a header without a batch.
+        // The last batch is known to be durable only if the sync mark covers it. The mark never covers a
+        // segment header that has no batch after it.
         let unsure = !marked || last.end == HEADER as u64;
         if unsure {
-            // After a failed sync, these bytes may exist only in the system's cache, which then treats them
-            // as written. Another sync would not write them. Writing the same bytes again can't tear
-            // anything.
+            // If an earlier sync failed, these bytes may exist only in the page cache, which considers them
+            // clean. Another sync wouldn't write them, so write them again. Rewriting the same bytes can't
+            // tear anything.
             let mut bytes = vec![0; usize::try_from(last.end - last.start).unwrap_or(usize::MAX)];
             disk.read_at(&name, last.start, &mut bytes).map_err(failed("read", &name))?;
             disk.write_at(&name, last.start, &[&bytes]).map_err(failed("write", &name))?;
         }
-        // The next batch gets the number of the torn one and overwrites it, but may be shorter. Older records
-        // behind it would be invalid, because their `chain` does not match. Zeros make sure that no old
-        // record remains at all.
+        // The next batch reuses the torn batch's number and position, but may be shorter. Any leftover
+        // records would be invalid because their `chain` wouldn't match, but we zero them so that none remain
+        // at all.
         let mut at = tail.offset;
-        // A torn record may claim more bytes than its file has. Writing beyond the end of the file would need
-        // space.
+        // A torn record's length may extend past the end of the file. Stop at the end, because writing beyond
+        // it would need more disk space.
         let remains = survey.ending.remains.min(tail.length);
         while at < remains {
             let piece = usize::try_from(remains - at).unwrap_or(usize::MAX).min(ZEROS.len());
@@ -155,7 +165,7 @@ impl Log {
         if unsure || remains > tail.offset {
             disk.sync(&name).map_err(failed("sync", &name))?;
             match self.mark.ensure(disk, &mut self.spares) {
-                // The next write also needs the mark, and waits for space.
+                // The next write also needs the mark file, and will try again to create it.
                 Err(StorageError::Full(_)) => return Ok(()),
                 result => result?,
             }
@@ -164,13 +174,14 @@ impl Log {
         Ok(())
     }
 
-    /// Applies a truncation in memory that found no space on the disk.
+    /// Applies a truncation in memory only, because there was no space to write it. The truncation is written
+    /// with the next entries.
     pub(crate) fn defer(&mut self, id: EntryId) {
         self.catalog.lock().truncate_after(id);
         self.deferred = Some(id);
     }
 
-    /// Returns the batch. If it has entries, it includes a truncation that was not written yet.
+    /// Adds the deferred truncation, if any, to a batch that has entries and no truncation of its own.
     pub(crate) fn with_deferred<'a>(&self, batch: &'a WriteBatch) -> Cow<'a, WriteBatch> {
         match self.deferred {
             Some(id) if batch.truncate_after.is_none() && !batch.entries.is_empty() => {
@@ -184,18 +195,18 @@ impl Log {
         &self.catalog
     }
 
-    /// Returns the newest segment and the last log entry before it; zeros if there is none.
+    /// Returns the newest segment's number and the index of the last entry before that segment. Both are zero
+    /// if there is no segment.
     pub(crate) fn newest_segment(&self) -> (u64, Index) {
         let Some(tail) = self.tail else { return (0, Index::ZERO) };
         (tail.segment, self.catalog.lock().last_until(tail.segment - 1).index)
     }
 
-    /// Returns the number of the oldest segment; zero if there is none.
+    /// Returns the oldest segment's number, or zero if there is no segment.
     pub(crate) fn oldest_segment(&self) -> u64 {
         self.segments.lock().front().map_or(0, |oldest| oldest.number)
     }
 
-    /// Returns the number of the next segment.
     pub(crate) fn next_segment(&self) -> u64 {
         self.next_segment
     }
@@ -210,21 +221,20 @@ impl Log {
         self.spares.space(disk, self.unused())
     }
 
-    /// Returns the bytes that still fit into the newest segment.
+    /// Returns the number of unused bytes at the end of the newest segment.
     fn unused(&self) -> u64 {
         self.tail.map_or(0, |tail| tail.length.saturating_sub(tail.offset))
     }
 
-    /// Returns whether the log is not being repaired.
+    /// Returns whether the log is free of unfinished recovery work: a corrupt end, abandoned segments or a
+    /// deferred truncation.
     fn is_sound(&self) -> bool {
         !self.ends_corrupt && self.abandoned.is_empty() && self.deferred.is_none()
     }
 
-    /// Frees space for a small snapshot on a full volume, from the unused end of the newest segment. After a
-    /// crash the file has either length, and both hold all its batches.
+    /// Makes space for a snapshot on a full volume by cutting off part of the newest segment's unused end.
     ///
-    /// # Errors
-    /// If the device refused.
+    /// After a crash, the file may have the old or the new length. It contains all of its batches either way.
     pub(crate) fn free_space_for_snapshot(&mut self, disk: &mut dyn Disk) -> Result<(), StorageError> {
         let Some(tail) = self.tail.filter(|tail| self.is_sound() && tail.segment >= self.trusted_from) else {
             return Ok(());
@@ -240,30 +250,28 @@ impl Log {
         }
         let name = names::segment(tail.segment);
         match disk.shorten(&name, length).and_then(|()| disk.sync(&name)) {
-            // The next write finds a lost file too, and begins its repair.
+            // The next write will also notice the lost file, which then leads to a repair.
             Err(error) if is_lost(disk, &name, length, &error) => Ok(()),
-            // A file system that copies on write may need space even for this.
+            // A copy-on-write file system may need free space even to shrink a file.
             Err(error) if error.kind() == std::io::ErrorKind::StorageFull => Ok(()),
             result => result.map_err(failed("shorten", &name)),
         }
     }
 
-    /// Returns whether the newest segment should end early. A log that is being repaired stays as it is.
+    /// Returns whether to switch to a new segment before the current one is full, so that a snapshot can
+    /// replace the current one. Always returns `false` while recovery work is unfinished.
     pub(crate) fn may_end_early(&self, disk: &mut dyn Disk) -> bool {
         let is_worth =
             |tail: Tail| tail.segment < self.trusted_from || self.spares.may_end_early(disk, tail.length);
         self.is_sound() && self.tail.is_some_and(is_worth)
     }
 
-    /// Whether the next start would find the same corruption again.
+    /// Returns whether a restart would find the same corruption that recovery found.
     pub(crate) fn ends_corrupt(&self) -> bool {
         self.ends_corrupt
     }
 
-    /// Removes corrupt segments after a leader has sent their entries again.
-    ///
-    /// # Errors
-    /// If the device refused.
+    /// Removes the abandoned segments. Call this only once the log no longer needs repair by a leader.
     pub(crate) fn remove_abandoned(&mut self, disk: &mut dyn Disk) -> Result<(), StorageError> {
         if self.abandoned.is_empty() {
             return Ok(());
@@ -277,11 +285,12 @@ impl Log {
     /// Appends a batch with one write and one sync. The caller must call [`Log::mark`] next.
     ///
     /// # Errors
-    /// [`StorageError::Full`] if there is no space for a new segment; then nothing was written. After other
-    /// errors the batch may or may not be written.
+    /// Returns [`StorageError::Full`] if there is no space for a new segment or the mark file, in which case
+    /// the batch wasn't written. After any other error, the batch may or may not have been written.
     ///
     /// # Panics
-    /// If the batch does not continue the log. Then consensus and storage disagree about what is durable.
+    /// Panics if the batch doesn't continue the log, which means that Raft and the storage disagree about
+    /// what is durable.
     pub(crate) fn write(
         &mut self,
         disk: &mut dyn Disk,
@@ -305,7 +314,8 @@ impl Log {
         match written.map(|()| disk.sync(&name)) {
             Ok(Ok(())) => {}
             Err(error) | Ok(Err(error)) if front.is_none() && is_lost(disk, &name, tail.length, &error) => {
-                // A repair replaces the entries of this segment, and the batch begins the next one.
+                // The segment's file is lost. Write the batch to a new segment instead. A repair will replace
+                // the lost entries with a snapshot (D11).
                 self.lost = Some((tail.segment, format!("{name}: {error}")));
                 self.tail = Some(Tail { length: tail.offset, ..tail });
                 return self.write(disk, identity, batch);
@@ -351,8 +361,8 @@ impl Log {
         last
     }
 
-    /// Starts a new segment. Returns its first position and its header. The caller writes the header together
-    /// with the first batch.
+    /// Creates the file for a new segment, and returns the segment's tail and header. The caller writes the
+    /// header together with the first batch.
     fn roll(
         &mut self,
         disk: &mut dyn Disk,
@@ -373,9 +383,9 @@ impl Log {
         } else {
             self.spares.begin(disk, segment, HEADER as u64 + bytes)?
         };
-        // Sync the name before the first write, because the file may be a reused one. If only its new name
-        // were lost in a crash, the file would be the spare segment again, but contain this batch. The batch
-        // would return when the segment number is used again.
+        // Make the name durable before the first write, because the file may be a renamed spare. If a crash
+        // undid the rename, the spare would contain this batch, and the batch would reappear the next time
+        // that the spare became a segment with this number.
         disk.sync_dir().map_err(failed("sync", "the data directory"))?;
         self.next_segment = segment + 1;
         Ok((Tail::begin(&header, length), Some(header.encode())))
@@ -394,15 +404,13 @@ impl Log {
         }
     }
 
-    /// Records the position up to which the log was synced. Also prepares the next segment in time.
-    ///
-    /// # Errors
-    /// If the device refused.
+    /// Records in the sync mark how far the log is synced. Also starts preparing the next segment when that
+    /// is due.
     pub(crate) fn mark(&mut self, disk: &mut dyn Disk) -> Result<(), StorageError> {
         let (Some(tail), Some(mark)) = (self.tail, self.synced()) else { return Ok(()) };
         self.mark.write(disk, mark)?;
-        // Prepare the next segment only when this one is half full. A server that runs briefly would
-        // otherwise write a segment of zeros for nothing.
+        // Wait until this segment is half full before preparing the next one. Otherwise, a short-lived server
+        // would fill a segment with zeros and never use it.
         if tail.offset > tail.length / 2 {
             self.spares.prepare(disk, self.next_segment, self.unused());
         }
@@ -426,28 +434,28 @@ impl Log {
         self.mark.repair(disk, self.synced())
     }
 
-    /// Keeps the current segments from being reused, and lets the newest one end early.
+    /// Flags all existing segments as possibly corrupt. Their files won't be reused, and the newest one may
+    /// be ended early.
     pub(crate) fn distrust(&mut self) {
         self.trusted_from = self.next_segment;
     }
 
-    /// Describes a segment of the log whose file was lost under a write.
+    /// Returns a description of the error if a write found a segment's file to be lost, and that segment is
+    /// still part of the log.
     pub(crate) fn lost_segment(&self) -> Option<String> {
         let (number, corruption) = self.lost.as_ref()?;
         self.segments.lock().iter().any(|segment| segment.number == *number).then(|| corruption.clone())
     }
 
-    /// Whether a segment from before [`Log::distrust`] is still in the log.
+    /// Returns whether the log still contains a segment that [`Log::distrust`] flagged.
     pub(crate) fn has_distrusted(&self) -> bool {
         self.segments.lock().front().is_some_and(|oldest| oldest.number < self.trusted_from)
     }
 
-    /// Removes the oldest segments, as long as all their entries are at or before `through`. Does nothing
-    /// while corrupt segments are kept, because the numbers of the segments between show which segment
-    /// follows which.
+    /// Removes segments from the start of the log, as long as they contain no entry after `through`.
     ///
-    /// # Errors
-    /// If the device refused.
+    /// Does nothing while there are abandoned segments. Recovery relies on the headers of later segments to
+    /// skip those, and could otherwise mistake one for part of the log.
     pub(crate) fn compact(&mut self, disk: &mut dyn Disk, through: Index) -> Result<(), StorageError> {
         while self.abandoned.is_empty()
             && let Some(oldest) = self.take_oldest(through)
@@ -457,15 +465,15 @@ impl Log {
             } else {
                 self.spares.retire(disk, oldest.number, oldest.length)?;
             }
-            // Sync after each removal. After several unsynced removals, a crash could undo any of them and
-            // leave a gap in the sequence of segments.
+            // Sync after each removal. If several removals were unsynced, a crash could undo any subset of
+            // them and leave a gap in the sequence of segments.
             disk.sync_dir().map_err(failed("sync", "the data directory"))?;
         }
         Ok(())
     }
 
-    /// Takes the oldest segment out of the log, if all its entries are at or before `through`. The newest
-    /// segment always stays.
+    /// Removes the oldest segment from the list and the catalog, if it contains no entry after `through`.
+    /// Never removes the newest segment.
     fn take_oldest(&self, through: Index) -> Option<Extent> {
         let mut segments = self.segments.lock();
         let mut catalog = self.catalog.lock();
@@ -477,10 +485,10 @@ impl Log {
     }
 }
 
-/// Returns the segments whose batches recovery has accepted.
+/// Returns the segments whose batches recovery accepted.
 fn extents(survey: &Survey) -> VecDeque<Extent> {
     let reached = &survey.log_segments[..survey.scanned.reached];
-    // The header of each segment names the end of the one before.
+    // Each segment's header records where the previous segment ends.
     let ends = reached.iter().skip(1).filter_map(Segment::header).map(|header| header.at);
     let ends = ends.chain(survey.scanned.tail.map(|tail| tail.offset));
     let extent =

@@ -1,8 +1,9 @@
-//! The manifest: all durable data of a server except its log and its state, in two copies.
+//! The manifest, which stores the server's identity, term, vote and configuration, and records which segment
+//! and snapshot are the newest.
 //!
-//! A change is written to the first copy and synced, then written to the second and synced. So a crash leaves
-//! at least one copy intact. If one copy is corrupt, nothing is lost, because the other one contains every
-//! acknowledged change.
+//! There are two copies. A change is written and synced to one copy before the other is touched, so a crash
+//! leaves at least one of them intact. If one copy becomes corrupt, nothing is lost, because the other
+//! contains every acknowledged change.
 
 use std::sync::Arc;
 
@@ -17,7 +18,7 @@ use crate::format::{Decoded, HEADER, ManifestHeader};
 use crate::names::{self, Listing};
 use crate::window::ReadFile;
 
-/// Initial length of a copy, so that it seldom needs new space.
+/// The space to preallocate for each copy, so that an update rarely needs more.
 const COPY_BYTES: u64 = 16 << 10;
 
 /// The content of the manifest.
@@ -28,21 +29,24 @@ pub(crate) struct Manifest {
     pub(crate) hard_state: HardState,
     pub(crate) configuration: Option<Configuration>,
     pub(crate) repair_until: Option<Index>,
-    /// Newest segment of the log; zero without a log. It is written after the segment itself, so a missing
-    /// segment means that it was lost.
+    /// The number of the log's newest segment, or zero if there is no log. It is recorded only after the
+    /// segment is durable, so if that segment is missing, it was lost.
     pub(crate) segment: u64,
-    /// Last entry of the log when that segment started.
+    /// The index of the log's last entry at the time `segment` was started.
     pub(crate) segment_base: Index,
-    /// Newest segment with a truncation, and the lowest index that any truncation in the log keeps. It is
-    /// written before the truncation. So recovery can return entries up to this index as soon as it reads
-    /// them.
+    /// Summarizes the truncation records in the log. No truncation is in a later segment than the first
+    /// value, and none cuts the log back further than the index.
+    ///
+    /// This is recorded before the truncation is written. Recovery can therefore deliver entries up to the
+    /// index as soon as it reads them.
     pub(crate) truncated: Option<(u64, Index)>,
-    /// Newest published snapshot. It is written after the snapshot's file.
+    /// The last entry of the newest published snapshot. It is recorded only after the snapshot's file is
+    /// durable.
     pub(crate) snapshot: Option<EntryId>,
 }
 
 impl Manifest {
-    /// Returns the manifest with the changes of a batch.
+    /// Returns a copy of this manifest with a batch's changes applied.
     pub(crate) fn with(&self, batch: &WriteBatch) -> Manifest {
         Manifest {
             identity: batch.identity.or(self.identity),
@@ -54,30 +58,27 @@ impl Manifest {
     }
 }
 
-/// A copy as recovery found it.
+/// The state in which recovery found one copy of the manifest.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Copy {
     Missing,
-    /// The checksums do not match.
+    /// The file is too short, or its checksums don't match.
     Corrupt {
-        /// Whether a valid header shows that the copy was written more than once. Then a complete copy
-        /// existed before.
+        /// Whether the header is valid and has a generation above 1, which proves that a complete copy
+        /// existed earlier.
         again: bool,
     },
-    /// The copy has the format of another version.
+    /// The copy was written in another version's format.
     Foreign,
     Whole(u64, Box<Manifest>),
 }
 
-/// Both copies.
+/// The state in which recovery found the two copies of the manifest.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Copies(pub(crate) [Copy; 2]);
 
 impl Copies {
-    /// Reads both copies.
-    ///
-    /// # Errors
-    /// If the device refused.
+    /// Reads and verifies both copies.
     pub(crate) fn read(disk: &mut dyn Disk, listing: &Listing) -> Result<Copies, StorageError> {
         let mut copies = [Copy::Missing, Copy::Missing];
         for (copy, (name, length)) in copies.iter_mut().zip(names::MANIFESTS.iter().zip(listing.manifests)) {
@@ -99,7 +100,7 @@ impl Copies {
         whole.max_by_key(|(generation, _)| *generation)
     }
 
-    /// Whether both copies are valid and equal.
+    /// Returns whether both copies are valid and have the same generation.
     pub(crate) fn agree(&self) -> bool {
         matches!(&self.0, [Copy::Whole(one, _), Copy::Whole(other, _)] if one == other)
     }
@@ -108,17 +109,20 @@ impl Copies {
         self.0.contains(&Copy::Foreign)
     }
 
-    /// Whether the server can't have acknowledged anything yet. The second copy is created only after the
-    /// first is complete and durable. On a full disk the first may be the only copy, and still change.
+    /// Returns whether there is no sign that a complete manifest ever existed, which means that the server
+    /// can't have acknowledged anything.
+    ///
+    /// The second copy is created only after the first is durable, so its existence is one such sign. The
+    /// other is a first copy that was updated, because on a full disk the first copy may be the only one.
     pub(crate) fn was_never_complete(&self) -> bool {
         self.0[1] == Copy::Missing && matches!(self.0[0], Copy::Missing | Copy::Corrupt { again: false })
     }
 }
 
-/// Checks that a copy on the device has this generation.
+/// Checks that a copy is valid and has the given generation.
 ///
 /// # Errors
-/// If it has not, or the device refused.
+/// Returns an error if the check fails or the file can't be read.
 pub(crate) fn verify(read_file: &mut ReadFile<'_>, name: &str, generation: u64) -> Result<(), StorageError> {
     match read(read_file, u64::MAX)? {
         Copy::Whole(found, _) if found == generation => Ok(()),
@@ -126,7 +130,7 @@ pub(crate) fn verify(read_file: &mut ReadFile<'_>, name: &str, generation: u64) 
     }
 }
 
-/// Reads a copy that has at most `length` bytes.
+/// Reads and verifies a copy whose file is at most `length` bytes long.
 fn read(read: &mut ReadFile<'_>, length: u64) -> Result<Copy, StorageError> {
     let mut header = [0; HEADER];
     if read(0, &mut header)? < HEADER {
@@ -146,33 +150,33 @@ fn read(read: &mut ReadFile<'_>, length: u64) -> Result<Copy, StorageError> {
     if got < payload.len() || crc32c::crc32c(&payload) != header.payload_crc {
         return Ok(corrupt);
     }
-    // The checksum matches, so another version wrote a payload of another format.
+    // If the checksum matches but the payload can't be decoded, another version must have written it.
     let Ok(manifest) = codec::from_bytes(&payload) else { return Ok(Copy::Foreign) };
     Ok(Copy::Whole(header.generation, Box::new(manifest)))
 }
 
-/// The generation that both copies durably contain. `None` during a change, and while a change waits for
-/// space.
+/// The generation that is durable in both copies. `None` while a change is being written or is waiting for
+/// disk space.
 pub(crate) type Settled = Arc<Mutex<Option<u64>>>;
 
-/// The writer of the manifest.
+/// Writes changes to the two copies of the manifest.
 #[derive(Debug)]
 pub(crate) struct Manifests {
     current: Manifest,
     generation: u64,
     /// Which of the two files exist.
     exist: [bool; 2],
-    /// Copy that is written first. Invariant: while it is being written, the other copy is valid.
+    /// The copy to write first. Invariant: the other copy is valid while this one is being written.
     first: usize,
-    /// Set if both copies durably contain `current`. The scrub reads it on another thread.
+    /// Contains the generation if both copies durably hold `current`. The scrub reads this on another thread.
     pub(crate) settled: Settled,
-    /// The copy that recovery used, its generation and its content. It is set until that copy is certainly on
-    /// the disk: the process that wrote it may have ended before its sync.
+    /// The number, generation and contents of the copy that recovery used, until we know that the copy is
+    /// durable. The previous process may have exited before syncing it.
     maybe_unsynced: Option<(usize, u64, Manifest)>,
 }
 
 impl Manifests {
-    /// Continues with the copies that recovery found.
+    /// Creates a writer that continues from the copies that recovery found.
     pub(crate) fn resume(copies: &Copies) -> Manifests {
         let exist = [copies.0[0] != Copy::Missing, copies.0[1] != Copy::Missing];
         let Some((generation, manifest)) = copies.newest() else {
@@ -181,7 +185,7 @@ impl Manifests {
             return Manifests { current, generation: 0, exist, first: 0, settled, maybe_unsynced: None };
         };
         let newest = |copy: &Copy| matches!(copy, Copy::Whole(of, _) if *of == generation);
-        // The copy that recovery has used is overwritten last.
+        // Recovery used the newest copy, so write the other one first.
         let first = usize::from(newest(&copies.0[0]));
         let maybe_unsynced = Some((1 - first, generation, manifest.clone()));
         let settled = Arc::new(Mutex::new(copies.agree().then_some(generation)));
@@ -192,11 +196,12 @@ impl Manifests {
         &self.current
     }
 
-    /// Writes a change to both copies, durably. Also writes unchanged content if it may not be durable yet.
+    /// Durably writes `manifest` to both copies. An unchanged manifest is written only if it may not be
+    /// durable yet.
     ///
     /// # Errors
-    /// [`StorageError::Full`] if there was no space. Then one copy is valid, and has the old or the new
-    /// content. Otherwise the device refused.
+    /// Returns [`StorageError::Full`] if there is no space. The manifest on disk then has either the old or
+    /// the new contents.
     pub(crate) fn store(&mut self, disk: &mut dyn Disk, manifest: Manifest) -> Result<(), StorageError> {
         if manifest == self.current && self.settled.lock().is_some() {
             return self.ensure_durable(disk);
@@ -211,7 +216,7 @@ impl Manifests {
     /// Replaces each copy that is missing or corrupt.
     ///
     /// # Errors
-    /// [`StorageError::Full`] if there was no space. Otherwise the device refused.
+    /// Returns [`StorageError::Full`] if there is no space.
     pub(crate) fn repair(&mut self, disk: &mut dyn Disk) -> Result<(), StorageError> {
         self.store(disk, self.current.clone())?;
         for name in names::MANIFESTS {
@@ -224,11 +229,10 @@ impl Manifests {
         Ok(())
     }
 
-    /// Makes two equal copies durable, unless that is certain. One of them may exist only in the system's
-    /// cache, if the process that wrote it ended before or during its sync.
+    /// Makes sure that the two matching copies that recovery found are durable. One of them may exist only in
+    /// the page cache if the previous process exited before its sync completed.
     ///
-    /// Writes the same bytes again, because different content in both copies could leave only one valid copy
-    /// after a crash.
+    /// This rewrites the same bytes instead of a new generation, so that a crash can't tear either copy.
     fn ensure_durable(&mut self, disk: &mut dyn Disk) -> Result<(), StorageError> {
         if let Some((_, generation, found)) = &self.maybe_unsynced {
             for name in names::MANIFESTS {
@@ -240,8 +244,8 @@ impl Manifests {
         Ok(())
     }
 
-    /// Makes a manifest current that found no space on the disk. It is written with the next change, before
-    /// anything that follows.
+    /// Makes `manifest` current in memory only, because there was no space to write it. The next call to
+    /// `store` writes it, before anything else is added to the log.
     pub(crate) fn defer(&mut self, manifest: Manifest) {
         self.current = manifest;
         *self.settled.lock() = None;
@@ -249,16 +253,16 @@ impl Manifests {
 
     fn write(&mut self, disk: &mut dyn Disk, manifest: &Manifest) -> Result<(), StorageError> {
         if let Some((copy, generation, found)) = &self.maybe_unsynced {
-            // The other copy is about to be overwritten, so this one must be on the disk first. Write the
-            // same bytes again: that can't tear anything. A sync alone would not write bytes that a failed
-            // sync has left in the system's cache.
+            // We are about to overwrite the other copy, so this one must be durable first. A sync alone
+            // wouldn't write bytes that a failed sync left in the page cache. Write the same bytes again,
+            // which can't tear anything.
             put(disk, names::MANIFESTS[*copy], *generation, found)?;
             disk.sync_dir().map_err(failed("sync", "the data directory"))?;
             self.maybe_unsynced = None;
         }
-        // Each content gets a new generation, because recovery may find a partly written copy. The exception
-        // is the first generation, which stays until one copy is complete. A later one would mean that there
-        // was something to lose (see `Copies::was_never_complete`).
+        // Even a failed attempt uses up a generation, because recovery may find what that attempt wrote. The
+        // exception is generation 1, which is reused until one copy is complete. Recovery takes any higher
+        // generation as proof that a complete manifest existed (see `Copies::was_never_complete`).
         let generation = self.generation + 1;
         if self.generation > 0 {
             self.generation = generation;
@@ -274,14 +278,14 @@ impl Manifests {
                 disk.sync_dir().map_err(failed("sync", "the data directory"))?;
                 self.exist[copy] = true;
             }
-            // If there is no space for the other copy, it must be written before this one changes again.
+            // If there is no space to write the other copy now, the next attempt must start with it.
             self.first = 1 - copy;
         }
         Ok(())
     }
 }
 
-/// Writes one copy, durably. Creates it again if it was removed.
+/// Durably writes one copy, and recreates its file if it was deleted.
 fn put(disk: &mut dyn Disk, name: &str, generation: u64, manifest: &Manifest) -> Result<(), StorageError> {
     let bytes = encode(generation, manifest);
     let written = disk.write_at(name, 0, &[&bytes]);

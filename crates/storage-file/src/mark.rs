@@ -1,5 +1,5 @@
-//! The file that records how far the log was synced. Without it, a corrupt last batch would look like a write
-//! that a crash has torn.
+//! The sync mark, a small file that records how far the log was synced. Without it, recovery couldn't
+//! distinguish a corrupt last batch from one that a crash interrupted.
 
 use atomix_storage::StorageError;
 
@@ -10,31 +10,31 @@ use crate::{Disk, names};
 
 const LENGTH: usize = MARK_BYTES as usize;
 
-/// The writer of the mark.
+/// Maintains the sync mark's file.
 #[derive(Debug)]
 pub(crate) struct MarkFile {
-    /// Length of the file; zero if it does not exist.
+    /// The file's length, or zero if the file doesn't exist.
     length: u64,
-    /// Why the file had to be replaced, until the server has learned of it.
+    /// The reason that the file had to be replaced, kept until it is reported to the server.
     pub(crate) corruption: Option<String>,
 }
 
 impl MarkFile {
-    /// Continues with the file that recovery found, if there is one.
+    /// Creates the writer, given the length of the file that recovery found, if any.
     pub(crate) fn resume(length: Option<u64>) -> MarkFile {
         MarkFile { length: length.unwrap_or(0), corruption: None }
     }
 
-    /// Whether the file was created with its full length.
+    /// Returns whether the file was created and has its full length.
     pub(crate) fn exists(&self) -> bool {
         self.length >= MARK_BYTES
     }
 
-    /// Creates the file with its full length, so that later marks need no space. On a full disk it takes the
-    /// space of spare files.
+    /// Creates the file at its full length if necessary, so that writing a mark never needs more space. If
+    /// the disk is full, deletes the spare segment and then the reserve to make space.
     ///
     /// # Errors
-    /// [`StorageError::Full`] if there is no space.
+    /// Returns [`StorageError::Full`] if there still isn't enough space.
     pub(crate) fn ensure(&mut self, disk: &mut dyn Disk, spares: &mut Spares) -> Result<(), StorageError> {
         loop {
             match self.extend(disk) {
@@ -46,7 +46,7 @@ impl MarkFile {
 
     fn extend(&mut self, disk: &mut dyn Disk) -> Result<(), StorageError> {
         if (1..MARK_BYTES).contains(&self.length) {
-            // A crash came before the file had its full length. Marks that it already contains are kept.
+            // A crash interrupted the file's creation. Extend the file, keeping any marks that it contains.
             match disk.write_at(names::MARK, self.length, &[&[0; LENGTH][self.length as usize..]]) {
                 Err(error) if is_missing(&error) => {
                     self.corruption = Some(format!("{}: {error}", names::MARK));
@@ -62,15 +62,13 @@ impl MarkFile {
         Ok(())
     }
 
-    /// Writes a mark without a sync.
-    ///
-    /// # Errors
-    /// If the device refused.
+    /// Writes a mark without syncing it. Replaces the file if it was lost.
     pub(crate) fn write(&mut self, disk: &mut dyn Disk, mark: Mark) -> Result<(), StorageError> {
         match disk.write_at(names::MARK, mark.slot(), &[&mark.encode()]) {
             Err(error) if is_lost(disk, names::MARK, MARK_BYTES, &error) => {
                 match self.replace_after(disk, Some(mark), &error) {
-                    // The batch is durable already. The next one waits until there is space for the file.
+                    // The batch is already durable, so don't fail it. The next batch will have to wait until
+                    // there is space to recreate the file.
                     Err(StorageError::Full(_)) => {
                         self.length = 0;
                         Ok(())
@@ -82,12 +80,14 @@ impl MarkFile {
         }
     }
 
-    /// Writes the bytes of the file again, and syncs them. A sync alone may never reach the device. The same
-    /// bytes can't tear anything. Returns false if there is no file yet. An unreadable file is replaced by one
-    /// with the mark `synced`.
+    /// Tests the disk by rewriting and syncing the file's current contents. Returns `false` if the file
+    /// doesn't exist yet.
+    ///
+    /// A sync without a write might never reach the device, and rewriting the same bytes can't tear anything.
+    /// If the file is unreadable or missing, it is replaced with one that contains `synced`.
     ///
     /// # Errors
-    /// [`StorageError::Full`] if the file system needs space to overwrite. Otherwise the device refused.
+    /// Returns [`StorageError::Full`] if the write needs space that isn't available.
     pub(crate) fn rewrite(
         &mut self,
         disk: &mut dyn Disk,
@@ -109,10 +109,10 @@ impl MarkFile {
         Ok(true)
     }
 
-    /// Replaces the file by one with the mark `synced`, if the device can't return all of it.
+    /// Replaces the file with one that contains `synced`, unless the whole file can be read from the device.
     ///
     /// # Errors
-    /// [`StorageError::Full`] if there is no space. Otherwise the device refused.
+    /// Returns [`StorageError::Full`] if there is no space.
     pub(crate) fn repair(&self, disk: &mut dyn Disk, synced: Option<Mark>) -> Result<(), StorageError> {
         if !self.exists() || matches!(disk.read_uncached(names::MARK, 0, &mut [0; LENGTH]), Ok(LENGTH)) {
             return Ok(());
@@ -131,7 +131,7 @@ impl MarkFile {
     }
 }
 
-/// Returns the bytes of a file with at most one mark.
+/// Returns the contents of a mark file that holds only `mark`.
 fn content(mark: Option<Mark>) -> [u8; LENGTH] {
     let mut bytes = [0; LENGTH];
     if let Some(mark) = mark {

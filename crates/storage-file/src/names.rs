@@ -5,30 +5,32 @@ use std::path::Path;
 use atomix_protocol::{EntryId, Index, Term};
 use atomix_storage::StorageError;
 
-/// The lock file, which shows that a process uses the directory. It is never removed. The lock ends with the
-/// process, however that ends.
+/// The file that a process locks while it uses the directory. A server never removes the file. The operating
+/// system releases the lock when the process exits, even after a crash.
 pub(crate) const LOCK: &str = "lock";
 /// The two copies of the manifest.
 pub(crate) const MANIFESTS: [&str; 2] = ["manifest-0", "manifest-1"];
-/// A segment file that the log no longer needs. It becomes the next segment.
+/// The spare segment, a file that the log no longer needs and will reuse as its next segment.
 pub(crate) const SPARE: &str = "spare.seg";
-/// A segment file that is used only when the disk has no space for another one.
+/// The reserve, a file that becomes a segment only when the disk has no space for a new one.
 pub(crate) const RESERVE: &str = "reserve.seg";
-/// Records the position up to which the log was synced.
+/// The sync mark, which records how far the log was synced.
 pub(crate) const MARK: &str = "mark";
 /// A snapshot that is being written, or that is finished but not published.
 pub(crate) const UNPUBLISHED: &str = "snapshot.tmp";
-/// The next content of a manifest copy or of the mark, while a corrupt one is replaced.
+/// A new manifest copy or sync mark that is about to replace a corrupt or missing one.
 pub(crate) const REPLACEMENT: &str = "replacement.tmp";
-/// Marks a directory that a restore has not completed. Its extension makes earlier versions refuse the
-/// directory too.
+/// A marker that exists until a restore into the directory is complete. Older versions reject the directory
+/// too, because of this file's extension.
 pub(crate) const UNFINISHED_RESTORE: &str = "unfinished-restore.snap";
-/// Marks a directory whose data is being set aside. Its extension makes earlier versions refuse the directory.
+/// A marker that exists while the directory's data is being set aside. Older versions reject the directory
+/// because of this file's extension.
 pub(crate) const SETTING_ASIDE: &str = "setting-aside.snap";
-/// Ends the name of a file that was set aside.
+/// The suffix of files that were set aside.
 const SET_ASIDE: &str = ".removed";
-/// Empty. It exists before the log or a snapshot has the [`mark`](atomix_protocol::mark). Its extension makes
-/// versions before 0.1.3 refuse the directory, and their error shows its name.
+/// An empty file that is created before the [`mark`](atomix_protocol::mark) is stored in the log or a
+/// snapshot. Versions before 0.1.3 reject the directory because of this file's extension, and show its name
+/// in their error.
 pub(crate) const VERSION_MARK: &str = "keep-this-file-and-start-atomix-0.1.3-or-later.snap";
 
 /// Returns the name of a log segment.
@@ -45,12 +47,13 @@ pub(crate) fn snapshot(last: EntryId) -> String {
     format!("snapshot-{:016x}-{:016x}.snap", last.index.0, last.term.0)
 }
 
-/// Returns the name that a file gets in a set of files that are set aside. The first set has no number.
+/// Returns the name that a file gets when it is set aside as part of the numbered `set`. The number is
+/// omitted for the first set.
 pub(crate) fn set_aside(name: &str, set: u64) -> String {
     if set == 1 { format!("{name}{SET_ASIDE}") } else { format!("{name}.{set}{SET_ASIDE}") }
 }
 
-/// Returns the set of a file that was set aside.
+/// Returns the number of the set that a file belongs to, or `None` if the file wasn't set aside.
 pub(crate) fn set_of(name: &str) -> Option<u64> {
     let name = name.strip_suffix(SET_ASIDE)?;
     if has_data(name) {
@@ -60,12 +63,12 @@ pub(crate) fn set_of(name: &str) -> Option<u64> {
     set.parse::<u32>().ok().filter(|_| has_data(name)).map(u64::from)
 }
 
-/// The files of a data directory, by purpose.
+/// The files in a data directory, grouped by purpose.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Listing {
-    /// Numbers and lengths of the segments, ascending.
+    /// The number and file length of each segment, in ascending order.
     pub(crate) segments: Vec<(u64, u64)>,
-    /// Last entries and lengths of the published snapshots, ascending by index.
+    /// The last entry and file length of each published snapshot, in ascending order of index.
     pub(crate) snapshots: Vec<(EntryId, u64)>,
     /// Lengths of the two copies of the manifest.
     pub(crate) manifests: [Option<u64>; 2],
@@ -82,11 +85,12 @@ pub(crate) struct Listing {
 }
 
 impl Listing {
-    /// Sorts the files of a directory. Unknown files are ignored, unless they have the extension of a
-    /// server's file.
+    /// Classifies a directory's files by name. Unknown files are ignored, unless they have the extension of a
+    /// segment or snapshot.
     ///
     /// # Errors
-    /// [`StorageError::Foreign`] if an unknown file has such an extension.
+    /// Returns [`StorageError::Foreign`] if an unknown file has such an extension, and
+    /// `StorageError::Unusable` if a restore or a call to `set_aside` was interrupted.
     pub(crate) fn of(files: Vec<(String, u64)>) -> Result<Listing, StorageError> {
         let mut listing = Listing::default();
         for (name, length) in files {
@@ -126,7 +130,8 @@ impl Listing {
     }
 }
 
-/// Whether a file with this name belongs to a server.
+/// Returns whether `name` is one of the files that a server creates, other than the lock file and files that
+/// were set aside.
 pub(crate) fn is_ours(name: &str) -> bool {
     [MARK, SPARE, RESERVE, UNPUBLISHED, REPLACEMENT, UNFINISHED_RESTORE, SETTING_ASIDE, VERSION_MARK]
         .contains(&name)
@@ -143,17 +148,16 @@ pub fn is_reserved(path: &Path) -> bool {
     is_data_directory && (name == LOCK || is_ours(name) || has_our_extension(name))
 }
 
-/// Whether a name ends like that of a segment or a snapshot.
+/// Returns whether `name` has the extension of a segment or a snapshot.
 fn has_our_extension(name: &str) -> bool {
     name.ends_with(".seg") || name.ends_with(".snap")
 }
 
-/// Whether a file with this name holds votes, entries or state.
+/// Returns whether `name` is a manifest copy, a log segment or a published snapshot.
 pub(crate) fn has_data(name: &str) -> bool {
     MANIFESTS.contains(&name) || parse_segment(name).is_some() || is_snapshot(name)
 }
 
-/// Whether a file with this name is a published snapshot.
 pub(crate) fn is_snapshot(name: &str) -> bool {
     parse_snapshot(name).is_some()
 }
@@ -167,7 +171,8 @@ fn parse_snapshot(name: &str) -> Option<EntryId> {
     Some(EntryId::new(Term(number(term)?), Index(number(index)?)))
 }
 
-/// Accepts only the exact form in which names are written, so that no two names mean the same file.
+/// Parses a number in a file name. Only the exact form that we write is accepted, so two different names
+/// can't refer to the same segment or snapshot.
 fn number(text: &str) -> Option<u64> {
     let number = u64::from_str_radix(text, 16).ok()?;
     (format!("{number:016x}") == text).then_some(number)

@@ -1,4 +1,4 @@
-//! Options of the file storage.
+//! Settings for the file storage.
 
 use atomix_protocol::limits;
 

@@ -1,4 +1,4 @@
-//! The data directory of a stopped server as a storage that is only read.
+//! Read-only access to a stopped server's data directory through the `Storage` trait.
 
 use std::fmt;
 use std::path::Path;

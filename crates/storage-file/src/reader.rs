@@ -1,4 +1,4 @@
-//! Reads log ranges and parts of snapshots on another thread.
+//! Reads log ranges and snapshot chunks on another thread.
 
 use std::sync::Arc;
 
@@ -15,27 +15,29 @@ use crate::snapshot::{BLOCK_BYTES, SnapshotList, data_at};
 use crate::window::Window;
 use crate::{Disk, names};
 
-/// Reads beside the storage thread. Positions from the catalog stay valid during a read, because no record is
-/// ever overwritten. A file may be deleted during a read; its entries leave the catalog before.
+/// Reads the log and snapshots concurrently with the storage thread.
+///
+/// Positions from the catalog remain valid during a read, because durable records are never overwritten. A
+/// segment may be deleted during a read, but its entries are removed from the catalog first.
 pub(crate) struct FileReader {
     pub(crate) disk: Box<dyn Disk>,
     pub(crate) catalog: Arc<Mutex<Catalog>>,
     pub(crate) list: Arc<Mutex<SnapshotList>>,
-    /// `None` if no server uses the files.
+    /// `None` in read-only storage, which doesn't scrub its files.
     pub(crate) scrub: Option<Scrub>,
 }
 
 /// A read request and its progress.
 struct Request {
     taken: Taken,
-    /// First entry that was not read yet.
+    /// The index of the next entry to read.
     next: Index,
     through: Index,
 }
 
 impl FileReader {
-    /// Reads entries of one run, starting at a location. Returns false if the request ends there, because
-    /// enough entries were read or the rest is gone.
+    /// Reads the requested entries from one of the catalog's runs, starting at `from`. Returns `false` if the
+    /// read must stop, because it reached its size limit or the remaining entries were removed.
     fn take_run(&mut self, from: Location, request: &mut Request) -> Result<bool, StorageError> {
         let disk = &mut self.disk;
         let mut read = |segment, offset, buffer: &mut [u8]| {
@@ -53,7 +55,7 @@ impl FileReader {
         while request.next <= through {
             let Some(record) = window.record(at, from.seed)? else {
                 let there = self.catalog.lock().locate(request.next);
-                // A compaction or a truncation may have removed the entry during the read. That is no corruption.
+                // If a compaction or truncation removed the entry during the read, this isn't corruption.
                 let is_gone = there.is_none_or(|there| there.segment != from.segment);
                 if is_gone {
                     return Ok(false);
@@ -103,8 +105,7 @@ impl StorageReader for FileReader {
     fn snapshot(&mut self, last: EntryId, offset: u64, bytes: usize) -> Result<Option<Bytes>, StorageError> {
         let Some(checksums) = self.list.lock().checksums(last) else { return Ok(None) };
         let Some(left) = checksums.size.checked_sub(offset) else { return Ok(None) };
-        // Read whole blocks, because only those can be verified. Bytes that were corrupted after they were
-        // written must never be returned.
+        // Read whole blocks, because checksums are kept per block and we must never return unverified bytes.
         let before = offset % BLOCK_BYTES as u64;
         let wanted = usize::try_from(left).unwrap_or(usize::MAX).min(bytes);
         if wanted == 0 {
@@ -119,7 +120,7 @@ impl StorageReader for FileReader {
             .is_ok_and(|read| *read == buffer.len() && checksums.verify(offset - before, &buffer))
         {
             let mut list = self.list.lock();
-            // Another snapshot may have replaced this one during the read. That is no corruption.
+            // If another snapshot replaced this one during the read, this isn't corruption.
             if !list.has(&(last, Some(checksums))) {
                 return Ok(None);
             }

@@ -1,7 +1,8 @@
-//! Finds corruption in the files of a running server, by reading all of them from the device in small steps.
+//! The scrub, which looks for corruption in a running server's files by reading them from the device in small
+//! steps. A *pass* is one round through all of the files.
 //!
-//! The storage thread changes and removes files meanwhile. So the scrub verifies only what is durable, and an
-//! error counts only if the storage still has the same file afterwards.
+//! The storage thread changes and deletes files concurrently. The scrub therefore verifies only durable data,
+//! and ignores an error if the file was replaced or removed from the storage in the meantime.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -18,27 +19,27 @@ use crate::snapshot::{self, Published, SnapshotList, data_at};
 use crate::window::{ReadFile, Window};
 use crate::{Disk, names};
 
-/// Maximum bytes of one read.
+/// The most bytes to verify in one call to `Scrub::advance`, not counting the end of a large record.
 const READ_BYTES: u64 = 1 << 20;
-/// Fewest bytes of one read of records. A long record would otherwise need very many reads.
+/// The minimum read size for log records. With smaller reads, a large record would need too many of them.
 const MIN_WINDOW: u64 = 64 << 10;
 
-/// The files of a storage, and the rest of the current pass over them (D11).
+/// Tracks the storage's files and the progress of the current pass (D11).
 pub(crate) struct Scrub {
     settled: Settled,
     segments: Segments,
     snapshots: Arc<Mutex<SnapshotList>>,
-    /// The files that existed when the pass began, and are not verified yet. `None` between two passes.
+    /// The files that the current pass still has to verify, as listed when it started. `None` between passes.
     pass: Option<VecDeque<Target>>,
 }
 
-/// A file, and how far it is verified.
+/// A file to verify, and the scrub's position in it.
 enum Target {
     Manifest(&'static str),
     Mark,
-    /// The position is `None` until header and description are verified.
+    /// A published snapshot. The position is `None` until its header and metadata are verified.
     Snapshot(Published, Option<SnapshotPosition>),
-    /// The position is `None` until the header is verified.
+    /// A log segment. The position is `None` until its header is verified.
     Segment(u64, Option<SegmentPosition>),
 }
 
@@ -53,9 +54,9 @@ struct SegmentPosition {
     seed: u32,
     /// Offset of the next record.
     offset: u64,
-    /// Value of `chain` in that record.
+    /// The value of `chain` that the next record must have.
     chain: u32,
-    /// Offset up to which the unused end of the file was read.
+    /// How far the unused end of the file was read, as a file offset. Zero until the scrub gets there.
     unused: u64,
 }
 
@@ -105,7 +106,8 @@ impl Scrub {
         files
     }
 
-    /// Verifies about `bytes` more of a file. Returns whether the file is done.
+    /// Verifies roughly the next `bytes` bytes of a file, and returns whether the scrub is done with that
+    /// file.
     fn advance(
         &self,
         target: &mut Target,
@@ -118,8 +120,9 @@ impl Scrub {
                 let verified = manifest::verify(read, name, generation).map(|()| true);
                 unless_gone(verified, || *self.settled.lock() != Some(generation))
             }
-            // Each batch overwrites the mark, and recovery ignores an invalid one. It only must be readable.
-            // A missing one is found by `Storage::find_damage`, which knows whether it has existed.
+            // The sync mark only needs to be readable, because every batch overwrites it and recovery ignores
+            // an invalid one. Reporting a missing file is left to `Storage::find_damage`, which knows whether
+            // the file should exist.
             Target::Mark => match read(0, &mut [0; MARK_BYTES as usize]) {
                 Ok(_) | Err(StorageError::Corrupt(_)) => Ok(true),
                 Err(error) => Err(error),
@@ -208,7 +211,7 @@ fn verify_segment(
             }
         }
     }
-    // A start searches the unused end for records, so it must be readable too.
+    // Recovery searches the unused end of a segment for records, so that part must be readable too.
     let from = (*unused).max(*offset);
     let mut data = vec![0; bytes.min(extent.length.saturating_sub(from)) as usize];
     if read(from, &mut data)? < data.len() {

@@ -1,10 +1,12 @@
-//! Sets the data of a removed member aside, so that its directory counts as empty.
+//! Sets a removed member's data aside, so that its directory counts as empty.
 //!
-//! The files stay in the directory under other names. A marker makes the step atomic: a directory with some of
-//! its files would look corrupt.
+//! The files remain in the directory under different names. A directory with only some of its files renamed
+//! would look corrupt, so a marker file makes the operation atomic: if the marker exists, recovery finishes
+//! the renaming.
 //!
-//! A directory keeps its first set of such files, and its last two. So a wrong removal that repeats does not push
-//! out the data from before it, and a server that is removed each night does not fill its disk.
+//! The files from one removal form a numbered *set*. The directory keeps its first set and its two newest
+//! ones. Repeated removals by mistake therefore can't destroy the original data, and a server that is removed
+//! every night doesn't fill its disk.
 
 use atomix_storage::StorageError;
 
@@ -26,10 +28,11 @@ fn create_empty(disk: &mut dyn Disk, name: &str) -> Result<(), StorageError> {
     sync(disk)
 }
 
-/// Removes the sets between the first and the last, and creates the marker. [`finish`] must follow.
+/// Deletes all existing sets except the first and the last, and creates the marker. [`finish`] must be called
+/// next.
 pub(crate) fn begin(disk: &mut dyn Disk) -> Result<(), StorageError> {
     let files = list(disk)?;
-    // An interrupted call leaves an empty file, which is no set.
+    // Ignore empty files, because an interrupted call leaves one behind that doesn't count as a set.
     let sets = || files.iter().filter(|(_, length)| *length > 0).filter_map(|(name, _)| names::set_of(name));
     let first = sets().min().unwrap_or(0);
     let last = sets().max().unwrap_or(0);
@@ -38,12 +41,12 @@ pub(crate) fn begin(disk: &mut dyn Disk) -> Result<(), StorageError> {
             remove(disk, name)?;
         }
     }
-    // This name tells `finish` the number of the set, also after a crash.
+    // This empty file's name tells `finish` the new set's number, even after a crash.
     create_empty(disk, &names::set_aside(MANIFESTS[0], last + 1))?;
     create_empty(disk, SETTING_ASIDE)
 }
 
-/// Renames the files with data and removes the others, if the directory has the marker (U4).
+/// If the marker exists, renames the files that contain data and deletes the server's other files (U4).
 pub(crate) fn finish(disk: &mut dyn Disk) -> Result<(), StorageError> {
     let files = list(disk)?;
     if !files.iter().any(|(name, _)| name == SETTING_ASIDE) {

@@ -1,8 +1,8 @@
-//! Snapshot files: a header of 64 bytes, the data, and the description.
+//! Snapshot files, which consist of a 64-byte header, the data, and the metadata (a `SnapshotMeta`).
 //!
-//! A snapshot is synced before it gets its final name. So a file with such a name is complete or corrupt, but
-//! never torn. The names show which snapshot is the newest. The manifest names it too, so that recovery
-//! notices if it is lost.
+//! A snapshot is written to a temporary file and synced, and is then *published* by renaming it. A published
+//! file may therefore become corrupt, but is never torn by a crash. The file names show which snapshot is the
+//! newest. The manifest records it too, so that recovery notices if its file is lost.
 
 use std::io;
 use std::sync::Arc;
@@ -19,24 +19,25 @@ use crate::window::ReadFile;
 use crate::{Disk, names};
 
 const MAGIC: [u8; 8] = *b"ATOMIXSN";
-/// Data is verified in blocks of this length, also when only a part of it is read.
+/// The size of the blocks in which snapshot data is checksummed, so that part of a snapshot can be verified
+/// without reading the rest.
 pub(crate) const BLOCK_BYTES: usize = 64 << 10;
-/// Bytes between two syncs of a snapshot. A single sync at its end would delay the syncs of the log, for
-/// which commits wait.
+/// A snapshot is synced each time this many bytes were written. One large sync at the end would delay log
+/// syncs, and therefore commits.
 const SYNC_BYTES: u64 = 1 << 20;
 
-/// Length of a snapshot's data, and its CRC through the end of each block. So one pass over the data serves
-/// the blocks and the whole.
+/// The length of a snapshot's data, and its running CRC at the end of each block. Because the CRCs are
+/// cumulative, one pass computes both the block checksums and the overall checksum.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct BlockChecksums {
     pub(crate) size: u64,
     crcs: Vec<u32>,
-    /// The first bytes, which show whether the snapshot has the [`mark`].
+    /// The snapshot's first bytes, which show whether it contains the version [`mark`].
     head: Vec<u8>,
 }
 
 impl BlockChecksums {
-    /// Adds the next bytes.
+    /// Updates the length and checksums with the next bytes of the snapshot.
     pub(crate) fn take(&mut self, mut data: &[u8]) {
         self.head.extend(data.iter().take(mark::SNAPSHOT_HEAD.len() - self.head.len()));
         while !data.is_empty() {
@@ -58,7 +59,8 @@ impl BlockChecksums {
         self.crcs.last().copied().unwrap_or(0)
     }
 
-    /// Whether `data` matches the CRCs of its blocks. It must start at a block, at `offset`.
+    /// Returns whether `data`, which was read at `offset`, matches its checksums. `offset` must be the start
+    /// of a block.
     pub(crate) fn verify(&self, offset: u64, data: &[u8]) -> bool {
         let first = usize::try_from(offset / BLOCK_BYTES as u64).unwrap_or(usize::MAX);
         let mut wanted = self.crcs.get(first..).unwrap_or_default().iter();
@@ -73,15 +75,17 @@ impl BlockChecksums {
 /// The last entry of a published snapshot, and its checksums if they are known.
 pub(crate) type Published = (EntryId, Option<Arc<BlockChecksums>>);
 
-/// Snapshots as the storage thread, the snapshot writer and the reader share them.
+/// The snapshot state that the storage thread, the snapshot writer and the reader share.
 #[derive(Debug, Default)]
 pub(crate) struct SnapshotList {
-    /// Published snapshots, the newest last. One without checksums was not verified by recovery. It is kept
-    /// in case the newest one gets corrupted. Invariant: at most two, ascending.
+    /// The published snapshots, oldest first. Invariant: there are at most two.
+    ///
+    /// The older one is a fallback in case the newest becomes corrupt. It has no checksums if recovery found
+    /// it, because recovery doesn't verify it.
     published: Vec<Published>,
     /// A complete and durable snapshot that is not published yet.
     finished: Option<(SnapshotMeta, Arc<BlockChecksums>)>,
-    /// Published snapshots of which a read has failed.
+    /// The published snapshots that the reader failed to read.
     unreadable: Vec<EntryId>,
 }
 
@@ -96,24 +100,24 @@ impl SnapshotList {
         &self.published
     }
 
-    /// Records that a read of a published snapshot has failed.
+    /// Records that reading a published snapshot failed.
     pub(crate) fn note_unreadable(&mut self, last: EntryId) {
         self.unreadable
             .retain(|id| *id != last && self.published.iter().any(|(published, _)| published == id));
         self.unreadable.push(last);
     }
 
-    /// Whether a snapshot is still published, and no other one with the same name has replaced it.
+    /// Returns whether a snapshot is still published, and wasn't replaced by another one with the same name.
     pub(crate) fn has(&self, (last, checksums): &Published) -> bool {
         let address = |checksums: &Option<Arc<BlockChecksums>>| checksums.as_ref().map(Arc::as_ptr);
         self.published.iter().any(|(id, listed)| id == last && address(listed) == address(checksums))
     }
 }
 
-/// The snapshots, as the storage thread manages them.
+/// The storage thread's record of the snapshot files.
 pub(crate) struct Snapshots {
     pub(crate) list: Arc<Mutex<SnapshotList>>,
-    /// Newest snapshot that verifies.
+    /// The newest valid snapshot.
     pub(crate) newest: Option<SnapshotMeta>,
     /// All snapshot files, valid or not, ascending by index.
     files: Vec<EntryId>,
@@ -121,15 +125,12 @@ pub(crate) struct Snapshots {
     pub(crate) corrupt: Vec<EntryId>,
     /// A snapshot that another version wrote.
     pub(crate) foreign: Option<EntryId>,
-    /// Last snapshot that this process has published.
+    /// The snapshot that this process published most recently.
     pub(crate) published: Option<EntryId>,
 }
 
 impl Snapshots {
-    /// Finds the newest snapshot that verifies.
-    ///
-    /// # Errors
-    /// If the device refused.
+    /// Finds the newest valid snapshot, and passes the contents of each snapshot that it tries to `consume`.
     pub(crate) fn recover(
         disk: &mut dyn Disk,
         files: &[(EntryId, u64)],
@@ -141,7 +142,7 @@ impl Snapshots {
         let mut foreign = None;
         for (last, length) in files.iter().rev() {
             if newest.is_some() {
-                // One older snapshot is kept as a precaution, without being verified.
+                // Keep one older snapshot as a fallback, without verifying it.
                 list.published.insert(0, (*last, None));
                 break;
             }
@@ -158,29 +159,30 @@ impl Snapshots {
         Ok(Snapshots { list: Arc::new(Mutex::new(list)), newest, files, corrupt, foreign, published: None })
     }
 
-    /// Returns the last entry of the newest snapshot that verifies.
+    /// Returns the last entry of the newest valid snapshot.
     pub(crate) fn usable(&self) -> Option<EntryId> {
         self.newest.as_ref().map(|meta| meta.last)
     }
 
-    /// Returns the newest snapshot for which there is a file, valid or not.
+    /// Returns the last entry of the newest snapshot file, even if that file is corrupt.
     pub(crate) fn newest_file(&self) -> Option<EntryId> {
         self.files.last().copied()
     }
 
-    /// Returns the oldest snapshot that is kept. The log after it is needed too, because an older snapshot is
-    /// useful only together with that log.
+    /// Returns the last entry of the oldest retained snapshot. The log after that entry must be kept too, or
+    /// the snapshot would be useless as a fallback.
     pub(crate) fn oldest(&self) -> Option<EntryId> {
         self.list.lock().published.first().map(|(last, _)| *last)
     }
 
-    /// Returns the first bytes of the newest snapshot that verifies.
+    /// Returns the first bytes of the newest valid snapshot.
     pub(crate) fn newest_head(&self) -> Vec<u8> {
         let checksums = self.usable().and_then(|last| self.list.lock().checksums(last));
         checksums.map(|checksums| checksums.head.clone()).unwrap_or_default()
     }
 
-    /// Returns the first bytes of the finished snapshot. Empty unless it has this description.
+    /// Returns the first bytes of the finished but unpublished snapshot, or nothing if it doesn't match
+    /// `meta`.
     pub(crate) fn head_of(&self, meta: &SnapshotMeta) -> Vec<u8> {
         let list = self.list.lock();
         let finished = list.finished.as_ref().filter(|(finished, _)| finished == meta);
@@ -196,7 +198,8 @@ impl Snapshots {
         let Some((_, checksums)) = list.finished.clone().filter(|(finished, _)| finished == meta) else {
             return Err(StorageError::BadSnapshot(format!("no finished snapshot ends at {last}")));
         };
-        // A follower that could not read a received snapshot may get an older one from the next leader.
+        // A follower that couldn't read a received snapshot may get an older one from the next leader. Drop
+        // newer snapshots that are unreadable, so that the older one is accepted.
         let SnapshotList { published, unreadable, .. } = &mut *list;
         published.retain(|(id, _)| id.index <= last.index || !unreadable.contains(id));
         unreadable.retain(|id| *id != last);
@@ -223,10 +226,7 @@ impl Snapshots {
         Ok(())
     }
 
-    /// Deletes all but the newest two snapshots.
-    ///
-    /// # Errors
-    /// If the device refused.
+    /// Deletes the snapshot files that aren't in the published list, including corrupt ones.
     pub(crate) fn clear(&mut self, disk: &mut dyn Disk) -> Result<(), StorageError> {
         let list = self.list.lock();
         let kept = |file: &EntryId| list.published.iter().any(|(id, _)| id == file);
@@ -237,9 +237,6 @@ impl Snapshots {
     }
 
     /// Deletes the older of two snapshots to free space. Returns whether there were two.
-    ///
-    /// # Errors
-    /// If the device refused.
     pub(crate) fn drop_older(&mut self, disk: &mut dyn Disk) -> Result<bool, StorageError> {
         let mut list = self.list.lock();
         if list.published.len() < 2 {
@@ -252,11 +249,8 @@ impl Snapshots {
     }
 }
 
-/// Verifies all of a snapshot's file but its data, and returns the description. `length` is that of the file,
-/// if it is known.
-///
-/// # Errors
-/// If the device refused.
+/// Verifies a snapshot file's header and metadata, but not its data, and returns the metadata. `length` is
+/// the file's length, if known.
 pub(crate) fn describe(
     read: &mut ReadFile<'_>,
     last: EntryId,
@@ -277,7 +271,7 @@ pub(crate) fn describe(
     if length.is_some_and(|length| data_at(size).saturating_add(meta_length.into()) != length) {
         return Ok(Decoded::Invalid);
     }
-    // One more byte shows that the file ends there.
+    // Request one extra byte to check that the file ends after the metadata.
     let mut meta = vec![0; meta_length as usize + 1];
     let got = read(data_at(size), &mut meta)?;
     meta.pop();
@@ -299,12 +293,12 @@ fn encode_header(meta: &SnapshotMeta, encoded_meta: &[u8]) -> [u8; HEADER] {
         .seal(0)
 }
 
-/// Returns the position of byte `offset` of a snapshot in its file.
+/// Converts an offset in a snapshot's data to an offset in its file.
 pub(crate) fn data_at(offset: u64) -> u64 {
     (HEADER as u64).saturating_add(offset)
 }
 
-/// Writes an unpublished snapshot, on its own thread and with its own disk handle.
+/// Writes a snapshot to the temporary file. The writer runs on a separate thread, with its own disk handle.
 pub(crate) struct FileSnapshotWriter {
     disk: Box<dyn Disk>,
     list: Arc<Mutex<SnapshotList>>,
@@ -351,7 +345,7 @@ impl SnapshotWriter for FileSnapshotWriter {
     }
 
     fn write(&mut self, data: &[u8]) -> Result<(), StorageError> {
-        // `begun` stays empty after an error, so that only another `begin` can follow.
+        // Leave `begun` as `None` after an error, so that the caller has to start again with `begin`.
         let begun = self
             .begun
             .take()

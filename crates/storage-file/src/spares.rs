@@ -1,7 +1,12 @@
-//! Segment files outside the log: a spare one, one in preparation, and the reserve for a full disk.
+//! Decides how long new segments are, and manages the segment files that aren't part of the log:
 //!
-//! New segments leave space for the next snapshot. The state grows by about as much as the log does. So a
-//! segment takes at most half of the space that is free beside that snapshot.
+//! - The *spare* is a former segment whose file will be reused for the next one.
+//! - The *prepared* segment is the next one, which the disk creates in the background.
+//! - The *reserve* becomes a segment only when the disk is full.
+//!
+//! New segments must leave space for the next snapshot. The state, and therefore the snapshot, can grow by
+//! about as much as the log does. A new segment therefore normally takes at most half of the space that the
+//! snapshot would leave free.
 
 use atomix_storage::{Space, StorageError};
 
@@ -10,37 +15,37 @@ use crate::names::{self, Listing};
 use crate::volume::Volume;
 use crate::{Disk, FileOptions};
 
-/// Largest reserve. On a full disk a server writes only small things: empty entries of new leaders, and ends
-/// of sessions.
+/// The maximum size of the reserve. A server with a full disk writes only small entries, such as a new
+/// leader's no-op or the end of a session.
 const RESERVE_BYTES: u64 = 8 << 20;
 
-/// With the default length, segments begin at this length and double. So a new server has few zeros to write.
+/// The length of the first segment with the default options. Later segments double in length, so a new server
+/// has few zeros to write.
 const FIRST_BYTES: u64 = 8 << 20;
 
-/// A short segment has this share of the usual length.
+/// The usual segment length is divided by this number to get the length of a short segment.
 const SHORT_SHARE: u64 = 64;
 
-/// The segment files outside the log.
+/// Allocates the files for new segments, and tracks the spare, the prepared segment and the reserve.
 #[derive(Debug)]
 pub(crate) struct Spares {
     segment_bytes: u64,
     spare: bool,
     /// Length of the reserve, if there is one.
     reserve: Option<u64>,
-    /// Number and length of the segment that was announced to the disk. The length is zero if there was no
-    /// space to announce it.
+    /// The number and length of the segment that the disk was asked to prepare. The length is zero if the
+    /// request was skipped for lack of space.
     prepared: Option<(u64, u64)>,
-    /// Number and length of the segment from which the lengths double.
+    /// A segment's number and length. Each later segment is twice as long as the one before, up to
+    /// `segment_bytes`.
     doubles_from: (u64, u64),
-    /// Size of the next snapshot.
+    /// The number of bytes to keep free for the next snapshot.
     pub(crate) kept_free: u64,
 }
 
 impl Spares {
-    /// Finds these files in a data directory. Removes a spare segment of another length.
-    ///
-    /// # Errors
-    /// If the device refused.
+    /// Picks up the spare and the reserve that recovery found. Deletes the spare if its length isn't the
+    /// configured segment length.
     pub(crate) fn resume(
         disk: &mut dyn Disk,
         options: &FileOptions,
@@ -50,7 +55,7 @@ impl Spares {
         if listing.spare.is_some() && !spare {
             disk.remove(names::SPARE).map_err(failed("remove", names::SPARE))?;
         }
-        // A shorter reserve was being created when the server crashed.
+        // Ignore a reserve that is too short, for example because a crash interrupted its creation.
         let reserve = listing.reserve.filter(|length| *length >= reserve_bytes(options.segment_bytes));
         let segment_bytes = options.segment_bytes;
         let first = if *options == FileOptions::default() { FIRST_BYTES } else { segment_bytes };
@@ -58,11 +63,11 @@ impl Spares {
         Ok(Spares { segment_bytes, spare, reserve, prepared: None, doubles_from: (1, first), kept_free })
     }
 
-    /// Creates the file of a segment for at least `length` bytes, and returns its real length. Its name is
-    /// not durable yet.
+    /// Creates or reuses a file of at least `length` bytes for a new segment, and returns the file's usable
+    /// length. The file's name isn't durable yet.
     ///
     /// # Errors
-    /// [`StorageError::Full`] if there is no space, and the reserve is gone or too short.
+    /// Returns [`StorageError::Full`] if there is no space, and the reserve is missing or too short.
     pub(crate) fn begin(
         &mut self,
         disk: &mut dyn Disk,
@@ -81,7 +86,8 @@ impl Spares {
                 }
             }
         }
-        // A prepared file is always requested, because another thread may still write to it.
+        // If the file is being prepared, always claim it with `allocate`, because a background thread may
+        // still be writing to it.
         let allocated = match prepared.or_else(|| self.allowed_length(disk, segment, length, 0)) {
             Some(allowed) => allocate(disk, &name, allowed.max(length)),
             None => Err(StorageError::Full("the free space is needed for the next snapshot".into())),
@@ -94,7 +100,8 @@ impl Spares {
         {
             return Ok(reserve);
         }
-        // A deletion waits behind these entries. Half of the snapshot's space is enough after a large one.
+        // As a last resort, take up to half of the space that is kept for the snapshot. A deletion may be
+        // waiting behind these entries, and after a large deletion, the other half is enough.
         let short = length.max(self.short_length());
         match Volume::of(disk) {
             Some(volume) if volume.left_after_snapshot(self.kept_free / 2) >= short => {
@@ -104,32 +111,38 @@ impl Spares {
         }
     }
 
-    /// Returns whether a segment of this length should end early, so that the next snapshot can replace it.
-    /// Without space for that snapshot, its unused rest is worth more.
+    /// Returns whether a segment of this length should be ended early, so that the next snapshot can replace
+    /// it.
+    ///
+    /// This requires space for both the snapshot and a new short segment. Otherwise, it is better to keep
+    /// using the current segment.
     pub(crate) fn may_end_early(&self, disk: &mut dyn Disk, length: u64) -> bool {
         let short = self.short_length();
         let has_room = |volume: Volume| volume.left_after_snapshot(self.kept_free) >= short;
         length > short && Volume::of(disk).map_or(self.reserve.is_some(), has_room)
     }
 
-    /// Returns the bytes that the current segment should give up, so that the next snapshot fits and replaces
-    /// the log. The segment has `unused` bytes left, and the whole log has `log_bytes`.
+    /// Returns how many bytes to cut off the current segment so that the next snapshot fits, or `None` if
+    /// that is unnecessary or wouldn't help.
+    ///
+    /// The segment has `unused` bytes left, and `log_bytes` is the length of the whole log.
     pub(crate) fn snapshot_shortfall(&self, disk: &mut dyn Disk, unused: u64, log_bytes: u64) -> Option<u64> {
-        // One short segment follows the current one. As much again is for the small files, and for rounding.
+        // Allow for the short segment that comes next, and as much again for small files and rounding.
         let short = self.short_length();
         let lacking =
             self.kept_free.saturating_add(2 * short).saturating_sub(Volume::of(disk)?.left_after_snapshot(0));
-        // Other files may take the space first, so the log keeps some. And the gain must refill the reserve.
+        // Leave the log some unused space, because other files may take the freed space before the snapshot
+        // does. The log must also be large enough that deleting it frees space for a new reserve.
         let is_worth =
             lacking.saturating_add(short) <= unused && log_bytes >= 2 * reserve_bytes(self.segment_bytes);
         (lacking > 0 && is_worth).then_some(lacking)
     }
 
-    /// Does the same as [`Spares::begin`] for a short segment, from which the lengths double again. It never
-    /// takes the reserve.
+    /// Like [`Spares::begin`], but creates a short segment and never uses the spare or the reserve. Later
+    /// segments double in length again, starting from this one.
     ///
     /// # Errors
-    /// [`StorageError::Full`] if there is no space.
+    /// Returns [`StorageError::Full`] if there is no space.
     pub(crate) fn begin_short(&mut self, disk: &mut dyn Disk, segment: u64) -> Result<u64, StorageError> {
         self.prepared = None;
         self.doubles_from = (segment, self.short_length());
@@ -145,14 +158,17 @@ impl Spares {
         (self.segment_bytes / SHORT_SHARE).max(FileOptions::SEGMENT_BYTES_MIN)
     }
 
-    /// Returns the bytes that the log may take.
+    /// Returns how much of the volume's free space the log may use.
     fn allowance(&self, disk: &mut dyn Disk) -> u64 {
         let slack = reserve_bytes(self.segment_bytes);
         Volume::of(disk).map_or(u64::MAX, |volume| volume.allowance(self.kept_free, slack))
     }
 
-    /// Returns the length of a new segment, if the volume allows one for `needed` bytes. The state may first
-    /// grow by the `unused` rest of the current segment (D9).
+    /// Returns the length for a new segment, or `None` if the volume has no space for one of at least
+    /// `needed` bytes (D9).
+    ///
+    /// `unused` is the space left in the current segment. The state may grow by that much before the new
+    /// segment is used.
     fn allowed_length(&self, disk: &mut dyn Disk, segment: u64, needed: u64, unused: u64) -> Option<u64> {
         let (first, length) = self.doubles_from;
         let doubled = length.saturating_mul(1 << segment.saturating_sub(first).min(32));
@@ -160,8 +176,8 @@ impl Spares {
         (max >= needed.max(self.short_length())).then(|| doubled.min(self.segment_bytes).min(max))
     }
 
-    /// Announces the next segment to the disk, unless there is a spare one. The current segment has `unused`
-    /// bytes left.
+    /// Asks the disk to prepare the next segment in the background, unless there is a spare. The current
+    /// segment has `unused` bytes left.
     pub(crate) fn prepare(&mut self, disk: &mut dyn Disk, segment: u64, unused: u64) {
         if self.prepared.is_none() && !self.spare {
             let length = self.allowed_length(disk, segment, 0, unused);
@@ -172,7 +188,7 @@ impl Spares {
         }
     }
 
-    /// Returns the space of the storage, if its current segment has `unused` bytes left.
+    /// Reports the storage's disk usage and headroom, given that the current segment has `unused` bytes left.
     pub(crate) fn space(&self, disk: &mut dyn Disk, unused: u64) -> Option<Space> {
         let volume = Volume::of(disk)?;
         let allowance = volume.allowance(self.kept_free, reserve_bytes(self.segment_bytes));
@@ -185,15 +201,13 @@ impl Spares {
         if self.reserve.is_some() {
             space.headroom = allowance.saturating_add(unused + prepared + spare);
         }
-        // A snapshot that frees nothing must leave space for the next one, after two segments of growth.
+        // Space is tight unless a second snapshot and two more segments would fit after the next snapshot,
+        // which may not free anything.
         space.is_tight = allowance < self.kept_free.saturating_add(self.segment_bytes.saturating_mul(2));
         Some(space)
     }
 
     /// Deletes the spare segment, if there is one.
-    ///
-    /// # Errors
-    /// If the device refused.
     pub(crate) fn remove_spare(&mut self, disk: &mut dyn Disk) -> Result<(), StorageError> {
         if std::mem::take(&mut self.spare) {
             remove(disk, names::SPARE)?;
@@ -201,11 +215,8 @@ impl Spares {
         Ok(())
     }
 
-    /// Removes a segment from the log. Its file becomes the spare segment, or is deleted. The change is not
-    /// durable yet.
-    ///
-    /// # Errors
-    /// If the device refused.
+    /// Keeps a segment's file as the spare if the file is full-size and there is no spare yet, and deletes it
+    /// otherwise. The caller must sync the directory to make this durable.
     pub(crate) fn retire(
         &mut self,
         disk: &mut dyn Disk,
@@ -219,19 +230,13 @@ impl Spares {
         Ok(())
     }
 
-    /// Deletes a segment. The change is not durable yet.
-    ///
-    /// # Errors
-    /// If the device refused.
+    /// Deletes a segment's file. The caller must sync the directory to make this durable.
     pub(crate) fn discard(&mut self, disk: &mut dyn Disk, segment: u64) -> Result<(), StorageError> {
         remove(disk, &names::segment(segment))
     }
 
-    /// Deletes the spare segment or the reserve, to free space for something more important. Returns whether
-    /// there was one.
-    ///
-    /// # Errors
-    /// If the device refused.
+    /// Frees space by deleting the spare segment or, if there is none, the reserve. Returns `false` if
+    /// neither exists.
     pub(crate) fn free_space(&mut self, disk: &mut dyn Disk) -> Result<bool, StorageError> {
         let name = if std::mem::take(&mut self.spare) {
             names::SPARE
@@ -244,11 +249,10 @@ impl Spares {
         Ok(true)
     }
 
-    /// Returns whether there is a reserve, and creates one if possible. The state may then grow by the
-    /// `unused` rest of the current segment.
+    /// Creates the reserve if it is missing and there is space. Returns whether the reserve now exists.
     ///
-    /// # Errors
-    /// If the device refused for another reason than lack of space.
+    /// Once it exists, the server accepts new data again, so the free space must also allow for the state to
+    /// grow into the current segment's `unused` bytes.
     pub(crate) fn fill_reserve(&mut self, disk: &mut dyn Disk, unused: u64) -> Result<bool, StorageError> {
         if self.reserve.is_some() {
             return Ok(true);
@@ -276,7 +280,7 @@ impl Spares {
     }
 }
 
-/// Renames a file whose data is not needed. Returns false if another process has removed it.
+/// Renames a file whose contents are no longer needed. Returns `false` if another process deleted the file.
 fn reuse(disk: &mut dyn Disk, from: &str, to: &str) -> Result<bool, StorageError> {
     match disk.rename(from, to) {
         Err(error) if is_missing(&error) => Ok(false),

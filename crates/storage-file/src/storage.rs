@@ -1,4 +1,4 @@
-//! The storage itself, which combines manifest, log and snapshots.
+//! `FileStorage`, which implements the `Storage` trait by combining the manifest, the log and the snapshots.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -28,7 +28,7 @@ pub struct FileStorage {
     options: FileOptions,
     /// `None` before recovery.
     open: Option<OpenFiles>,
-    /// The first final error. After it nothing is written.
+    /// The first fatal error. Once this is set, nothing more is written.
     failed: Option<StorageError>,
 }
 
@@ -67,7 +67,7 @@ impl FileStorage {
         Ok(FileStorage { disk, options, open: None, failed: None })
     }
 
-    /// Runs an operation whose errors may be final.
+    /// Runs an operation unless the storage already failed, and remembers the error if it is fatal.
     fn run<T>(
         &mut self,
         call: impl FnOnce(&mut dyn Disk, &mut OpenFiles) -> Result<T, StorageError>,
@@ -80,8 +80,8 @@ impl FileStorage {
         self.note(result)
     }
 
-    /// Remembers a final error. Two errors are not final: a full disk, because nothing was changed, and a
-    /// wrong description of a snapshot.
+    /// Remembers the error in `result` if it is fatal. Only `Full` and `BadSnapshot` aren't fatal, because
+    /// they leave the storage in a known state.
     fn note<T>(&mut self, result: Result<T, StorageError>) -> Result<T, StorageError> {
         if let Err(error) = &result
             && !matches!(error, StorageError::Full(_) | StorageError::BadSnapshot(_))
@@ -148,9 +148,11 @@ impl FileStorage {
     }
 }
 
-/// Restores both copies of the manifest. If acknowledged entries may be lost, also stores the index before
-/// which the server must not vote. This comes before any other write. If there is no space for it, nothing
-/// else is written until there is.
+/// Makes both copies of the manifest valid and durable. If acknowledged entries may have been lost, also
+/// records the index that the log must reach before the server may vote (D4).
+///
+/// This must happen before the log is changed. If the disk is full, the update is deferred, and no batch can
+/// be written until it succeeds.
 fn recover_manifest(disk: &mut dyn Disk, survey: &mut Survey) -> Result<Manifests, StorageError> {
     let mut manifests = Manifests::resume(&survey.copies);
     if survey.verdict == Verdict::Fresh {
@@ -175,19 +177,20 @@ fn recover_manifest(disk: &mut dyn Disk, survey: &mut Survey) -> Result<Manifest
 }
 
 impl OpenFiles {
-    /// Makes a batch durable. Returns whether the log was written; then the caller must update the mark.
+    /// Makes a batch durable. Returns whether the log was written to, in which case the caller must update
+    /// the sync mark.
     fn write(&mut self, disk: &mut dyn Disk, batch: &WriteBatch) -> Result<bool, StorageError> {
         self.version_mark.before_batch(disk, batch)?;
         let batch = &*self.log.with_deferred(batch);
         if batch.abstention == Some(None) && self.log.ends_corrupt() {
-            // The leader has confirmed the log without any write behind the corruption. Write a truncation there,
-            // so that the next start does not report the same corruption again.
+            // The repair finished without anything being written to the log. Write a truncation that removes
+            // nothing, so that the next recovery skips the corruption instead of reporting it again.
             let last = self.log.catalog().lock().last();
             self.write(disk, &WriteBatch { truncate_after: Some(last), ..WriteBatch::default() })?;
             self.log.mark(disk)?;
         }
-        // The manifest becomes durable before the entries. It also announces the truncation, because recovery
-        // must know of it before it reads the log.
+        // Make the manifest durable before the entries. Record any truncation in it too, because recovery
+        // needs to know about truncations before it reads the log.
         let mut manifest = self.manifest().with(batch);
         if let Some(id) = batch.truncate_after {
             let lowest = manifest.truncated.map_or(id.index, |(_, lowest)| lowest.min(id.index));
@@ -210,8 +213,8 @@ impl OpenFiles {
 
     fn publish(&mut self, disk: &mut dyn Disk, snapshot: &SnapshotMeta) -> Result<(), StorageError> {
         if *self.manifests.current() == Manifest::default() {
-            // Nothing was written yet. A snapshot without a manifest would mean that identity, term and vote
-            // are lost.
+            // Nothing was written yet, so create the manifest first. If recovery found a snapshot without a
+            // manifest, it would conclude that the identity, term and vote were lost.
             self.manifests.store(disk, Manifest::default())?;
         }
         self.version_mark.before_snapshot(disk, &self.snapshots.head_of(snapshot))?;
@@ -220,8 +223,8 @@ impl OpenFiles {
         self.snapshots.clear(disk)
     }
 
-    /// Begins a new segment, so that all present entries can be removed. Its first batch is a truncation that
-    /// removes nothing (D9).
+    /// Starts a short segment if possible, so that all existing segments can be deleted after the next
+    /// snapshot (D9). Every segment needs a first batch, so this writes a truncation that removes nothing.
     fn end_segment(&mut self, disk: &mut dyn Disk) -> Result<(), StorageError> {
         if self.manifests.current().repair_until.is_some() || !self.log.may_end_early(disk) {
             return Ok(());
@@ -237,7 +240,8 @@ impl OpenFiles {
         }
     }
 
-    /// Replaces corrupt copies of the manifest and a corrupt mark. Returns false if there was no space.
+    /// Replaces any corrupt copy of the manifest, and the sync mark if it is unreadable. Returns `false` if
+    /// there was no space.
     fn repair_small_files(&mut self, disk: &mut dyn Disk) -> Result<bool, StorageError> {
         match self.manifests.repair(disk).and_then(|()| self.log.repair_mark(disk)) {
             Err(StorageError::Full(_)) => Ok(false),
@@ -245,7 +249,7 @@ impl OpenFiles {
         }
     }
 
-    /// Returns the names of the files that must exist, each with the length that it must have at least.
+    /// Returns the name and minimum length of each file that should exist.
     fn expected_files(&self) -> Vec<(String, u64)> {
         let mut files = Vec::new();
         if self.manifests.settled.lock().is_some() {
@@ -270,39 +274,42 @@ impl OpenFiles {
     fn compact(&mut self, disk: &mut dyn Disk) -> Result<(), StorageError> {
         match self.snapshots.oldest() {
             Some(oldest) => self.log.compact(disk, self.compactable.min(oldest.index)),
-            // A corrupt segment without entries needs no snapshot.
+            // Even without a snapshot, a distrusted segment can be removed if it contains no entries.
             None if self.log.has_distrusted() => self.log.compact(disk, Index::ZERO),
             None => Ok(()),
         }
     }
 
-    /// Returns the manifest with the newest segment and snapshot.
+    /// Returns the current manifest, updated with the newest segment and snapshot.
     fn manifest(&self) -> Manifest {
         let current = self.manifests.current();
         let (segment, segment_base) = self.log.newest_segment();
-        // Keep naming a lost segment until a newer one exists, so that recovery notices the loss.
+        // If the recorded segment was lost, keep its number until a newer segment exists, so that recovery
+        // still notices the loss.
         let (segment, segment_base) = if segment > current.segment {
             (segment, segment_base)
         } else {
             (current.segment, current.segment_base)
         };
-        // After a crash between publishing a snapshot and naming it, the manifest may name an older one.
+        // If a crash came between publishing a snapshot and recording it, the manifest refers to an older
+        // one.
         let known = self.snapshots.usable().into_iter().chain(current.snapshot);
         let known = known.max_by_key(|last| (last.index, last.term));
         let snapshot = self.snapshots.published.or(known);
-        // A truncation counts only while its segment is part of the log.
+        // Forget the truncations once the segments that contain them were compacted.
         let truncated = current.truncated.filter(|(segment, _)| *segment >= self.log.oldest_segment());
         Manifest { truncated, segment, segment_base, snapshot, ..current.clone() }
     }
 
-    /// Names the newest segment and snapshot in the manifest, so that recovery notices if they are lost.
+    /// Records the newest segment and snapshot in the manifest, so that recovery notices if they are lost.
     fn note_newest(&mut self, disk: &mut dyn Disk) -> Result<(), StorageError> {
         let manifest = self.manifest();
         if manifest == *self.manifests.current() {
             return Ok(());
         }
         match self.manifests.store(disk, manifest) {
-            // The segment or snapshot itself is durable. The next write updates the manifest.
+            // The segment or snapshot itself is already durable, so leave the manifest update to the next
+            // write.
             Err(StorageError::Full(_)) => Ok(()),
             result => result,
         }
@@ -343,7 +350,8 @@ impl Storage for FileStorage {
         self.run(|disk, open| {
             let has_log = open.write(disk, batch)?;
             durable();
-            // The batch is durable without the mark, so the caller need not wait for it.
+            // The batch is durable even without the sync mark, so we update the mark after notifying the
+            // caller.
             if has_log { open.log.mark(disk) } else { Ok(()) }
         })
     }
@@ -364,8 +372,8 @@ impl Storage for FileStorage {
             if open.log.fill_reserve(disk)? {
                 return Ok(true);
             }
-            // The older of two snapshots is only a precaution. Remove it, and the log entries that only it
-            // needs.
+            // The older snapshot is only a fallback. Free space by deleting it, along with the log entries
+            // that only it needs.
             open.snapshots.drop_older(disk)?;
             open.compact(disk)?;
             open.log.fill_reserve(disk)
@@ -411,7 +419,8 @@ impl Storage for FileStorage {
         if let Some(corruption) = open.log.mark.corruption.take().or_else(|| open.log.lost_segment()) {
             return Some(corruption);
         }
-        // The list fails without a free file descriptor, and if another thread removes a file meanwhile.
+        // A failed listing isn't corruption. It can happen if the process is out of file descriptors, or if
+        // another thread deletes a file at the same time.
         let files: BTreeMap<String, u64> = self.disk.list().ok()?.into_iter().collect();
         open.expected_files().into_iter().find_map(|(name, least)| match files.get(&name) {
             None => Some(format!("{name}: is missing")),
@@ -430,7 +439,7 @@ impl Storage for FileStorage {
 
     fn finish_repair(&mut self) -> Result<bool, StorageError> {
         self.reclaim()?;
-        // The removals may have freed the space that was missing at the beginning.
+        // Retry the small files, because reclaiming may have freed space that `begin_repair` didn't have.
         self.run(|disk, open| Ok(open.repair_small_files(disk)? && !open.log.has_distrusted()))
     }
 

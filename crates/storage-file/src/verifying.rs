@@ -1,4 +1,4 @@
-//! Verifies the data of a snapshot in one pass, in which the server can read it too.
+//! Verifies a snapshot's data while streaming it to the server, so that the file is read only once.
 
 use std::io::{self, BufRead as _, BufReader, Read};
 
@@ -12,16 +12,14 @@ use crate::snapshot::{BlockChecksums, data_at, describe};
 use crate::window::ReadFile;
 use crate::{Disk, names};
 
-/// Bytes of one read.
+/// The size of the read buffer.
 const READ_BYTES: usize = 256 << 10;
 
 /// See [`Storage::recover_streaming`](atomix_storage::Storage::recover_streaming).
 pub(crate) type Consumer<'a> = dyn FnMut(&SnapshotMeta, &mut dyn Read) + 'a;
 
-/// Verifies a published snapshot, and returns its description and its checksums.
-///
-/// # Errors
-/// If the device refused.
+/// Verifies a published snapshot while `consume` reads it, and returns its metadata and checksums. Any data
+/// that `consume` leaves unread is verified too.
 pub(crate) fn verify(
     disk: &mut dyn Disk,
     last: EntryId,
@@ -50,9 +48,9 @@ pub(crate) fn verify(
 struct Data<'a, 'r> {
     read: &'a mut ReadFile<'r>,
     meta: &'a SnapshotMeta,
-    /// Of the bytes so far.
+    /// The checksums of the bytes read so far.
     checksums: BlockChecksums,
-    /// Whether nothing is known to be corrupted.
+    /// `Ok(true)` until corruption is found (`Ok(false)`) or a read fails (`Err`).
     is_valid: Result<bool, StorageError>,
 }
 

@@ -1,4 +1,7 @@
-//! The file that makes versions before 0.1.3 refuse the directory (M13).
+//! Maintains the empty file that keeps versions before 0.1.3 from starting in the data directory (M13).
+//!
+//! The file must exist whenever the log or a snapshot contains the *version mark*, which is the feature that
+//! finishes an upgrade from those versions. It is unrelated to the sync mark.
 
 use std::{io, mem};
 
@@ -9,27 +12,30 @@ use crate::Disk;
 use crate::disk::{failed, failed_or_full};
 use crate::names::VERSION_MARK;
 
-/// Creates the file before the first data that these versions would misread, and removes it with the last.
+/// Creates the file before the version mark is stored, and removes it if the mark is overwritten.
 #[derive(Default)]
 pub(crate) struct VersionMark {
-    /// Whether the file is durable.
+    /// Whether the file durably exists.
     exists: bool,
-    /// The first entry of the log that is the mark.
+    /// The index of the first log entry that enables the version mark.
     entry: Option<Index>,
-    /// Whether a snapshot has the mark. Then it is committed.
+    /// Whether a snapshot contains the version mark, which means that the mark is committed.
     is_in_snapshot: bool,
 }
 
 impl VersionMark {
-    /// Notes an entry of the log.
+    /// Remembers the entry's index if it is the first one that enables the version mark.
     pub(crate) fn note(&mut self, entry: &Entry) {
         if self.entry.is_none() && mark::is_entry(entry) {
             self.entry = Some(entry.id.index);
         }
     }
 
-    /// Ends a recovery, which has noted all entries, and found a snapshot that begins with `head`. An operator may
-    /// have moved the file away, and a crash may have prevented its removal.
+    /// Creates or removes the file at the end of recovery, so that it matches the data. An operator may have
+    /// deleted the file, or a crash may have prevented its removal.
+    ///
+    /// All recovered entries must have been passed to `note`. `head` is the start of the newest valid
+    /// snapshot.
     pub(crate) fn resume(
         &mut self,
         disk: &mut dyn Disk,
@@ -40,17 +46,17 @@ impl VersionMark {
         self.exists = exists;
         self.is_in_snapshot = mark::is_in_snapshot(head);
         if !self.is_needed() {
-            // The corrupt data may have had the mark.
+            // Keep the file if any data is corrupt, because that data may have contained the mark.
             return if is_corrupt { Ok(()) } else { self.remove(disk) };
         }
         match self.create(disk) {
-            // The next snapshot retries.
+            // Publishing the next snapshot will try again to create the file.
             Err(StorageError::Full(_)) => Ok(()),
             created => created,
         }
     }
 
-    /// Prepares the directory for a batch.
+    /// Creates the file if the batch that is about to be written contains the version mark.
     pub(crate) fn before_batch(
         &mut self,
         disk: &mut dyn Disk,
@@ -59,14 +65,16 @@ impl VersionMark {
         if mark::is_in_batch(batch) { self.create(disk) } else { Ok(()) }
     }
 
-    /// Follows a durable batch. If it has replaced an uncommitted mark, the server can go back again.
+    /// Tracks a batch that is now durable. If the batch overwrote an uncommitted version mark, removes the
+    /// file so that the server can be rolled back again.
     pub(crate) fn after_batch(
         &mut self,
         disk: &mut dyn Disk,
         batch: &WriteBatch,
         snapshot: Index,
     ) -> Result<(), StorageError> {
-        // A snapshot without the mark has replaced the entries through its index.
+        // The entry is gone if the log was truncated before it, or if a snapshot replaced it. In the second
+        // case, `is_in_snapshot` determines whether the file is still needed.
         let is_replaced = |entry: &mut Index| {
             batch.truncate_after.is_some_and(|id| id.index < *entry || *entry <= snapshot)
         };
@@ -75,7 +83,8 @@ impl VersionMark {
         if replaced.is_some() && !self.is_needed() { self.remove(disk) } else { Ok(()) }
     }
 
-    /// Prepares the directory for the snapshot that begins with `head`.
+    /// Creates the file if the snapshot that is about to be published, which starts with `head`, contains the
+    /// version mark.
     pub(crate) fn before_snapshot(&mut self, disk: &mut dyn Disk, head: &[u8]) -> Result<(), StorageError> {
         if mark::is_in_snapshot(head) {
             self.create(disk)?;

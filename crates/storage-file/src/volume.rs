@@ -1,26 +1,27 @@
-//! The space of the volume, and the part of it that the log may take.
+//! Measures the volume's free space, and calculates how much of it the log may use.
 
 use crate::{Disk, names};
 
-/// The slack beside the next snapshot is at most this share of the volume.
+/// The slack that `Volume::allowance` holds back is at most the volume's size divided by this number.
 const SLACK_SHARE: u64 = 16;
 
-/// The volume at one moment, in bytes.
+/// A measurement of the volume's space, in bytes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Volume {
     pub(crate) free: u64,
     pub(crate) total: u64,
-    /// Length of all files in the data directory. `None` if they could not be listed.
+    /// The total length of the files in the data directory, or `None` if they couldn't be listed.
     pub(crate) used: Option<u64>,
     /// Length of the snapshot that is being written.
     unpublished: u64,
 }
 
 impl Volume {
-    /// Returns `None` if the disk can't tell its free space.
+    /// Measures the volume. Returns `None` if the disk doesn't report its free space.
     pub(crate) fn of(disk: &mut dyn Disk) -> Option<Volume> {
         let (free, total) = disk.free_and_total_bytes()?;
-        // The list fails without a free file descriptor, and if another thread removes a file meanwhile.
+        // Listing can fail if the process is out of file descriptors, or if another thread deletes a file at
+        // the same time.
         let files = disk.list().ok();
         let unpublished = files.iter().flatten().find(|(name, _)| name == names::UNPUBLISHED);
         Some(Volume {
@@ -31,13 +32,14 @@ impl Volume {
         })
     }
 
-    /// Returns the bytes that remain beside the next snapshot.
+    /// Returns the free space that would remain after writing a snapshot of this size. The space that an
+    /// unpublished snapshot already occupies counts as available.
     pub(crate) fn left_after_snapshot(&self, snapshot: u64) -> u64 {
         self.free.saturating_add(self.unpublished).saturating_sub(snapshot)
     }
 
-    /// Returns the bytes that the log may take beside the next snapshot. Some slack remains for the commands
-    /// that are on their way when the disk becomes full.
+    /// Returns how much space the log may use while leaving enough for the next snapshot. Up to `slack` more
+    /// bytes are held back for commands that are in flight when the disk fills up.
     pub(crate) fn allowance(&self, snapshot: u64, slack: u64) -> u64 {
         self.left_after_snapshot(snapshot).saturating_sub(slack.min(self.total / SLACK_SHARE))
     }

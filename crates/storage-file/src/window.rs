@@ -1,4 +1,4 @@
-//! Reads segments record by record, through a callback.
+//! Buffered reading of the records in a segment. The bytes come from a callback that the caller provides.
 
 use std::mem;
 use std::ops::ControlFlow;
@@ -8,26 +8,28 @@ use bytes::{Bytes, BytesMut};
 
 use crate::format::{ALIGNMENT, HEADER, RecordHeader, SEGMENT_AT, record_bytes};
 
-/// Bytes of one read.
+/// The maximum size of one read.
 const WINDOW: usize = 256 << 10;
 static ZEROS: [u8; WINDOW] = [0; WINDOW];
 
-/// Reads bytes of a segment at an offset. It returns fewer than requested only at the end of the file.
+/// A callback that takes a segment number and an offset, and reads into a buffer. It returns the number of
+/// bytes read, and must fill the buffer unless it reaches the end of the file.
 pub(crate) type Read<'a> = dyn FnMut(u64, u64, &mut [u8]) -> Result<usize, StorageError> + 'a;
 
-/// Reads bytes of one file at an offset, in the same way.
+/// Like `Read`, but for a single file, so it takes only an offset and a buffer.
 pub(crate) type ReadFile<'a> = dyn FnMut(u64, &mut [u8]) -> Result<usize, StorageError> + 'a;
 
-/// A section of one segment in memory, so that reading records does not need a system call for each.
+/// Buffers part of one segment in memory, so that reading records doesn't take a system call for each one.
 pub(crate) struct Window<'a, 'b> {
     read: &'a mut Read<'b>,
     pub(crate) segment: u64,
-    /// Bytes of one read.
+    /// The number of bytes to request in each read.
     ahead: usize,
     start: u64,
-    /// Bytes of the file from `start` on. Payloads are slices of this buffer, not copies.
+    /// The buffered bytes, which begin at file offset `start`. Payloads are slices of this buffer, not
+    /// copies.
     held: Bytes,
-    /// The previous buffer, which is reused when no payload refers to it any more.
+    /// The previous buffer, which is reused if no payload refers to it anymore.
     previous_buffer: Bytes,
 }
 
@@ -47,8 +49,10 @@ impl<'a, 'b> Window<'a, 'b> {
         Window { read, segment, ahead, start: 0, held: Bytes::new(), previous_buffer: Bytes::new() }
     }
 
-    /// Returns `length` bytes at `offset`, or `None` if the file ends before. Memory grows only with bytes
-    /// that exist, not with a length that a corrupt header claims.
+    /// Returns the `length` bytes at `offset`, or `None` if the file is too short.
+    ///
+    /// The buffer grows only as data is read, so a corrupt `length` can't allocate much more than the file's
+    /// size.
     pub(crate) fn bytes(&mut self, offset: u64, length: usize) -> Result<Option<&[u8]>, StorageError> {
         match self.position(offset, length) {
             Some(at) => Ok(Some(&self.held[at..at + length])),
@@ -59,17 +63,18 @@ impl<'a, 'b> Window<'a, 'b> {
         }
     }
 
-    /// Returns the position of these bytes in the buffer, if it contains them.
+    /// Returns the position in the buffer of the `length` bytes at file offset `offset`, if they are all
+    /// buffered.
     fn position(&self, offset: u64, length: usize) -> Option<usize> {
         let at = usize::try_from(offset.checked_sub(self.start)?).ok()?;
         (at.checked_add(length)? <= self.held.len()).then_some(at)
     }
 
-    /// Reads from `offset` on until the buffer has `length` bytes, or the file ends.
+    /// Refills the buffer, starting at `offset`, until it holds at least `length` bytes or the file ends.
     fn load(&mut self, offset: u64, length: usize) -> Result<(), StorageError> {
-        // Reuse memory to which no payload refers any more: it need not be cleared, and is still in the
-        // processor's cache. The last buffer is not free yet, because the current batch continues in the next
-        // one.
+        // Reuse an old buffer if no payload refers to it, because it doesn't need zeroing and may still be in
+        // the CPU cache. We try the buffer before the current one, because payloads of the batch that is
+        // being read may still refer to the current one.
         let free = mem::replace(&mut self.previous_buffer, mem::take(&mut self.held));
         let mut data = free.try_into_mut().unwrap_or_else(|_| BytesMut::zeroed(self.ahead));
         let mut filled = 0;
@@ -87,20 +92,21 @@ impl<'a, 'b> Window<'a, 'b> {
         Ok(())
     }
 
-    /// Reads from `offset` on, as much as one read returns. The result is empty at the end of the file.
+    /// Refills the buffer with a single read at `offset`, and returns it. The result is empty at the end of
+    /// the file.
     fn chunk(&mut self, offset: u64) -> Result<&[u8], StorageError> {
         self.load(offset, 0)?;
         Ok(&self.held)
     }
 
-    /// Whether the last read returned only zeros. Most of a segment is zero, and this comparison is faster
-    /// than a search.
+    /// Returns whether the buffer contains only zeros. A segment's unused space is usually zeros, and this
+    /// comparison is faster than searching it for records.
     fn is_zero(&self) -> bool {
         self.held.chunks(WINDOW).all(|piece| piece == &ZEROS[..piece.len()])
     }
 
-    /// Returns the positions in the last read at which a record of this segment could start. They include
-    /// records that continue beyond the read.
+    /// Returns the buffer positions at which a record of this segment could start. This includes positions
+    /// that are too close to the end of the buffer to check.
     fn resembling(&self) -> impl Iterator<Item = u64> + '_ {
         let wanted = self.segment.to_le_bytes();
         let here = &self.held;
@@ -110,8 +116,8 @@ impl<'a, 'b> Window<'a, 'b> {
         })
     }
 
-    /// Finds all valid record headers from an offset on, and calls `found` for each until it returns
-    /// [`ControlFlow::Break`]. The payloads may be corrupted.
+    /// Searches for valid record headers, starting at `from`, and calls `found` for each one until it returns
+    /// [`ControlFlow::Break`]. Payloads aren't verified.
     pub(crate) fn search(
         &mut self,
         from: u64,

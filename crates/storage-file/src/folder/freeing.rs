@@ -1,28 +1,32 @@
-//! Frees the space of large removed files on another thread.
+//! Frees the space of large deleted files on a background thread.
 //!
-//! The system frees a file's blocks and cached pages when its last name and descriptor are gone. For an old
-//! snapshot that takes tenths of a second, and the log's next write would wait for it.
+//! The operating system frees a file's blocks and cached pages when its last name and descriptor are gone.
+//! For an old snapshot, this takes tenths of a second, which would delay the next log write. We therefore
+//! keep the file open while deleting it, and close it on another thread.
 
 use std::fs::File;
 use std::path::Path;
 use std::thread::{self, JoinHandle};
 
-/// A shorter file is freed about as fast as a thread starts.
+/// Smaller files are freed immediately, because that takes about as long as starting a thread.
 const MIN_FILE_BYTES: u64 = 4 << 20;
-/// With less free space, the storage may need the space at once.
+/// If the volume has less free space than this, files are freed immediately, because the storage may need the
+/// space right away.
 const MIN_FREE_BYTES: u64 = 4 << 30;
-/// The same limit, as a multiple of the file's length.
+/// A file is also freed immediately if the volume's free space is less than this multiple of the file's
+/// length.
 const MIN_FREE_FILES: u64 = 4;
 
-/// The removed files that are still open.
+/// Deletes files, and closes the large ones in the background.
 #[derive(Debug, Default)]
 pub(super) struct Freeing {
-    /// The thread of the last file. It first waits for the thread before it.
+    /// The newest cleanup thread. Each thread joins the previous one first, so files are freed in order.
     thread: Option<JoinHandle<()>>,
 }
 
 impl Freeing {
-    /// Removes a file. Its name is gone on return, and so is its space unless the volume has plenty.
+    /// Deletes a file. If the file is large and the volume has plenty of free space, the file's space is
+    /// freed in the background.
     pub(super) fn remove(&mut self, path: &Path, free_bytes: u64) -> std::io::Result<()> {
         let may_wait = |file: &File| file.metadata().is_ok_and(|file| may_wait(file.len(), free_bytes));
         let kept = File::open(path).ok().filter(may_wait);
@@ -30,7 +34,7 @@ impl Freeing {
         let Some(file) = kept else { return Ok(()) };
         let earlier = Freeing { thread: self.thread.take() };
         let free = move || drop((earlier, file));
-        // Without a thread, the closure is dropped here, and frees the file.
+        // If the thread can't be spawned, the closure is dropped here, which frees the file immediately.
         self.thread = thread::Builder::new().name("atomix-free".into()).spawn(free).ok();
         Ok(())
     }

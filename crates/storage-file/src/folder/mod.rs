@@ -1,4 +1,4 @@
-//! A real directory as a [`Disk`].
+//! Implements [`Disk`] for a real directory.
 
 mod freeing;
 mod opening;
@@ -29,12 +29,12 @@ use crate::{Disk, names};
 
 /// Maximum number of files that are kept open.
 const OPEN_FILES: usize = 64;
-/// Pause before the next attempt to open a file when no descriptor was available.
+/// How long to wait before retrying an open that failed for lack of file descriptors.
 const SHORTAGE_PAUSE: Duration = Duration::from_millis(50);
-/// Interval between two checks that the directory is at its path and has its files. Each check costs as much
-/// as a few writes.
+/// The minimum interval at which segment syncs check that the directory and its files are still in place.
+/// Each check costs as much as a few writes.
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
-/// Maximum number of buffers of one system call (`IOV_MAX`).
+/// The maximum number of buffers in one vectored write (`IOV_MAX`).
 const PARTS: usize = 1024;
 
 /// A [`Disk`] that is backed by a real directory. Only one process at a time can open the directory for
@@ -45,25 +45,28 @@ pub struct FolderDisk {
     zeros: Zeros,
     freeing: Freeing,
     may_be_a_copy: bool,
-    /// Last time at which a segment and the directory were found at their paths.
+    /// When a segment sync last confirmed that the segment and the directory were still in place.
     last_check: Option<Instant>,
-    /// Whether the list of files lacks the marker of an unfinished restore. Only that restore may ignore it.
+    /// Whether `list` omits the marker of an unfinished restore. Only the restore itself may ignore that
+    /// marker.
     hides_marker: bool,
 }
 
 #[derive(Debug)]
 struct Folder {
     path: PathBuf,
-    /// The directory itself, for syncing names.
+    /// A handle to the directory itself, which is used to sync and lock it.
     handle: File,
-    /// Held as long as any fork exists. `None` in read-only use, if no process ever created a lock file.
+    /// The lock file, which remains locked as long as any fork exists. `None` if the directory is open for
+    /// reading only and has no lock file.
     lock: Option<File>,
-    /// Whether all changes are refused.
+    /// Whether all changes are rejected.
     read_only: bool,
-    /// Open files. All forks share them, so that no fork continues to read a file that another fork has
-    /// replaced.
+    /// A cache of open files. All forks share it, so that one fork doesn't keep reading a file that another
+    /// fork replaced.
     open: Mutex<BTreeMap<String, Arc<File>>>,
-    /// Whether a copy of the manifest must exist, unless another process has removed it.
+    /// Whether a copy of the manifest should exist. If this is set and both copies are missing, another
+    /// process deleted them.
     has_manifest: AtomicBool,
 }
 
@@ -82,7 +85,7 @@ impl FolderDisk {
     /// - Returns [`StorageError::Foreign`] if the directory has no data yet, but one of its subdirectories
     ///   contains restored data.
     pub fn open(path: impl AsRef<Path>) -> Result<FolderDisk, StorageError> {
-        // The process may change its working directory later.
+        // Use an absolute path, because the process may change its working directory later.
         let path = std::path::absolute(path);
         let path = &path.map_err(|error| {
             StorageError::Unusable(format!("can't resolve the path of the data directory: {error}"))
@@ -133,8 +136,8 @@ impl FolderDisk {
     pub fn open_read_only(path: impl AsRef<Path>) -> Result<FolderDisk, StorageError> {
         let path = path.as_ref();
         let unusable = |what, error| unusable(path, what, error);
-        // Read the names now, because a regular file at this path would otherwise cause a less helpful error
-        // later.
+        // Try to list the directory now. Otherwise, a regular file at this path would cause a less helpful
+        // error later.
         std::fs::read_dir(path).map_err(|error| unusable("can't read the data directory", error))?;
         let handle = File::open(path).map_err(|error| unusable("can't open the data directory", error))?;
         let lock = match File::open(path.join(LOCK)) {
@@ -143,7 +146,8 @@ impl FolderDisk {
             Err(error) => return Err(unusable("can't open the lock of the data directory", error)),
         };
         locked(path, lock.as_ref().map_or(Ok(()), File::try_lock_shared))?;
-        // A running server holds the directory even if its lock file was deleted.
+        // A running server also locks the directory itself, so we can detect it even if its lock file was
+        // deleted.
         if let Err(TryLockError::WouldBlock) = handle.try_lock_shared() {
             return Err(StorageError::InUse(path.display().to_string()));
         }
@@ -154,10 +158,10 @@ impl FolderDisk {
         Ok(FolderDisk::new(Arc::new(folder), false))
     }
 
-    /// Like [`FolderDisk::open_read_only`], for a directory that a server has used.
+    /// Like [`FolderDisk::open_read_only`], but fails unless a server has used the directory.
     ///
-    /// A server could start in an empty directory. But an operator who reads one expects data, and probably
-    /// named the wrong directory.
+    /// An empty directory is valid for a starting server. An operator who wants to read one, however, expects
+    /// data and probably specified the wrong path.
     pub(crate) fn open_used(path: &Path) -> Result<FolderDisk, StorageError> {
         let mut disk = FolderDisk::open_read_only(path)?;
         let files = disk.list().map_err(failed("list", "the data directory"))?;
@@ -179,12 +183,14 @@ impl FolderDisk {
         }
     }
 
-    /// Checks that a file is still in the directory. Detects its removal at once. Segments are synced often,
-    /// so only for them a move, or an emptied directory, may go unnoticed for [`CHECK_INTERVAL`].
+    /// Checks that an open file is still in the data directory, and that the directory is still at its path.
+    ///
+    /// A deleted file is always detected immediately. Because segments are synced so often, the other checks
+    /// run at most once per [`CHECK_INTERVAL`] for them.
     ///
     /// # Errors
-    /// `NotFound` if only this file is lost. Another kind if the directory has lost its identity, because
-    /// then no later write would survive a restart.
+    /// Returns `NotFound` if only this file is lost. Returns a different error if the directory was moved or
+    /// both copies of the manifest are gone, because no further write would survive a restart.
     fn check_in_place(&mut self, file: &File, name: &str) -> io::Result<()> {
         let own = inode(Ok(file)).ok().filter(|(_, _, links)| *links > 0);
         let is_segment = names::is_segment(name);
@@ -212,8 +218,8 @@ impl FolderDisk {
     }
 }
 
-/// Opens a file. If the process has no free file descriptor, this waits: the disk works, and connections will
-/// close.
+/// Opens a file, waiting for a free file descriptor if necessary. Running out of descriptors isn't a disk
+/// failure, and ends when connections close.
 fn open_when_possible(options: &OpenOptions, path: &Path) -> io::Result<File> {
     let shortages = [Errno::MFILE, Errno::NFILE].map(|errno| Some(errno.raw_os_error()));
     loop {
@@ -224,7 +230,7 @@ fn open_when_possible(options: &OpenOptions, path: &Path) -> io::Result<File> {
     }
 }
 
-/// Fills the buffer from `offset` on, as far as the file reaches. Returns the number of bytes.
+/// Reads at `offset` until the buffer is full or the file ends, and returns the number of bytes read.
 fn read_all_at(file: &File, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
     let mut read = 0;
     while read < buffer.len() {
@@ -238,10 +244,10 @@ fn read_all_at(file: &File, offset: u64, buffer: &mut [u8]) -> io::Result<usize>
     Ok(read)
 }
 
-/// Returns device, inode and number of links of an open file, or of the file at a path.
+/// Returns the device, inode number and link count of an open file (`Ok`) or of the file at a path (`Err`).
 fn inode(file: Result<&File, &Path>) -> io::Result<(u64, u64, u64)> {
-    // Does not request timestamps: since Linux 6.13, a sync also writes the inode of a file whose timestamps
-    // were read.
+    // Use `statx` to avoid requesting timestamps. Since Linux 6.13, reading a file's timestamps causes a
+    // later sync to write its inode too.
     #[cfg(target_os = "linux")]
     {
         use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
@@ -250,7 +256,7 @@ fn inode(file: Result<&File, &Path>) -> io::Result<(u64, u64, u64)> {
             Ok(file) => statx(file, "", AtFlags::EMPTY_PATH, wanted),
             Err(path) => statx(CWD, path, AtFlags::empty(), wanted),
         };
-        // Some containers refuse `statx`.
+        // Some containers block `statx`, in which case we fall back to `stat`.
         if !matches!(found, Err(Errno::NOSYS)) {
             let found = found?;
             let device = u64::from(found.stx_dev_major) << 32 | u64::from(found.stx_dev_minor);
@@ -283,8 +289,8 @@ impl Folder {
         Ok(file)
     }
 
-    /// Creates a file and fills it. After an error the file is removed, because its space may be what was
-    /// missing.
+    /// Creates or replaces a file, and calls `fill` to initialize it. If `fill` fails, the file is deleted so
+    /// that it doesn't waste space on a full disk.
     fn create(&self, name: &str, fill: impl FnOnce(&File) -> io::Result<()>) -> io::Result<File> {
         self.writable()?;
         self.open.lock().remove(name);
@@ -320,7 +326,7 @@ impl Disk for FolderDisk {
     }
 
     fn free_and_total_bytes(&mut self) -> Option<(u64, u64)> {
-        // Some file systems in user space report only zeros.
+        // Some user-space file systems report only zeros, which we treat as unknown.
         let volume = rustix::fs::fstatvfs(&self.folder.handle).ok().filter(|volume| volume.f_blocks > 0)?;
         let bytes = |blocks: u64| blocks.saturating_mul(volume.f_frsize);
         Some((bytes(volume.f_bavail), bytes(volume.f_blocks)))
@@ -375,8 +381,8 @@ impl Disk for FolderDisk {
     fn sync(&mut self, name: &str) -> io::Result<()> {
         let file = self.folder.file(name)?;
         file.sync_data()?;
-        // The sync succeeded, but a file that is no longer in the directory will be missing at the next
-        // start.
+        // A successful sync isn't enough. If the file is no longer in the directory, the next start won't
+        // find it.
         self.check_in_place(&file, name)
     }
 
@@ -399,7 +405,7 @@ impl Disk for FolderDisk {
     fn remove(&mut self, name: &str) -> io::Result<()> {
         self.folder.writable()?;
         self.folder.open.lock().remove(name);
-        // A restore that starts again removes the manifest.
+        // A restore that starts over deletes the manifest on purpose, so stop expecting one.
         self.folder.has_manifest.fetch_and(!names::MANIFESTS.contains(&name), Ordering::Relaxed);
         let free_bytes = self.free_and_total_bytes().map_or(0, |(free, _)| free);
         self.freeing.remove(&self.folder.path.join(name), free_bytes)
@@ -412,8 +418,9 @@ impl Disk for FolderDisk {
 
 impl Drop for Folder {
     fn drop(&mut self) {
-        // A process that another thread is starting has copies of the descriptors. Closing ours would leave
-        // the directory locked until that process runs its program.
+        // Unlock explicitly, because a child process that another thread is spawning has copies of our
+        // descriptors. If we only closed them, the directory would remain locked until that child calls
+        // `exec`.
         for file in self.lock.iter().chain([&self.handle]) {
             let _ = file.unlock();
         }

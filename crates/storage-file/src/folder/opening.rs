@@ -1,4 +1,4 @@
-//! Steps of opening a directory: creating, locking and checking it.
+//! Helpers for creating, locking and checking a data directory when it is opened.
 
 use std::fs::{DirBuilder, File, Permissions, TryLockError};
 use std::io;
@@ -9,14 +9,14 @@ use atomix_storage::StorageError;
 
 use crate::names::{self, LOCK, MANIFESTS, MARK};
 
-/// A directory that file systems create in their root.
+/// A directory that some file systems create at their root.
 pub(super) const LOST_AND_FOUND: &str = "lost+found";
 
 pub(super) fn unusable(path: &Path, what: &str, error: io::Error) -> StorageError {
     StorageError::Unusable(format!("{what} {}: {error}", path.display()))
 }
 
-/// Translates the result of an attempt to lock the directory.
+/// Converts the result of trying to lock the directory into a `StorageError`.
 pub(super) fn locked(path: &Path, lock: Result<(), TryLockError>) -> Result<(), StorageError> {
     lock.map_err(|error| match error {
         TryLockError::WouldBlock => StorageError::InUse(path.display().to_string()),
@@ -24,11 +24,11 @@ pub(super) fn locked(path: &Path, lock: Result<(), TryLockError>) -> Result<(), 
     })
 }
 
-/// Removes all permissions of other users, if the directory contains only files of a server or is the root of
-/// a file system. An operator who created it may have done so with the default permissions of a shell.
+/// Removes the directory's permissions for group and others, because an operator may have created it with a
+/// permissive default umask.
 ///
-/// If the directory contains other files, its permissions stay, because those files may be meant for other
-/// users. The server's own files are readable only by their owner in any case.
+/// Does nothing if the directory contains anything but server files and `lost+found`, because such files may
+/// be meant for other users. The server's own files are readable only by their owner in any case.
 pub(super) fn restrict_to_owner(path: &Path, handle: &File) -> io::Result<()> {
     const OTHERS: u32 = 0o077;
     let mode = handle.metadata()?.permissions().mode() & 0o7777;
@@ -42,7 +42,8 @@ pub(super) fn restrict_to_owner(path: &Path, handle: &File) -> io::Result<()> {
         }
     }
     match handle.set_permissions(Permissions::from_mode(mode & !OTHERS)) {
-        // The directory belongs to another user, who permits access, or the file system has no permissions.
+        // Accept the current permissions if the directory belongs to another user, or if the file system
+        // doesn't support permissions.
         Err(error)
             if matches!(error.kind(), io::ErrorKind::PermissionDenied | io::ErrorKind::Unsupported) =>
         {
@@ -52,8 +53,8 @@ pub(super) fn restrict_to_owner(path: &Path, handle: &File) -> io::Result<()> {
     }
 }
 
-/// Creates a directory and its parents, durably. If the directory disappeared in a power cut, the server
-/// would have lost its vote.
+/// Creates a directory and its parents, and syncs their names. If the directory vanished in a power failure,
+/// the server would lose its vote.
 pub(super) fn create(path: &Path) -> io::Result<()> {
     let missing: Vec<&Path> = path.ancestors().take_while(|folder| !folder.exists()).collect();
     DirBuilder::new().recursive(true).mode(0o700).create(path)?;
@@ -64,14 +65,15 @@ pub(super) fn create(path: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Refuses a new data directory that has a restored one inside it, in which no server has run. The operator
-/// expects that state, and the server would form an empty cluster.
+/// Rejects a new data directory if one of its subdirectories contains restored data that no server has used
+/// yet. The operator expects the server to start with that data, but it would form an empty cluster instead.
 pub(super) fn refuse_nested_restore(path: &Path) -> Result<(), StorageError> {
     let is_used = |folder: &Path| MANIFESTS.iter().any(|manifest| folder.join(manifest).exists());
     let items = |folder: &Path| std::fs::read_dir(folder).into_iter().flatten().flatten();
     let has_snapshot =
         |folder: &Path| items(folder).any(|item| item.file_name().to_str().is_some_and(names::is_snapshot));
-    // A server creates the mark with its first write to the log.
+    // A server creates the sync mark when it first writes to the log, so a freshly restored directory has
+    // none.
     let is_restored = |folder: &Path| is_used(folder) && !folder.join(MARK).exists() && has_snapshot(folder);
     if is_used(path) {
         return Ok(());

@@ -1,4 +1,4 @@
-//! Tests of the disk on a real folder.
+//! Tests of `FolderDisk` with a real directory.
 
 use super::*;
 

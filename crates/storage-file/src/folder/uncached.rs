@@ -1,8 +1,8 @@
-//! Reads a file from its device.
+//! Reads files directly from the device, bypassing the page cache.
 //!
-//! The page cache may hold a good copy of a bad sector until the machine restarts. Direct I/O passes that
-//! cache, and evicts nothing that appends or followers need. Where the system has none, the read is an
-//! ordinary one.
+//! The page cache may hold a good copy of a bad sector until the machine restarts. Direct I/O avoids that
+//! copy, and doesn't evict pages that appends or followers need. Where direct I/O isn't available, we fall
+//! back to an ordinary read.
 
 use std::fs::OpenOptions;
 use std::io;
@@ -10,11 +10,13 @@ use std::path::Path;
 
 use super::{open_when_possible, read_all_at};
 
-/// Opens the file for each read, so that the bytes are those that the next start finds under this name.
+/// Reads from the file at `path`. The file is opened on every call, so that we read the same file that a
+/// restarted server would find under this name.
 pub(super) fn read(path: &Path, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
     #[cfg(target_os = "linux")]
     match read_direct(path, offset, buffer) {
-        // The file system has no direct I/O, or needs a larger alignment.
+        // Fall back to an ordinary read if the file system doesn't support direct I/O, or needs a larger
+        // alignment.
         Err(error) if matches!(error.kind(), io::ErrorKind::InvalidInput | io::ErrorKind::Unsupported) => {}
         result => return result,
     }

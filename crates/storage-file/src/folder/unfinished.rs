@@ -1,4 +1,4 @@
-//! A data directory that a restore fills.
+//! Manages a data directory while a backup is being restored into it.
 
 use std::fs::{self, File};
 use std::io;
@@ -12,7 +12,7 @@ use super::opening::{LOST_AND_FOUND, create, unusable};
 use crate::names::{self, LOCK, UNFINISHED_RESTORE};
 use crate::{Disk, FileOptions, FileStorage};
 
-/// A directory in which file servers show earlier states of a volume.
+/// The directory in which some network file servers expose snapshots of a volume.
 const VOLUME_SNAPSHOTS: &str = ".snapshot";
 
 /// A data directory that a restore is still writing to.
@@ -26,9 +26,10 @@ const VOLUME_SNAPSHOTS: &str = ".snapshot";
 #[derive(Debug)]
 pub struct UnfinishedDirectory {
     disk: FolderDisk,
-    /// Directories that did not exist before, from the innermost one.
+    /// The directories that this restore created, innermost first.
     created: Vec<PathBuf>,
-    /// Whether an earlier restore was interrupted here. Its marker stays if this one fails too.
+    /// Whether an earlier restore into this directory was interrupted. If so, its marker is kept even if this
+    /// restore fails.
     was_interrupted: bool,
     is_finished: bool,
 }
@@ -73,11 +74,12 @@ impl UnfinishedDirectory {
         let missing = path.ancestors().take_while(|folder| !folder.exists());
         let created = missing.map(Path::to_owned).collect();
         create(path).map_err(|error| unusable(path, "can't create the data directory", error))?;
-        // The lock file gets its owner before its content. After a later change it would look like a copy.
+        // Set the lock file's owner before `FolderDisk::open` writes to it. Changing the owner later would
+        // update the file's `ctime`, which would make the directory look like a copy.
         let lock = File::options().create(true).append(true).mode(0o600).open(path.join(LOCK));
         lock.and_then(|_| give_to_owner(path, LOCK)).map_err(failed)?;
         let disk = FolderDisk::open(path)?;
-        // Another restore or a server may have used the directory before this process had the lock.
+        // Check again, because another restore or a server may have used the directory before we locked it.
         refuse_obstacle()?;
         let was_interrupted = path.join(UNFINISHED_RESTORE).exists();
         let mut directory = UnfinishedDirectory { disk, created, was_interrupted, is_finished: false };
@@ -125,7 +127,7 @@ impl UnfinishedDirectory {
         self.disk.sync_dir()
     }
 
-    /// Returns the files that a storage has written.
+    /// Returns the names of the server files in the directory, except for the lock file and the marker.
     fn written(&self) -> io::Result<Vec<String>> {
         let mut found = names_in(&self.disk.folder.path)?;
         found.retain(|name| names::is_ours(name) && name != UNFINISHED_RESTORE);
@@ -140,7 +142,8 @@ impl UnfinishedDirectory {
     }
 
     fn undo(&mut self) -> io::Result<()> {
-        // The marker is missing if the last sync failed. Without space for it, the files must still go.
+        // Recreate the marker in case `finish` failed after removing it. Ignore errors, because the files
+        // must be deleted even if there is no space for the marker.
         let _ = self.mark();
         self.clear()?;
         if self.was_interrupted {
@@ -158,7 +161,7 @@ impl UnfinishedDirectory {
 impl Drop for UnfinishedDirectory {
     fn drop(&mut self) {
         if !self.is_finished {
-            // If files remain, so does the marker.
+            // Ignoring an error is safe, because the marker is removed only after the data files.
             let _ = self.undo();
         }
     }
@@ -168,8 +171,8 @@ fn names_in(path: &Path) -> io::Result<Vec<String>> {
     fs::read_dir(path)?.map(|item| Ok(item?.file_name().to_string_lossy().into_owned())).collect()
 }
 
-/// Gives a file to the owner of its directory. After root has restored, the server's user must be able to
-/// open the files.
+/// Makes the directory's owner the owner of a file, so that the server's user can open files that root
+/// restored.
 fn give_to_owner(directory: &Path, name: &str) -> io::Result<()> {
     let owner = directory.metadata()?;
     let file = directory.join(name);
@@ -177,7 +180,8 @@ fn give_to_owner(directory: &Path, name: &str) -> io::Result<()> {
         return Ok(());
     }
     match lchown(&file, Some(owner.uid()), Some(owner.gid())) {
-        // This user is not root, and writes by the rights of a group. Or the file system has no owners.
+        // Keep the current owner if we aren't root (for example, if we have access through a group), or if
+        // the file system doesn't support owners.
         Err(error)
             if matches!(error.kind(), io::ErrorKind::PermissionDenied | io::ErrorKind::Unsupported) =>
         {

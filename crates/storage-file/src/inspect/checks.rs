@@ -1,4 +1,4 @@
-//! Checks files that recovery does not need, and describes its decisions in words.
+//! Runs the checks that recovery itself skips, and explains recovery's decisions to operators.
 
 use atomix_storage::{SEAL, StorageError};
 
@@ -9,7 +9,7 @@ use crate::manifest::Copy;
 use crate::recovery::{FOREIGN, Finding, Survey, Verdict, up_to};
 use crate::{Disk, names};
 
-/// Checks snapshots older than the newest valid one. Recovery does not verify them.
+/// Reports problems in snapshots that are older than the newest valid one, which recovery doesn't verify.
 pub(super) fn snapshots(survey: &Survey, snapshots: &[SnapshotFile]) -> Vec<Finding> {
     let newest = survey.usable_snapshot();
     let older = snapshots.iter().filter(|snapshot| snapshot.last.index < newest.index);
@@ -25,7 +25,7 @@ pub(super) fn snapshots(survey: &Survey, snapshots: &[SnapshotFile]) -> Vec<Find
     findings.collect()
 }
 
-/// Checks each slot of the mark. Recovery uses the newest valid one.
+/// Reports invalid slots in the sync mark. Recovery ignores them, and uses the newest valid slot.
 pub(super) fn mark(disk: &mut dyn Disk, survey: &Survey) -> Result<Vec<Finding>, StorageError> {
     let mut findings = Vec::new();
     if survey.listing.mark.is_none() {
@@ -48,7 +48,7 @@ pub(super) fn mark(disk: &mut dyn Disk, survey: &Survey) -> Result<Vec<Finding>,
     Ok(findings)
 }
 
-/// Reports corruption that an earlier start found and that is not repaired yet.
+/// Reports corruption that the server found at an earlier start and hasn't finished repairing.
 pub(super) fn pending_repair(survey: &Survey) -> Option<Finding> {
     let until = survey.manifest().repair_until.filter(|_| survey.verdict != Verdict::Abstain)?;
     let what = format!(
@@ -59,7 +59,7 @@ pub(super) fn pending_repair(survey: &Survey) -> Option<Finding> {
     Some(Finding { file: None, offset: None, what, follows })
 }
 
-/// Reports that the server has sealed the directory.
+/// Returns a finding if the server sealed the directory.
 pub(super) fn seal(survey: &Survey) -> Option<Finding> {
     (survey.manifest().hard_state == SEAL).then(|| Finding {
         file: None,
@@ -79,7 +79,8 @@ pub(super) fn torn(survey: &Survey) -> Option<Place> {
     if survey.verdict != Verdict::Truncate {
         return None;
     }
-    // The remains are behind the last valid batch, or in a prepared segment that has no header yet.
+    // The batch's remains are either after the last valid batch, or in a preallocated segment that has no
+    // header yet.
     let behind = survey.scanned.tail.filter(|tail| survey.ending.remains > tail.offset);
     let behind = behind.map(|tail| (tail.segment, tail.offset));
     let (segment, offset) = behind.or(survey.ending.remains_in.first().map(|segment| (*segment, 0)))?;
@@ -141,7 +142,7 @@ pub(super) fn next_start(survey: &Survey) -> String {
     does.join("; ")
 }
 
-/// Lists facts that are worth knowing but not wrong.
+/// Returns observations that are worth reporting but aren't problems.
 pub(super) fn notes(survey: &Survey, segments: &[SegmentFile]) -> Vec<String> {
     let mut notes = Vec::new();
     if let Some(torn) = torn(survey) {

@@ -55,7 +55,7 @@ use crate::{Disk, FolderDisk};
 pub struct Inspection {
     disk: Box<dyn Disk>,
     survey: Survey,
-    /// Content of each segment.
+    /// A summary of each segment's records, by segment number.
     holds: BTreeMap<u64, SegmentContents>,
 }
 
@@ -92,8 +92,8 @@ impl Inspection {
         let mut survey = Survey::without_entries(&mut *disk)?;
         let (mut holds, lowest) = records::summary(&mut *disk, &survey)?;
         if lowest.is_some_and(|lowest| lowest < survey.stable_until) {
-            // The manifest does not know this truncation, so the result depends on the entries themselves.
-            // Read them all into memory, as a starting server does.
+            // The log contains a truncation that the manifest doesn't account for, so the verdict depends on
+            // which entries the scan delivered. Repeat the survey with entries, as a starting server would.
             survey = Survey::of(&mut *disk, &mut |_, _| (), &mut |_| ())?;
             (holds, _) = records::summary(&mut *disk, &survey)?;
         }

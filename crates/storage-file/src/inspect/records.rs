@@ -102,18 +102,18 @@ impl fmt::Display for RecordState {
     }
 }
 
-/// Content of a segment.
+/// A summary of the records in one segment.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct SegmentContents {
     /// Offset at which the last record ends.
     pub(super) end: u64,
-    /// First and last batch.
+    /// The lowest and highest batch numbers.
     pub(super) batches: Option<(u64, u64)>,
     /// First and last entry, in the order of their offsets.
     pub(super) entries: Option<(EntryId, EntryId)>,
 }
 
-/// Returns the content of each segment, and the lowest index that a truncation in the log keeps.
+/// Returns a summary of each segment, and the lowest index to which any truncation in the log cuts it back.
 pub(super) fn summary(
     disk: &mut dyn Disk,
     survey: &Survey,
@@ -145,7 +145,7 @@ pub(super) fn summary(
     Ok((all, lowest))
 }
 
-/// Passes every record to `each`, by segment and offset.
+/// Passes every record to `each`, in order of segment number and offset.
 pub(super) fn walk(
     disk: &mut dyn Disk,
     survey: &Survey,
@@ -155,7 +155,7 @@ pub(super) fn walk(
     survey.segments.iter().try_for_each(|segment| walk_segment(disk, survey, &served, segment, each))
 }
 
-/// Returns the part of the log that a server serves when it starts here.
+/// Returns a catalog of the entries that a server would use if it started in this directory.
 pub(super) fn served(survey: &Survey) -> Catalog {
     if !is_used(survey) || survey.is_conflicting() {
         Catalog::after(survey.usable_snapshot())
@@ -164,7 +164,7 @@ pub(super) fn served(survey: &Survey) -> Catalog {
     }
 }
 
-/// Whether a server that starts here continues the existing log.
+/// Returns whether a server that started in this directory would continue the existing log.
 fn is_used(survey: &Survey) -> bool {
     let starts = matches!(survey.verdict, Verdict::Serve | Verdict::Truncate | Verdict::Abstain);
     starts && !survey.restarts()
@@ -242,8 +242,8 @@ fn kind(header: &RecordHeader) -> RecordKind {
 
 fn state(survey: &Survey, served: &Catalog, header: &RecordHeader, at: u64, limit: u64) -> RecordState {
     if at < limit {
-        // An entry may have been written, truncated and written again. Only its last record is at the
-        // position in the catalog.
+        // The same entry may have been written, truncated and written again. The catalog points to the run
+        // that contains its last record, so any record before that position was replaced.
         let there = served.locate(header.id.index);
         let holds = served.id_at(header.id.index) == Some(header.id)
             && there.is_some_and(|there| there.segment == header.segment && there.offset <= at);

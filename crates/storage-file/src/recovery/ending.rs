@@ -1,4 +1,7 @@
-//! Examines what is behind the last valid batch, and what is known to have been there.
+//! Examines what follows the log's last valid batch, and looks for evidence that more of the log was synced.
+//!
+//! The *invalid batch* is the one that would come next. Any of its records that reached the disk are its
+//! *remains*.
 
 use std::ops::ControlFlow;
 
@@ -14,29 +17,28 @@ use crate::manifest::Manifest;
 use crate::names;
 use crate::window::{Read, Window};
 
-/// How the log ends.
+/// What recovery found after the log's last valid batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LogEnd {
     pub(crate) evidence: Evidence,
     pub(crate) behind: Behind,
-    /// End of the invalid batch's remains in the last segment of the log.
+    /// The offset at which the invalid batch's remains end in the log's last segment.
     pub(crate) remains: u64,
-    /// Highest index that is known to have been in the log.
+    /// The highest index that the log is known to have contained, or `REACH_UNKNOWN` if the newest segment is
+    /// lost.
     pub(crate) reach: Index,
     /// Highest batch number found anywhere.
     pub(crate) batches: u64,
-    /// Later segments without a valid header. The log does not reach them.
+    /// The segments after the end of the log that have no valid header.
     pub(crate) headerless: Vec<u64>,
     /// Later segments that contain records of the invalid batch.
     pub(crate) remains_in: Vec<u64>,
-    /// Which batch is invalid, and why it is not torn. Empty if the log ends cleanly or with a torn batch.
+    /// Tells an operator which batch is invalid, and why it can't just be torn. Empty if the log ends cleanly
+    /// or with a torn batch.
     pub(crate) explanation: String,
 }
 
-/// Searches behind the valid batches for evidence that a sync followed (D3).
-///
-/// # Errors
-/// If the files can't be read.
+/// Looks for evidence that the log was synced beyond its last valid batch (D3).
 pub(crate) fn ending(
     segments: &[Segment],
     log_segments: &[Segment],
@@ -101,8 +103,8 @@ pub(crate) fn ending(
         evidence,
         behind,
         remains: search.remains,
-        // The reach of a lost segment is unknown, because its mark was never synced. Then the log must become
-        // as long as its leader's.
+        // We can't tell where a lost segment ended, because the sync mark is written without a sync and may
+        // be out of date. The log must then catch up with the leader's whole log.
         reach: if lost { REACH_UNKNOWN } else { search.reach.max(marked_index).max(manifest.segment_base) },
         batches: search.batches.max(marked_batch).max(failing - 1),
         headerless,
@@ -111,18 +113,18 @@ pub(crate) fn ending(
     })
 }
 
-/// Searches for records outside the log.
+/// Collects what the records after the log's last valid batch reveal.
 struct Search {
     /// Number of the last segment of the log.
     tail: u64,
     failing: u64,
-    /// End of the last valid batch in that segment.
+    /// The offset at which the last valid batch ends in the `tail` segment.
     at: u64,
     /// Segment, offset and batch number of a record that belongs to a later batch than the invalid one.
     later: Option<(u64, u64, u64)>,
-    /// End of the invalid batch's remains in the last segment of the log.
+    /// The offset at which the invalid batch's remains end in the `tail` segment.
     remains: u64,
-    /// Other segments with remains of that batch.
+    /// The other segments that contain remains of the invalid batch.
     remains_in: Vec<u64>,
     reach: Index,
     batches: u64,
@@ -145,7 +147,7 @@ impl Search {
         }
     }
 
-    /// Searches a file from an offset on.
+    /// Searches one segment for records, starting at `from`.
     fn file(&mut self, window: &mut Window<'_, '_>, from: u64, seed: u32) -> Result<(), StorageError> {
         let segment = window.segment;
         window.search(from, seed, &mut |at, header| {
@@ -158,7 +160,7 @@ impl Search {
         self.reach = self.reach.max(header.id.index);
         self.batches = self.batches.max(header.batch);
         if header.batch > self.failing {
-            // A later batch is written only after the sync of the invalid one, which thus was not torn.
+            // A batch is written only after the previous one was synced, so the invalid batch can't be torn.
             self.later.get_or_insert((segment, at, header.batch));
         }
         if header.batch == self.failing && segment == self.tail {

@@ -1,4 +1,4 @@
-//! Describes corruption in words for operators.
+//! Produces the descriptions of corruption that operators see.
 
 use std::fmt;
 
@@ -66,7 +66,7 @@ impl fmt::Display for Finding {
     }
 }
 
-/// Finds corruption outside the log.
+/// Reports corrupt or missing manifest copies and snapshots.
 pub(super) fn of_files(copies: &Copies, listing: &Listing, snapshots: &Snapshots) -> Vec<Finding> {
     let mut findings = Vec::new();
     let other = "the other copy is whole, and replaces it at the next start";
@@ -91,13 +91,13 @@ pub(super) fn of_files(copies: &Copies, listing: &Listing, snapshots: &Snapshots
     findings
 }
 
-/// Describes a segment that has lost its header.
+/// Describes a segment that lost its header.
 pub(super) fn of_headerless(segment: u64) -> Finding {
     Finding::of(names::segment(segment), "has lost its header", "its content is no longer part of the log")
 }
 
-/// Returns the numbers of segments that have lost their headers. A segment that was prepared for later
-/// batches never had one. Its number is greater.
+/// Returns the numbers of the segments that lost their headers. Segments numbered above the newest one that
+/// was started are excluded, because they were only preallocated and never had a header.
 pub(super) fn headerless<'a>(
     segments: &'a [Segment],
     log_segments: &[Segment],
@@ -124,7 +124,7 @@ pub(super) fn foreign_files(survey: &Survey) -> impl Iterator<Item = String> + u
     manifests.chain(segments).chain(survey.snapshots.foreign.map(names::snapshot))
 }
 
-/// Describes why the server has no vote or refuses to start.
+/// Describes why the server must withhold its vote or can't start, if that is the verdict.
 pub(super) fn of_log(survey: &Survey) -> Vec<Finding> {
     match survey.verdict {
         Verdict::Fresh | Verdict::Serve | Verdict::Truncate => Vec::new(),
@@ -140,7 +140,7 @@ pub(super) fn of_log(survey: &Survey) -> Vec<Finding> {
     }
 }
 
-/// Returns which part of the log a leader must send again before the server may vote.
+/// Describes the part of the log that a leader must resend before the server may vote.
 pub(crate) fn up_to(until: Index) -> String {
     if until == REACH_UNKNOWN { "the whole log".into() } else { format!("all entries up to index {until}") }
 }
@@ -177,8 +177,7 @@ fn of_missing(survey: &Survey) -> Vec<Finding> {
         ),
     };
     let file = scanned.tail.map(|tail| {
-        // Names the segment where the log starts if entries before it are missing. Otherwise names the one
-        // where it ends.
+        // For a gap, point to the log's first segment. Otherwise, point to the segment in which the log ends.
         let begin = survey.log_segments.first().filter(|_| survey.facts.fit == Fit::Gap);
         names::segment(begin.map_or(tail.segment, |segment| segment.number))
     });

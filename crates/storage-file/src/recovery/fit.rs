@@ -1,16 +1,17 @@
-//! Decides whether log and snapshots fit together.
+//! Checks whether the log is consistent with the snapshots.
 
 use atomix_protocol::EntryId;
 
 use super::verdict::Fit;
 use crate::catalog::Catalog;
 
-/// Compares the log with two snapshots. `usable` is the newest one that verifies. `newest` is the newest one
-/// that is known to have existed.
+/// Compares the log with the newest valid snapshot (`usable`), and with the newest snapshot that is known to
+/// have existed (`newest`).
 pub(crate) fn fit(catalog: &Catalog, usable: Option<EntryId>, newest: Option<EntryId>) -> Fit {
     let start = usable.unwrap_or(EntryId::ZERO);
     let holds = |id: EntryId| catalog.id_at(id.index) == Some(id);
-    // A newer snapshot does not verify, and the log can't stand in for it.
+    // Check whether a newer snapshot is corrupt or missing, and the log doesn't contain its last entry
+    // either.
     let lacks_newest = newest.is_some_and(|newest| newest.index > start.index && !holds(newest));
     if lacks_newest {
         if holds(start) { Fit::Short } else { Fit::Gap }

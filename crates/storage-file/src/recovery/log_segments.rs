@@ -1,21 +1,22 @@
 //! Finds the segments that form the log.
 //!
-//! Each segment names the previous one, so the log is found from its newest segment backwards. Other segments
-//! were corrupted, and a newer segment has taken their place.
+//! Each segment's header identifies the previous segment, so we follow these links backward from the newest
+//! one. Any segment that the links skip was abandoned because of corruption, and a newer segment took its
+//! place.
 
 use atomix_storage::StorageError;
 
 use crate::format::{Decoded, SegmentHeader};
 use crate::window::{Read, Window};
 
-/// The file of a segment.
+/// A segment file that recovery found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Segment {
-    /// Number in the name of the file.
+    /// The number in the file's name.
     pub(crate) number: u64,
     pub(crate) length: u64,
-    /// Decoded header. A header with another segment number is invalid: the file was reused without a new
-    /// header, or a write went to the wrong place.
+    /// The decoded header. A header with a different segment number counts as invalid, because it means that
+    /// the file was reused and has no new header yet, or that a write was misdirected.
     pub(crate) head: Decoded<SegmentHeader>,
 }
 
@@ -28,10 +29,7 @@ impl Segment {
     }
 }
 
-/// Reads the headers of all segments. `files` contains numbers and lengths, ascending.
-///
-/// # Errors
-/// If a file can't be read.
+/// Reads every segment's header. `files` contains the segments' numbers and lengths, in ascending order.
 pub(crate) fn heads(files: &[(u64, u64)], read: &mut Read<'_>) -> Result<Vec<Segment>, StorageError> {
     let mut segments = Vec::with_capacity(files.len());
     for (number, length) in files {
@@ -45,13 +43,13 @@ pub(crate) fn heads(files: &[(u64, u64)], read: &mut Read<'_>) -> Result<Vec<Seg
     Ok(segments)
 }
 
-/// Returns the segments that form the log, ascending. The scan checks whether their
-/// batches really continue each other.
+/// Returns the segments that form the log, in ascending order. The scan checks later whether each one really
+/// continues from the one before.
 pub(crate) fn log_segments(segments: &[Segment]) -> Vec<Segment> {
     let mut log_segments = Vec::new();
     let mut limit = u64::MAX;
-    // If the previous segment is missing or has lost its header, take the nearest earlier one. The gap then
-    // shows that something is missing.
+    // If the previous segment is missing or lost its header, continue with the nearest earlier one. The scan
+    // will then detect the gap.
     for segment in segments.iter().rev() {
         if segment.number > limit {
             continue;

@@ -1,26 +1,27 @@
-//! Decides what the files of a data directory mean after a crash or corruption. It only reads them.
+//! Determines the state of a data directory at startup, including after a crash or corruption. This module
+//! only reads files.
 //!
-//! A batch is accepted as a whole or not at all. A batch without its trailer was never acknowledged, so none
-//! of its entries is returned.
+//! A batch is accepted either completely or not at all. A batch that was interrupted before its trailer was
+//! never acknowledged, so none of its entries is recovered.
 //!
-//! A batch is written only after the sync of the previous one. So a crash can leave at most the last batch
-//! incomplete. An invalid batch is **torn** if nothing shows that it was ever synced. It is **corrupt** if
-//! something does: the mark, the manifest, or any record of a later batch.
+//! Each batch is written only after the previous one was synced, so a crash can leave only the last batch
+//! incomplete. An invalid batch is **corrupt** if the sync mark, the manifest or a record from a later batch
+//! shows that it was synced. Without such evidence, it is **torn**.
 //!
-//! - A torn batch is removed.
-//! - A corrupt batch stays on the disk, but its entries are not returned. The log continues in a new segment
-//!   behind the last valid batch. The server does not vote until a leader has sent again all entries that may
-//!   have been there.
+//! - A torn batch is erased.
+//! - A corrupt batch remains on disk, but its entries aren't recovered. The log continues from the last valid
+//!   batch in a new segment. The server doesn't vote until a leader has resent all of the entries that may
+//!   have been lost.
 //!
-//! | module | question |
+//! | Module | Purpose |
 //! |---|---|
-//! | `log_segments` | Which segments form the log, and in which order? |
-//! | `scan` | How far do valid batches reach? |
-//! | `ending` | What is behind them, and what is known to have been there? |
-//! | `fit` | Do log and snapshots fit together? |
-//! | `verdict` | What follows from these facts? The decision table. |
-//! | `survey` | Collects all facts. |
-//! | `finding` | What is wrong, in words? |
+//! | `log_segments` | Finds the segments that form the log |
+//! | `scan` | Reads batches until it reaches an invalid one |
+//! | `ending` | Examines what follows the last valid batch |
+//! | `fit` | Checks whether the log is consistent with the snapshots |
+//! | `verdict` | Applies the decision table to these facts |
+//! | `survey` | Runs all of these steps and collects their results |
+//! | `finding` | Describes problems for operators |
 
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 

@@ -1,4 +1,5 @@
-//! Finds out how far valid batches reach.
+//! Reads the log's batches in order, up to the first invalid one. The scan builds the catalog, and delivers
+//! the entries that follow the snapshot to the caller.
 
 use std::ops::Range;
 
@@ -11,16 +12,16 @@ use crate::catalog::Catalog;
 use crate::format::{HEADER, Kind, RecordHeader, SegmentHeader, first_seed};
 use crate::window::{Read, Window};
 
-/// Position of the next batch.
+/// The position at which the next batch starts, and the values that its records must contain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Tail {
     pub(crate) segment: u64,
-    /// Key of the CRCs in the segment.
+    /// The initial value of the CRCs in the segment's record headers.
     pub(crate) seed: u32,
-    /// End of the usable part of the segment.
+    /// The offset at which the usable part of the segment ends.
     pub(crate) length: u64,
     pub(crate) offset: u64,
-    /// CRC of the last record's header, or the seed.
+    /// The CRC of the last record's header, or the seed if the segment has no records yet.
     pub(crate) chain: u32,
     pub(crate) next_batch: u64,
 }
@@ -39,39 +40,42 @@ impl Tail {
     }
 }
 
-/// All valid batches from the start of the log.
+/// The result of scanning the log's valid batches.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Scan {
     pub(crate) catalog: Catalog,
-    /// Position behind the last batch; `None` without a segment.
+    /// The position after the last valid batch, or `None` if the log has no segments.
     pub(crate) tail: Option<Tail>,
-    /// Number of segments that contain these batches.
+    /// How many of the log's segments the scan reached.
     pub(crate) reached: usize,
-    /// Last entry that was returned.
+    /// The index of the last entry that was delivered to the sink.
     returned: Index,
-    /// Entries that are not returned yet, because a later truncation may remove them.
+    /// Entries that were held back from the sink, because a later truncation could have removed them.
     pub(crate) kept: Vec<Entry>,
-    /// Bytes of the last batch in the last segment. If there is none, the bytes of that segment's header.
+    /// The byte range of the last batch in the last segment, including the segment's header if that batch is
+    /// the first. If the segment has no batch, the range covers only the header.
     pub(crate) last: Range<u64>,
 }
 
-/// Which entries the caller needs.
+/// Receives the recovered entries, and specifies which ones the caller needs.
 pub(crate) struct EntrySink<'a> {
-    /// Snapshot after which the entries are needed.
+    /// The snapshot's last entry. Only the entries after it are delivered.
     pub(crate) start: EntryId,
-    /// Newest segment that starts at or before the snapshot. It replaced the entries after the snapshot in
-    /// older segments.
+    /// The newest segment whose base is at or before `start`. Older segments deliver no entries, because any
+    /// that they have after `start` were truncated before this segment was started.
     pub(crate) first: u64,
-    /// No truncation removes entries up to this index.
+    /// No truncation removes entries up to this index, so they can be delivered immediately.
     pub(crate) stable_until: Index,
     pub(crate) entry: &'a mut dyn FnMut(Entry),
 }
 
-/// Reads the segments in order, as long as each batch continues the previous one. Returns entries after the
-/// snapshot, or keeps them if a truncation may remove them.
+/// Reads the segments in order, for as long as each batch is valid and continues the previous one.
+///
+/// Entries after the snapshot are delivered to `wanted`, except that those that a truncation could still
+/// remove are collected in `Scan::kept`.
 ///
 /// # Errors
-/// If the files can't be read, or this version does not know the kind of an entry.
+/// Returns an error if a file can't be read, or if an entry has a type that this version doesn't know.
 pub(crate) fn scan(
     log_segments: &[Segment],
     wanted: &mut EntrySink<'_>,
@@ -84,7 +88,8 @@ pub(crate) fn scan(
         if !scanned.enter(header, segment.length) {
             break;
         }
-        // Bytes behind that offset left the log when the next segment started.
+        // The next segment's header says where the log ends in this one. Any later bytes aren't part of the
+        // log.
         let next = log_segments.get(place + 1).and_then(Segment::header);
         let until = next.filter(|next| next.follows == segment.number).map_or(u64::MAX, |next| next.at);
         let mut window = Window::new(read, segment.number, segment.length);
@@ -96,8 +101,8 @@ pub(crate) fn scan(
 }
 
 impl Scan {
-    /// Continues in the next segment, if its header fits the last batch. The header was written after the
-    /// sync of that batch.
+    /// Moves on to the next segment if its header continues from the last valid batch, and returns whether it
+    /// did. The header was written only after the preceding batch was synced, so a mismatch means corruption.
     fn enter(&mut self, header: &SegmentHeader, length: u64) -> bool {
         match &self.tail {
             None => self.catalog = Catalog::after(header.base),
@@ -115,8 +120,8 @@ impl Scan {
         true
     }
 
-    /// Reads one batch. Returns false if there is no valid batch that continues the log. `records` is a
-    /// buffer to reuse.
+    /// Reads the next batch, using `records` as a scratch buffer. Returns `false` if the batch is invalid or
+    /// doesn't continue the log.
     fn batch(
         &mut self,
         wanted: &mut EntrySink<'_>,
@@ -153,7 +158,8 @@ impl Scan {
                         format!("log entry {} has a type that this version doesn't support", header.id);
                     return Err(StorageError::OtherVersion(text));
                 }
-                // The truncation would remove entries that the manifest guarantees, so it is invalid.
+                // This truncation would remove entries that were already delivered. The manifest says that no
+                // such truncation exists, so treat the batch as invalid.
                 Kind::TruncateAfter if header.id.index < self.returned => return Ok(false),
                 Kind::Entry | Kind::TruncateAfter => last = header.id,
             }
@@ -161,7 +167,7 @@ impl Scan {
             let payload = if kept { window.payload(at, header.length)? } else { Bytes::new() };
             records.push((at, header, payload));
         }
-        // A batch counts as a whole, so its records take effect only after its trailer.
+        // A batch is all or nothing, so apply its records only now that its trailer is verified.
         for (at, header, payload) in records.drain(..) {
             if header.kind == Kind::TruncateAfter {
                 self.truncate(header.id);
@@ -182,8 +188,8 @@ impl Scan {
         Ok(true)
     }
 
-    /// Returns the key of the CRCs in a segment behind the last valid batch. For a segment without a valid
-    /// header, this is the key that it must have had.
+    /// Returns the checksum seed for searching a segment for records. If the segment has no valid header,
+    /// assumes that it directly followed the last valid batch.
     pub(crate) fn seed(&self, segment: &Segment, identity: Option<Identity>) -> u32 {
         match (segment.header(), self.tail) {
             (Some(header), _) => header.seed,
@@ -196,8 +202,8 @@ impl Scan {
         self.catalog.id_at(id.index) == Some(id)
     }
 
-    /// Returns an entry, or keeps it for later. Skips an entry with a gap before it, because then the log
-    /// does not fit the snapshot.
+    /// Delivers an entry to the sink, or holds it back in `kept`. Skips an entry that would leave a gap,
+    /// which happens if the log doesn't continue from the snapshot.
     fn take(&mut self, entry: Entry, wanted: &mut EntrySink<'_>) {
         if self.tail.is_some_and(|tail| tail.segment < wanted.first) {
             return;

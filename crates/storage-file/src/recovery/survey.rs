@@ -1,4 +1,4 @@
-//! Collects all facts about a data directory. It only reads.
+//! Reads a data directory without changing it, and collects everything that recovery needs to know.
 
 use atomix_protocol::{Entry, EntryId, Index, Term};
 use atomix_storage::StorageError;
@@ -18,10 +18,10 @@ use crate::snapshot::Snapshots;
 use crate::verifying::Consumer;
 use crate::window::Read;
 
-/// An id behind every possible entry.
+/// An ID that is higher than that of any real entry.
 const MAX_ENTRY_ID: EntryId = EntryId::new(Term(u64::MAX - 1), Index(u64::MAX - 1));
 
-/// The content of a data directory, and the decision that follows from it.
+/// The contents of a data directory, and the verdict on how a server should start from it.
 pub(crate) struct Survey {
     pub(crate) listing: Listing,
     pub(crate) copies: Copies,
@@ -36,20 +36,24 @@ pub(crate) struct Survey {
     /// Name of the matching row in the decision table.
     pub(crate) row: &'static str,
     pub(crate) verdict: Verdict,
-    /// No truncation in the log removes entries up to this index, according to the manifest.
+    /// According to the manifest, no truncation in the log removes entries up to this index. Zero if all
+    /// entries must be held back until the scan is complete.
     pub(crate) stable_until: Index,
-    /// What is corrupt, where, and what follows from it.
+    /// The problems that were found, with their locations and consequences.
     pub(crate) findings: Vec<Finding>,
-    /// Number of findings that do not influence the decision. They come first.
+    /// How many of the `findings` don't affect the verdict. These come first in the list.
     pub(crate) advisory_findings: usize,
 }
 
 impl Survey {
-    /// Reads a directory. Passes entries after the snapshot to `entry`. The entries in [`Scan::kept`]
-    /// follow them if the log fits the snapshot.
+    /// Surveys a directory, and passes the entries that follow the snapshot to `entry`.
+    ///
+    /// Some entries may be held back in [`Scan::kept`]. The caller should deliver those next if the log
+    /// continues from the snapshot.
     ///
     /// # Errors
-    /// If the device refused, a file looks like a server's file but is not one, or the files are of two clusters.
+    /// Returns an error if a file can't be read, if an unknown file is named like a server's file, or if the
+    /// files come from two clusters.
     pub(crate) fn of(
         disk: &mut dyn Disk,
         snapshot: &mut Consumer<'_>,
@@ -58,11 +62,10 @@ impl Survey {
         Survey::read(disk, snapshot, Some(entry))
     }
 
-    /// Like [`Survey::of`], but without entries, so that memory use does not grow with the log. The result is
-    /// the same, unless a truncation in the log removes entries up to [`Survey::stable_until`].
+    /// Like [`Survey::of`], but doesn't collect entries, so that their payloads don't accumulate in memory.
     ///
-    /// # Errors
-    /// Those of [`Survey::of`].
+    /// The result is the same, unless a truncation in the log removes entries at or before
+    /// [`Survey::stable_until`].
     pub(crate) fn without_entries(disk: &mut dyn Disk) -> Result<Survey, StorageError> {
         Survey::read(disk, &mut |_, _| (), None)
     }
@@ -89,8 +92,9 @@ impl Survey {
         findings.extend(finding::headerless(&segments, &log_segments, &manifest).map(finding::of_headerless));
         let newest = newest_of(&snapshots, &manifest);
         let format = format_of(&copies, &segments, &snapshots);
-        // Entries whose fate is uncertain are kept until the whole log is read. While the server has no vote
-        // because of corruption, its snapshot may be older than the one after which the log was restarted.
+        // Deliver entries during the scan only if nothing found so far could invalidate them. Otherwise, hold
+        // them back until the whole log is read. That includes the case of an unfinished log repair, in which
+        // the snapshot may be older than the one from which the log was restarted.
         let certain = usable == newest
             && format == Format::Ours
             && copies.newest().is_some()
@@ -104,7 +108,7 @@ impl Survey {
         let first = log_segments.iter().rev().find(begins).map_or(0, |segment| segment.number);
         let mut wanted = match entry {
             Some(entry) => EntrySink { start, first, stable_until, entry },
-            // No entry is behind `MAX_ENTRY_ID`, so none is returned or kept.
+            // No entry comes after `MAX_ENTRY_ID`, so none is delivered or held back.
             None => EntrySink { start: MAX_ENTRY_ID, first, stable_until, entry: &mut none },
         };
         let scanned = scan_needed(&mut log_segments, start, &mut wanted, &mut findings, &mut read)?;
@@ -112,7 +116,8 @@ impl Survey {
         let facts = Facts {
             format,
             manifest: state_of(&copies),
-            // A segment without a valid header may have been prepared for a log that never started.
+            // Don't count a segment without a valid header, which may have been preallocated for a log that
+            // was never started.
             files: segments.iter().any(|segment| segment.header().is_some())
                 || !listing.snapshots.is_empty()
                 || mark.is_some(),
@@ -151,35 +156,36 @@ impl Survey {
         newest_of(&self.snapshots, &self.manifest())
     }
 
-    /// Returns the newest snapshot that verifies.
+    /// Returns the last entry of the newest valid snapshot, or `EntryId::ZERO` if there is none.
     pub(crate) fn usable_snapshot(&self) -> EntryId {
         self.snapshots.usable().unwrap_or(EntryId::ZERO)
     }
 
-    /// Whether the log is corrupt. Then the segment at its end gets no more batches, and no later segment
-    /// number is used again.
+    /// Returns whether the server will start with a corrupt log. If so, it writes nothing more to the log's
+    /// last segment, and doesn't reuse the numbers of any later segments.
     pub(crate) fn is_log_corrupt(&self) -> bool {
         self.verdict == Verdict::Abstain && self.facts.is_log_corrupt()
     }
 
-    /// Whether the log restarts after the snapshot, because entries between them are missing.
+    /// Returns whether a new log must be started after the snapshot, because entries are missing between the
+    /// snapshot and the existing log.
     pub(crate) fn restarts(&self) -> bool {
         self.is_log_corrupt() && self.facts.fit == Fit::Gap
     }
 
-    /// Whether the log is emptied because it conflicts with a snapshot that a leader sent. It then continues
-    /// after the snapshot.
+    /// Returns whether the log must be emptied because it conflicts with a snapshot that a leader sent. The
+    /// log then continues after the snapshot.
     pub(crate) fn is_conflicting(&self) -> bool {
         self.facts.fit == Fit::Conflicting && self.verdict != Verdict::Fresh
     }
 
-    /// Returns the numbers of the segments that have lost their headers.
+    /// Returns the numbers of the segments that lost their headers.
     pub(crate) fn headerless(&self) -> impl Iterator<Item = u64> + '_ {
         finding::headerless(&self.segments, &self.log_segments, &self.manifest())
     }
 
-    /// Returns the index that the log must reach before the server may vote: the highest one that may have
-    /// been acknowledged, or an earlier value if that is higher.
+    /// Returns the index that the log must reach before the server may vote. This is the highest index that
+    /// the server may have acknowledged, or the one from an unfinished earlier repair if that is higher.
     pub(crate) fn repair_until(&self) -> Option<Index> {
         let missing = (self.verdict == Verdict::Abstain).then(|| {
             let snapshot = self.newest_snapshot().map_or(Index::ZERO, |last| last.index);
@@ -188,8 +194,8 @@ impl Survey {
         self.manifest().repair_until.into_iter().chain(missing).max()
     }
 
-    /// Returns what is corrupt, for the status of a starting server. The status itself reports the progress
-    /// of repairs.
+    /// Returns descriptions of the corruption for the server's status. Findings that affect the verdict omit
+    /// their consequences, because the status reports the repair's progress separately.
     pub(crate) fn corruption(&self) -> Vec<String> {
         let (harmless, log) = self.findings.split_at(self.advisory_findings);
         harmless.iter().map(ToString::to_string).chain(log.iter().map(Finding::found)).collect()
@@ -205,8 +211,8 @@ impl Survey {
     }
 }
 
-/// Refuses the snapshot of another cluster, which remains if one directory is copied over another. Recovery would
-/// take it for a leader's, and empty the log.
+/// Rejects a snapshot from another cluster, which can be left behind when one directory is copied over
+/// another. Recovery would otherwise assume that a leader sent the snapshot, and empty the log.
 fn refuse_mixture(manifest: &Manifest, snapshots: &Snapshots) -> Result<(), StorageError> {
     match (&manifest.configuration, &snapshots.newest) {
         (Some(ours), Some(snapshot)) if ours.cluster != snapshot.configuration.cluster => {
@@ -246,8 +252,8 @@ fn foreign(survey: &Survey) -> String {
     format!("{name} {}", finding::FOREIGN)
 }
 
-/// Scans the log from the first valid segment that the snapshot needs. Removes earlier segments from
-/// `log_segments`.
+/// Scans the log, skipping any corruption that the snapshot ending at `start` makes irrelevant. The skipped
+/// segments are removed from `log_segments`.
 fn scan_needed(
     log_segments: &mut Vec<Segment>,
     start: EntryId,
@@ -257,8 +263,8 @@ fn scan_needed(
 ) -> Result<Scan, StorageError> {
     loop {
         let scanned = scan(log_segments, wanted, read)?;
-        // Behind the corruption, a later segment may continue from an entry that the snapshot covers. The newest
-        // such segment has everything after the snapshot, because it replaced the segments before it.
+        // If the scan stopped early, look for a later segment whose base the snapshot covers. All entries
+        // after the snapshot are in the newest such segment or its successors, so we can rescan from there.
         let covers = |segment: &Segment| {
             let base = segment.header().map(|header| header.base.index);
             start.index > Index::ZERO && base.is_some_and(|base| base <= start.index)

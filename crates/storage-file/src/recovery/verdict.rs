@@ -1,7 +1,8 @@
-//! The decision table of recovery. `docs/internals/storage-format.md` describes it in words.
+//! Recovery's decision table, which is explained in `docs/internals/storage-format.md`.
 //!
-//! The compiler checks that every combination of facts has a row. Files that only matter before the newest
-//! valid snapshot are not considered. Whatever their state, nothing is lost.
+//! The table is an exhaustive `match`, so the compiler checks that every combination of facts has a row.
+//! Corruption in files that only hold data from before the newest valid snapshot isn't among the facts,
+//! because nothing is lost in that case.
 
 use std::fmt;
 
@@ -16,25 +17,27 @@ pub(crate) enum Format {
 /// State of the manifest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ManifestState {
-    /// No copy was ever complete. None exists, or only the first, which a crash may have left unfinished.
+    /// No copy was ever complete. Either there is none, or there is only a first copy that a crash may have
+    /// left unfinished.
     NeverComplete,
     /// At least one copy is valid.
     Whole,
-    /// A copy was complete once, because the second one exists. But neither is valid now.
+    /// Neither copy is valid, but one was complete in the past. We know this because the second copy exists,
+    /// or because the first has a generation above 1.
     Lost,
 }
 
-/// Evidence of data behind the last valid batch.
+/// Evidence from outside the log that it continued after its last valid batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Evidence {
     Nothing,
-    /// The mark shows that the invalid batch was synced.
+    /// The sync mark shows that the invalid batch was synced.
     Batch,
-    /// The manifest names a segment that is missing, or that has lost its header.
+    /// The manifest refers to a segment that is missing or lost its header.
     Segment,
 }
 
-/// Data behind the last valid batch.
+/// What the segments contain after the last valid batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Behind {
     Nothing,
@@ -44,19 +47,20 @@ pub(crate) enum Behind {
     Later,
 }
 
-/// Whether log and snapshots fit together.
+/// How the log relates to the snapshots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fit {
-    /// The log contains the last entry of the newest valid snapshot, or starts right after it. The same is
-    /// true for a newer, corrupt snapshot.
+    /// The log contains the last entry of the newest valid snapshot, or starts immediately after it. If a
+    /// newer snapshot is corrupt or missing, the log contains its last entry too.
     Joined,
-    /// The log conflicts with the snapshot or ends before it. A crash came between publishing a snapshot of
-    /// the leader and truncating the log. The log is emptied, and continues after the snapshot.
+    /// The log conflicts with the snapshot or ends before it, because the server crashed between publishing a
+    /// leader's snapshot and truncating the log. The log is emptied, and continues after the snapshot.
     Conflicting,
-    /// The log fits the newest valid snapshot. But it does not reach the last entry of a newer snapshot that
-    /// was corrupted or lost.
+    /// The log continues from the newest valid snapshot, but doesn't contain the last entry of a newer
+    /// snapshot that is corrupt or missing.
     Short,
-    /// Entries between snapshot and log are missing. A snapshot or the start of the log was corrupted or lost.
+    /// Entries are missing after the newest valid snapshot, because a newer snapshot or the start of the log
+    /// is corrupt or missing.
     Gap,
 }
 
@@ -107,7 +111,7 @@ impl fmt::Display for Verdict {
 }
 
 impl Facts {
-    /// Returns name and verdict of the first row that matches.
+    /// Returns the name and verdict of the first row that matches these facts.
     pub(crate) fn decide(&self) -> (&'static str, Verdict) {
         match *self {
             Facts { format: Format::Foreign, .. } => ("another format", Verdict::Foreign),
@@ -131,7 +135,7 @@ impl Facts {
         }
     }
 
-    /// Whether the log itself is corrupt. Then nothing is written or erased at its end.
+    /// Returns whether the log itself is corrupt, in which case its last segment must be left unchanged.
     pub(crate) fn is_log_corrupt(&self) -> bool {
         self.evidence != Evidence::Nothing || self.behind == Behind::Later || self.fit == Fit::Gap
     }

@@ -1,11 +1,12 @@
-//! Creates files of zeros, so that no write of the log waits for them.
+//! Creates zero-filled files, in the background where possible so that log writes don't have to wait.
 //!
-//! A sync is fastest in a file whose blocks were written before. So a thread writes the zeros of the next segment
-//! in advance. It reserves the whole length first. If the log needs the file before the thread has finished, the
-//! thread stops, and the log takes the file as it is. Syncs in the rest of that file are only somewhat slower.
+//! Syncs are fastest in blocks that were written before, so a background thread fills the next segment with
+//! zeros in advance. The thread first allocates the whole file. If the log needs the file before it is
+//! filled, the thread stops and the log uses the file as it is. Syncs in the unfilled part are only somewhat
+//! slower.
 //!
-//! The thread writes slowly, because the syncs of the log queue behind its zeros at the device. So a busy log
-//! takes most of each file without zeros, and loses little by that: many entries share each of its syncs.
+//! The thread writes slowly, because log syncs queue behind its writes at the device. A busy log therefore
+//! gets segments that are mostly unfilled. That costs little, because each of its syncs covers many entries.
 
 use std::fs::File;
 use std::io;
@@ -20,21 +21,22 @@ use rustix::fs::{FallocateFlags, fallocate};
 use super::Folder;
 use crate::names;
 
-/// Zeros are written in pieces of this length.
+/// The chunk of zeros that is written at a time.
 const ZEROS: &[u8] = &[0; 256 << 10];
-/// Pause between two pieces, which limits the zeros to 5 MiB/s: a small share of a cloud volume's bandwidth.
+/// The pause between chunks. It limits the rate to 5 MiB/s, which is a small part of a cloud volume's
+/// bandwidth.
 const PAUSE: Duration = Duration::from_millis(50);
-/// Zeros between two syncs of a file that is filled without pauses.
+/// The number of bytes between syncs when the background thread fills a file without pausing.
 const ZEROS_PER_SYNC: u64 = 4 << 20;
-/// Maximum size of a file whose zeros are written when it is needed. The first segment of a server has this
-/// length.
+/// If a file wasn't prepared in advance, `allocate` fills it with zeros only if it is at most this long. By
+/// default, a server's first segment has this length.
 const MAX_INLINE_BYTES: u64 = 8 << 20;
 
-/// The file that is created in the background.
+/// Creates zero-filled files, and manages the one that is being prepared in the background.
 #[derive(Debug, Default)]
 pub(super) struct Zeros {
     prepared: Option<Prepared>,
-    /// An error of the background thread that no call has returned yet.
+    /// An error from the background thread that wasn't reported to a caller yet.
     failed: Option<io::Error>,
 }
 
@@ -51,11 +53,11 @@ struct Prepared {
 enum Stage {
     /// The thread has not created the file yet.
     Announced,
-    /// The file system can't reserve space, so the file gets it with the zeros.
+    /// The file system can't allocate space without writing, so the file is growing as the zeros are written.
     Growing,
-    /// The file has its length and its space, and reads as zeros.
+    /// The file has its full length and its space is allocated. It reads as zeros, so the log can use it.
     Reserved,
-    /// The thread must not change the file any more.
+    /// The thread must not change the file anymore.
     Stopped,
 }
 
@@ -79,8 +81,8 @@ impl Zeros {
 
     /// See [`Disk::prepare`](crate::Disk::prepare).
     pub(super) fn prepare(&mut self, folder: &Arc<Folder>, name: &str, length: u64) {
-        // Only one file is created at a time. A finished file that was not requested meanwhile is no longer
-        // needed.
+        // Prepare only one file at a time. If the previous thread is finished and its file was never claimed,
+        // stop tracking that file.
         let is_busy = |made: &Prepared| made.name == name || !made.thread.is_finished();
         if folder.read_only || self.prepared.as_ref().is_some_and(is_busy) {
             return;
@@ -95,19 +97,19 @@ impl Zeros {
         }
         let stage = Arc::new(Mutex::new(Stage::Announced));
         let (folder, file, shared) = (folder.clone(), name.to_owned(), stage.clone());
-        // Before the first segment, there is no log that the zeros could delay.
+        // Don't pause for the first segment, because there are no log syncs to delay yet.
         let pause = (name != names::segment(1)).then_some(PAUSE);
         let run = move || fill_in_background(&folder, &file, length, pause, &shared);
-        // Without a thread, the file is created when it is needed.
+        // If the thread can't be spawned, `allocate` creates the file when it is needed.
         if let Ok(thread) = std::thread::Builder::new().name("atomix-prepare".into()).spawn(run) {
             self.prepared = Some(Prepared { name: name.to_owned(), length, stage, thread });
         }
     }
 
-    /// Takes the file that was announced under this name, and returns whether it can be used.
+    /// Claims the file that is being prepared under `name`, if any, and returns whether it can be used.
     ///
     /// # Errors
-    /// An error of the background thread, now or earlier. Such an error is final.
+    /// Returns any unreported error from the background thread. Such an error is fatal.
     fn take_prepared(&mut self, folder: &Folder, name: &str, length: u64) -> io::Result<bool> {
         self.failed.take().map_or(Ok(()), Err)?;
         let Some(mut prepared) = self.prepared.take_if(|prepared| prepared.name == name) else {
@@ -116,32 +118,34 @@ impl Zeros {
         let is_right = prepared.length == length;
         let mut stage = prepared.stage.lock();
         let before = *stage;
-        // Without reserved space, only the thread can complete the file.
+        // A growing file isn't usable until all of its zeros are written, so let the thread finish it.
         if before != Stage::Growing {
             *stage = Stage::Stopped;
         }
         drop(stage);
         prepared.thread.thread().unpark();
-        // A file of the wrong length is replaced, and its space is free only when the thread has closed it.
+        // Wait for the thread unless the file is usable as it is. A file of the wrong length will be
+        // replaced, and its space is freed only once the thread closes it.
         let is_usable = if is_right && before == Stage::Reserved && !prepared.thread.is_finished() {
-            // The thread may be in a sync. A later call collects its result.
+            // The thread may be in the middle of a sync, so leave it to a later call to collect its result.
             prepared.name = format!("{name} (in use)");
             self.prepared = Some(prepared);
             true
         } else {
             prepared.end()?
         };
-        // Another process may have removed the file, which has no data yet.
+        // Another process may have deleted the file. It held no data, so the caller can simply create a new
+        // one.
         Ok(is_usable && is_right && folder.path.join(name).exists())
     }
 }
 
 impl Prepared {
-    /// Waits for the thread. Returns whether the file can be used. It can't if there was no space.
+    /// Waits for the thread, and returns whether the file can be used. Returns `false` if there was no space,
+    /// or if the thread was stopped before the file had its full length.
     ///
     /// # Errors
-    /// All other errors of the operating system. A failed sync is never repeated in the hope that it
-    /// succeeds.
+    /// Returns any other error from the thread. A failed sync is never retried.
     fn end(self) -> io::Result<bool> {
         use io::ErrorKind::{Interrupted, QuotaExceeded, StorageFull};
         match self.thread.join() {
@@ -154,7 +158,8 @@ impl Prepared {
 }
 
 impl Drop for Zeros {
-    /// Waits for the background thread, so that the next process finds a directory that no longer changes.
+    /// Stops the background thread and waits for it, so that it can't change the directory while the next
+    /// process is using it.
     fn drop(&mut self) {
         if let Some(prepared) = self.prepared.take() {
             *prepared.stage.lock() = Stage::Stopped;
@@ -164,7 +169,8 @@ impl Drop for Zeros {
     }
 }
 
-/// Gives a file its length and its space without writing. Returns `false` if the file system can't.
+/// Sets a file's length and allocates its space without writing. Returns `false` if the file system doesn't
+/// support this.
 fn reserve(file: &File, length: u64) -> io::Result<bool> {
     match fallocate(file, FallocateFlags::empty(), 0, length).map_err(io::Error::from) {
         Err(error) if error.kind() == io::ErrorKind::Unsupported => Ok(false),
@@ -172,7 +178,7 @@ fn reserve(file: &File, length: u64) -> io::Result<bool> {
     }
 }
 
-/// Returns the position and the zeros of each write for a file of this length.
+/// Returns the offset and contents of each write that is needed to fill a file of this length with zeros.
 fn pieces(length: u64) -> impl Iterator<Item = (u64, &'static [u8])> {
     let piece =
         move |at: u64| (at, &ZEROS[..usize::try_from(length - at).unwrap_or(usize::MAX).min(ZEROS.len())]);
@@ -184,8 +190,11 @@ fn fill(file: &File, length: u64) -> io::Result<()> {
     if length > 0 { file.sync_all() } else { Ok(()) }
 }
 
-/// Creates a file, and writes its zeros until it is told to stop. Once its space is reserved, the file may get
-/// data at any time, so this thread never removes it. Unparking the thread ends a pause.
+/// Creates a file and fills it with zeros, until it is full or `stage` becomes `Stopped`. Unparking the
+/// thread cuts a pause short.
+///
+/// Once the file's space is allocated, the log may start using it at any time. From then on, this thread
+/// never deletes the file, even after an error.
 fn fill_in_background(
     folder: &Folder,
     name: &str,
@@ -200,7 +209,7 @@ fn fill_in_background(
                 return Ok(false);
             }
             file.write_all_at(zeros, at)?;
-            // A fair unlock lets the log's thread in before the next piece.
+            // Unlock fairly, so that a waiting storage thread gets the lock before the next chunk is written.
             parking_lot::MutexGuard::unlock_fair(stage);
             let end = at + zeros.len() as u64;
             if let Some(pause) = pause
@@ -227,7 +236,7 @@ fn fill_in_background(
         }
         *first = Stage::Growing;
         drop(first);
-        // The log can't take this file before its last zero, so a pause could make the log wait.
+        // Don't pause, because the log can't use this file until it is completely filled, and may be waiting.
         if write(file, None)? { Ok(()) } else { Err(io::ErrorKind::Interrupted.into()) }
     })?;
     if is_reserved { write(&file, pause).map(drop) } else { Ok(()) }
