@@ -1,5 +1,5 @@
-//! Transactions, and opening the database again after an error. After an I/O error, redb accepts nothing
-//! more.
+//! Runs transactions, and reopens the database when necessary. After an I/O error, including a full disk,
+//! redb rejects all operations until the database is reopened.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,15 +17,16 @@ use crate::tables::{
 };
 use crate::tracked_file::{Fault, TrackedFile};
 
-/// Estimated space of a transaction beyond its own bytes, for pages that are rewritten from leaf to root.
+/// The estimated space that a transaction needs in addition to its data, because redb rewrites pages from
+/// leaf to root.
 const OVERHEAD_BYTES: u64 = 1 << 20;
 
 /// Why a transaction failed.
 #[derive(Debug)]
 pub(crate) enum Problem {
-    /// An error of redb.
+    /// An error from redb.
     Database(Box<redb::Error>),
-    /// An error of this crate.
+    /// An error that this crate detected.
     Ours(StorageError),
 }
 
@@ -46,17 +47,17 @@ impl From<StorageError> for Problem {
     }
 }
 
-/// The database of one server, which all its threads share.
+/// The database handle that the storage, its snapshot writer and its reader share.
 #[derive(Debug)]
 pub(crate) struct Shared {
     home: Box<dyn DatabaseDirectory>,
     cache_bytes: usize,
-    /// `None` before recovery, and while the database can't be opened again. The write lock is taken only to
-    /// open it; transactions share the read lock.
+    /// The open database. `None` before recovery, and after a failed attempt to reopen it. Transactions hold
+    /// the read lock, and the write lock is needed only to open or close the database.
     open: RwLock<Option<Open>>,
-    /// Whether the last write found no space.
+    /// Whether the last write failed because the disk was full.
     full: AtomicBool,
-    /// The error of the device that has kept the database from opening. Such an error is final (D5).
+    /// A device error that occurred while opening the database. Such an error is fatal (D5).
     failed: OnceLock<StorageError>,
 }
 
@@ -77,14 +78,15 @@ impl Shared {
         }
     }
 
-    /// Opens the database, unless it is open and has not failed. redb then verifies every page.
+    /// Opens the database, or reopens it if it ran out of space. redb verifies every page when it opens a
+    /// database.
     ///
     /// # Errors
-    /// If it can't be opened, or has a final error.
+    /// Returns an error if the database can't be opened, or if a fatal error occurred earlier.
     pub(crate) fn open(&self) -> Result<(), StorageError> {
         let mut open = self.open.write();
         match open.as_ref().map(|open| open.fault.seen()) {
-            // Another thread has already opened it.
+            // The database is already open and hasn't failed.
             Some(None) => return Ok(()),
             None | Some(Some(StorageError::Full(_))) => {}
             Some(Some(error)) => return Err(error),
@@ -102,7 +104,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Closes the database, and gives it another name. The next [`Shared::open`] creates an empty one.
+    /// Closes the database and renames its file. The next call to [`Shared::open`] creates an empty database.
     pub(crate) fn set_aside(&self) -> Result<(), StorageError> {
         *self.open.write() = None;
         self.home.set_aside()
@@ -113,7 +115,7 @@ impl Shared {
         self.home.keep_corrupt()
     }
 
-    /// Runs a read transaction, which sees what was durable when it began.
+    /// Runs a read transaction, which sees the data that was durable when it started.
     pub(crate) fn read<T>(
         &self,
         mut run: impl FnMut(&ReadTransaction) -> Result<T, Problem>,
@@ -122,23 +124,25 @@ impl Shared {
         if !matches!(read, Err(StorageError::Full(_))) {
             return read;
         }
-        // A write on any thread found no space. The stored data is intact, so open the database again.
+        // A write, possibly on another thread, ran out of space and made redb reject this read. The stored
+        // data is intact, so reopen the database and retry.
         self.open()?;
         self.with(|database| run(&database.begin_read()?))
     }
 
-    /// Runs a write transaction, which is durable on return. `bytes` is the approximate amount of new data.
-    /// If there is no other space, the reserve is used.
+    /// Runs a write transaction and commits it durably, using the reserve if the disk is full. `bytes` is the
+    /// approximate amount of new data.
     ///
     /// # Errors
-    /// [`StorageError::Full`] if there is no space. The transaction then counts as not done, but may be in
-    /// the database all the same. `run` must allow for both.
+    /// Returns [`StorageError::Full`] if there is no space. The transaction then counts as failed, but may
+    /// have been committed anyway. Because it may be retried, `run` must handle both cases.
     pub(crate) fn write<T>(
         &self,
         bytes: u64,
         mut run: impl FnMut(&WriteTransaction) -> Result<T, Problem>,
     ) -> Result<T, StorageError> {
-        // Check the free space first: a failed write costs as much as opening the database again.
+        // If the disk was full, check for space first, because a failed write forces us to reopen the
+        // database.
         if self.full.load(Ordering::Relaxed) {
             let needed = bytes.saturating_mul(2).saturating_add(OVERHEAD_BYTES);
             if !self.home.has_space(needed) && !self.home.release_reserve() {
@@ -182,7 +186,7 @@ impl Shared {
 
     fn with<T>(&self, run: impl FnOnce(&Database) -> Result<T, Problem>) -> Result<T, StorageError> {
         let open = self.open.read();
-        // The database could not be opened again, because there was no space. The next call retries.
+        // The database couldn't be reopened because the disk was full. A later call will try again.
         let Some(open) = &*open else {
             return Err(StorageError::Full("the database is closed until the disk has free space".into()));
         };
@@ -235,7 +239,8 @@ fn check_format(database: &Database) -> Result<(), Problem> {
     let found = table.get(FORMAT)?.ok_or_else(not_ours)?;
     let version = found.value().first_chunk::<4>().map(|bytes| u32::from_le_bytes(*bytes));
     match version {
-        // Only the version number has a fixed place. The rest of the value may differ in later versions.
+        // Check for a newer version before checking the CRC, because newer versions may encode the rest of
+        // the value differently.
         Some(version) if version > MARKED_VERSION => Err(Problem::Ours(StorageError::OtherVersion(format!(
             "the database has version {version}, but this application only reads versions up to \
              {MARKED_VERSION}; use a later release of Atomix"
@@ -245,8 +250,8 @@ fn check_format(database: &Database) -> Result<(), Problem> {
     }
 }
 
-/// Translates an error. redb returns an I/O error only once, and later only reports that there was one. So
-/// the error that `fault` remembers comes first.
+/// Converts a problem into a `StorageError`. redb returns an I/O error only once, and afterward reports only
+/// that one occurred, so the error that `fault` remembers takes precedence.
 fn explain(problem: Problem, fault: &Fault) -> StorageError {
     let error = match problem {
         Problem::Ours(error) => return error,

@@ -1,5 +1,6 @@
-//! The data directory. One process at a time can use it, only its owner can read it, and it keeps some space
-//! in reserve.
+//! Manages the data directory. The directory is locked so that only one process can use it, and is created so
+//! that only its owner can read it. It also holds the *reserve*, a file that is deleted to free space when
+//! the disk is full.
 
 use std::fmt;
 use std::fs::{DirBuilder, File, OpenOptions, TryLockError};
@@ -14,36 +15,38 @@ use rustix::fs::{FallocateFlags, fallocate};
 
 /// The process that uses the directory holds a lock on this file.
 const LOCK: &str = "lock";
-/// The database with all data.
+/// The database file, which contains all of the server's data.
 const DATABASE: &str = "atomix.redb";
-/// A database that is being created.
+/// A temporary file, used to create a new database, to copy a corrupt one, and to test for free space.
 const UNFINISHED: &str = "atomix.redb.new";
-/// Ends the name of the database of a member that the leader has removed.
+/// The suffix of a database that was set aside because the leader removed the server from the cluster.
 const SET_ASIDE: &str = ".removed";
-/// Ends the name of a copy of the database from before recovery has cut its log.
+/// The suffix of a copy of a corrupt database, which recovery makes before it removes log entries.
 const CORRUPT: &str = ".corrupt";
-/// Space for writes on a full disk.
+/// The file that reserves space for writes when the disk is full.
 const RESERVE: &str = "reserve";
 
-/// Creates a database in an empty file.
+/// A callback that creates a database in an empty file.
 pub(crate) type Format<'a> = &'a mut dyn FnMut(Box<dyn StorageBackend>) -> Result<(), StorageError>;
 
-/// The place of the database.
+/// The directory that contains the database. Tests replace it with a simulated one.
 pub(crate) trait DatabaseDirectory: fmt::Debug + Send + Sync {
-    /// Opens the file of the database. A new file appears only after it is completely formatted.
+    /// Opens the database file, and creates it with `format` if it doesn't exist. A new file becomes visible
+    /// only once it is completely formatted.
     fn file(&self, format: Format<'_>) -> Result<Box<dyn StorageBackend>, StorageError>;
 
-    /// Gives the closed database another name, so that [`DatabaseDirectory::file`] creates a new one.
+    /// Renames the database, which must be closed, so that [`DatabaseDirectory::file`] creates a new one.
     fn set_aside(&self) -> Result<(), StorageError>;
 
-    /// Copies the database durably. No transaction may run meanwhile.
+    /// Saves a durable copy of a corrupt database. No transaction may run during this call.
     fn keep_corrupt(&self) -> Result<(), StorageError>;
 
-    /// Returns whether `bytes` can be written. Called while the disk is full, because a failed write would
-    /// close the database.
+    /// Returns whether there is space to write `bytes` bytes. This is checked while the disk is full, because
+    /// a failed write would force the database to be reopened.
     fn has_space(&self, bytes: u64) -> bool;
 
-    /// Returns whether the reserve exists. Creates it if there is space for twice its size.
+    /// Creates the reserve if it is missing and there is space for twice its size. Returns `false` if there
+    /// wasn't enough space.
     fn keep_reserve(&self) -> Result<bool, StorageError>;
 
     /// Deletes the reserve. Returns whether there was one.
@@ -59,9 +62,9 @@ pub(crate) trait DatabaseDirectory: fmt::Debug + Send + Sync {
 #[derive(Debug)]
 pub(crate) struct Directory {
     path: PathBuf,
-    /// The directory itself, for syncing names.
+    /// A handle to the directory itself, which is used to sync it.
     handle: File,
-    /// Held as long as any part of the storage exists.
+    /// The lock file, which remains locked as long as the storage, its snapshot writer or its reader exists.
     lock: File,
     reserve_bytes: u64,
     pub(crate) may_be_a_copy: bool,
@@ -69,14 +72,14 @@ pub(crate) struct Directory {
 
 impl Drop for Directory {
     fn drop(&mut self) {
-        // A process that another thread is starting has a copy of the descriptor. Closing ours would leave
-        // the directory locked until that process runs its program.
+        // Unlock explicitly, because a child process that another thread is spawning has a copy of our
+        // descriptor. If we only closed it, the directory would remain locked until that child calls `exec`.
         let _ = self.lock.unlock();
     }
 }
 
 impl Directory {
-    /// Opens a directory, creates it and its parents if necessary, and locks it.
+    /// Opens and locks a directory, creating it and its parents if necessary.
     pub(crate) fn open(path: &Path, reserve_bytes: u64) -> Result<Directory, StorageError> {
         let unusable = |what: &str, error: io::Error| {
             StorageError::Unusable(format!("{what} {}: {error}", path.display()))
@@ -94,8 +97,8 @@ impl Directory {
         Ok(Directory { path: path.to_owned(), handle, lock, reserve_bytes, may_be_a_copy })
     }
 
-    /// Creates the database under a temporary name, then renames it. So a crash leaves a complete database or
-    /// none.
+    /// Creates the database under a temporary name and then renames it, so that a crash can't leave an
+    /// incomplete database.
     fn create_database(&self, format: Format<'_>) -> Result<(), StorageError> {
         self.refuse_unknown_files()?;
         let unfinished = self.path.join(UNFINISHED);
@@ -105,8 +108,8 @@ impl Directory {
         std::fs::rename(&unfinished, self.path.join(DATABASE)).map_err(failed("rename to", DATABASE))
     }
 
-    /// Refuses a directory with unknown files. They may belong to another storage that contains this server's
-    /// vote.
+    /// Rejects a directory that contains unknown files. They may belong to another storage backend, and
+    /// contain this server's vote.
     fn refuse_unknown_files(&self) -> Result<(), StorageError> {
         for name in self.names()? {
             let is_kept = [SET_ASIDE, CORRUPT].iter().any(|ending| number_of(&name, ending).is_some());
@@ -125,8 +128,10 @@ impl Directory {
         names.collect::<io::Result<_>>().map_err(failed("list", "the data directory"))
     }
 
-    /// Gives a file the next name with this ending. The first such file and the last two stay. So a fault that
-    /// repeats neither pushes out the data from before it, nor fills the disk.
+    /// Preserves a file by renaming it to the next numbered name that has the suffix `ending`.
+    ///
+    /// Only the first such file and the two newest are kept. A recurring fault therefore can't destroy the
+    /// original data or fill the disk.
     fn keep(&self, file: &str, ending: &str) -> Result<(), StorageError> {
         let numbered = |name: String| Some((number_of(&name, ending)?, name));
         let mut kept: Vec<(u64, String)> = self.names()?.into_iter().filter_map(numbered).collect();
@@ -153,7 +158,7 @@ impl Directory {
     }
 }
 
-/// Returns the number of a file that [`Directory::keep`] has named.
+/// Returns the number in a file name that [`Directory::keep`] produced, or `None` for any other name.
 fn number_of(name: &str, ending: &str) -> Option<u64> {
     match name.strip_prefix(DATABASE)?.strip_suffix(ending)? {
         "" => Some(1),
@@ -161,8 +166,8 @@ fn number_of(name: &str, ending: &str) -> Option<u64> {
     }
 }
 
-/// Creates a directory and its parents, durably. If the directory disappeared in a power cut, the server
-/// would have lost its vote.
+/// Creates a directory and its parents, and syncs their names. If the directory vanished in a power failure,
+/// the server would lose its vote.
 fn create(path: &Path) -> io::Result<()> {
     let missing = path.ancestors().take_while(|folder| !folder.exists()).count();
     DirBuilder::new().recursive(true).mode(0o700).create(path)?;
@@ -204,11 +209,12 @@ impl DatabaseDirectory for Directory {
         }
         let file = private().open(&path);
         let file = file.map_err(|error| StorageError::Unusable(format!("can't open {DATABASE}: {error}")))?;
-        // redb would initialize an empty file as a new database.
+        // Reject an empty file, which redb would silently initialize as a new database.
         if file.metadata().map_err(failed("read", DATABASE))?.len() == 0 {
             return Err(StorageError::Corrupt(format!("{DATABASE} is empty")));
         }
-        // The file may have been renamed right before a crash.
+        // Sync the directory, because the file may have just been renamed, either above or right before a
+        // crash.
         self.handle.sync_all().map_err(failed("sync", "the data directory"))?;
         backend(file)
     }
@@ -253,10 +259,11 @@ impl DatabaseDirectory for Directory {
         if kept || self.reserve_bytes == 0 {
             return Ok(true);
         }
-        // Require twice the size, because the next write would otherwise need the reserve at once.
+        // Require twice the reserve's size. Otherwise, the next write might immediately need the reserve
+        // again.
         match self.allocate(RESERVE, self.reserve_bytes.saturating_mul(2)) {
             Ok(()) => {}
-            // A file system that can't reserve space works without a reserve.
+            // If the file system can't preallocate space, run without a reserve.
             Err(error) if error.kind() == io::ErrorKind::Unsupported => return Ok(true),
             Err(error)
                 if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) =>

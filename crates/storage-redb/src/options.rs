@@ -1,4 +1,4 @@
-//! Options of the database.
+//! Settings for the redb storage.
 
 /// Settings for the redb storage. You can change them between restarts, even for an existing data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,4 +1,4 @@
-//! Reads log ranges and parts of snapshots on another thread.
+//! Reads log ranges and snapshot chunks on another thread.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::tables::{
     LOG, PIECE_BYTES, PIECES, SNAPSHOTS, StoredSnapshot, decode, decode_entry, key_of, unseal,
 };
 
-/// Reads beside the storage thread. Each call has a transaction of its own.
+/// Reads the log and snapshots concurrently with the storage thread, using one transaction per call.
 #[derive(Debug)]
 pub(crate) struct RedbReader {
     pub(crate) shared: Arc<Shared>,
@@ -61,7 +61,7 @@ impl StorageReader for RedbReader {
     }
 }
 
-/// Returns the description of a published snapshot, and the generation of its pieces.
+/// Returns a published snapshot's metadata, and the generation under which its pieces are stored.
 pub(crate) fn stored(
     transaction: &ReadTransaction,
     last: EntryId,
@@ -75,10 +75,10 @@ pub(crate) fn stored(
     }
 }
 
-/// Passes `bytes` of a snapshot to `take`, piece by piece from `offset` on.
+/// Reads `bytes` bytes of a snapshot, starting at `offset`, and passes them to `take` one piece at a time.
 ///
 /// # Errors
-/// [`StorageError::Corrupt`] if a piece is missing or corrupt.
+/// Returns [`StorageError::Corrupt`] if a piece is missing or corrupt.
 pub(crate) fn read_pieces(
     transaction: &ReadTransaction,
     generation: u64,

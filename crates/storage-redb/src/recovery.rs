@@ -1,8 +1,8 @@
-//! Finds out after a start what the database contains, and what is corrupt.
+//! Determines at startup what the database contains, and what is corrupt.
 //!
-//! redb has already verified every page. If a value is corrupt nevertheless, the log counts as corrupt from
-//! there on. Entries before the corruption are returned, and the entries behind it are removed. The server does
-//! not vote until a leader has sent them again. They may exist nowhere else, so the database is copied first.
+//! redb has already verified every page by this point. If a log entry is corrupt anyway, recovery returns the
+//! entries before it and removes the rest. The server then doesn't vote until a leader has resent them.
+//! Because the removed entries may exist nowhere else, recovery first saves a copy of the database.
 
 use atomix_protocol::peer::SnapshotMeta;
 use atomix_protocol::{Entry, EntryId, Index};
@@ -32,9 +32,9 @@ pub(crate) struct Found {
 struct Repair {
     /// Corrupt snapshots, by index and term.
     snapshots: Vec<(u64, u64)>,
-    /// Generations of pieces that belong to no published snapshot.
+    /// The generations whose pieces don't belong to any valid published snapshot.
     pieces: Vec<u64>,
-    /// The log must be emptied, and continue right after this entry.
+    /// If set, the log must be emptied and continue immediately after this entry.
     reset: Option<EntryId>,
 }
 
@@ -88,8 +88,8 @@ fn examine(transaction: &ReadTransaction) -> Result<(Found, Repair), Problem> {
     let mut end = EntryId::new(start.term, last);
     let there = id_at(transaction, base, start.index)?;
     if there != Some(Some(start)) {
-        // A log that conflicts with the snapshot, or ends before it, is useless. If the cause is a corrupt
-        // newer snapshot or a corrupt entry, acknowledged entries may be lost.
+        // The log conflicts with the snapshot or doesn't contain its last entry, so it must be discarded. If
+        // the cause is a corrupt entry or a corrupt newer snapshot, acknowledged entries may have been lost.
         let corrupt = there == Some(None);
         if corrupt {
             recovered.damage.push(format!("log entry {} is corrupt", start.index));
@@ -103,7 +103,8 @@ fn examine(transaction: &ReadTransaction) -> Result<(Found, Repair), Problem> {
     Ok((Found { recovered, last: end, list }, repair))
 }
 
-/// Finds the newest snapshot that verifies. Also returns the last index of the newest corrupt one.
+/// Finds the newest valid snapshot, and adds corrupt snapshots and orphaned pieces to `repair`. Also returns
+/// the last index of the newest corrupt snapshot, if any.
 fn examine_snapshots(
     transaction: &ReadTransaction,
     recovered: &mut Recovered,
@@ -112,7 +113,8 @@ fn examine_snapshots(
     let mut list = SnapshotList::default();
     let mut kept = Vec::new();
     let mut lost = None;
-    // An empty snapshot has a generation, but no pieces.
+    // Track the generations of the snapshots as well as those of the pieces, because an empty snapshot has a
+    // generation but no pieces.
     let mut next_generation = 0;
     for item in transaction.open_table(SNAPSHOTS)?.iter()?.rev() {
         let (key, value) = item?;
@@ -161,8 +163,8 @@ fn verifies(transaction: &ReadTransaction, meta: &SnapshotMeta, generation: u64)
     }
 }
 
-/// Returns the id of the log entry at an index. `None` means that there is no entry, and `Some(None)` that it
-/// is corrupt.
+/// Returns the ID of the log entry at `index`. `None` means that there is no such entry, and `Some(None)`
+/// means that it is corrupt.
 fn id_at(
     transaction: &ReadTransaction,
     base: EntryId,
@@ -204,8 +206,8 @@ fn apply_repair(
     Ok(())
 }
 
-/// Passes all entries after `intact` to `take`, and updates `intact`. Returns a description of the corruption if
-/// it does not reach the end of the log.
+/// Passes the entries after `intact` to `take`, and advances `intact` past each one. Stops at the first
+/// missing or corrupt entry, and returns a description of the problem.
 fn return_entries(
     transaction: &ReadTransaction,
     intact: &mut EntryId,

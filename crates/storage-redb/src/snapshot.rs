@@ -1,4 +1,7 @@
-//! Writes snapshots on one thread, and publishes them on another.
+//! Writes snapshots on the writer's thread, and publishes them on the storage thread.
+//!
+//! A snapshot's data is stored as fixed-size *pieces*, under a *generation* number that is unique to that
+//! snapshot. Publishing a snapshot stores its metadata together with that generation.
 
 use std::sync::Arc;
 
@@ -13,14 +16,15 @@ use crate::reader::{read_pieces, stored};
 use crate::tables::{PIECE_BYTES, PIECES, SNAPSHOTS, StoredSnapshot, decode, encode, key_of, seal};
 use crate::version_mark;
 
-/// Number of published snapshots that are kept: the newest, and the previous one in case the newest gets
+/// The number of published snapshots to keep: the newest, and the previous one in case the newest becomes
 /// corrupt.
 const RETAINED_SNAPSHOTS: usize = 2;
 
-/// Snapshots as the storage thread and the snapshot writer share them.
+/// The snapshot state that the storage thread and the snapshot writer share.
 #[derive(Debug, Default)]
 pub(crate) struct SnapshotList {
-    /// Published snapshots, ascending. Invariant: at most [`RETAINED_SNAPSHOTS`], and equal to those in the database.
+    /// The published snapshots in the database, oldest first. Invariant: there are at most
+    /// [`RETAINED_SNAPSHOTS`].
     pub(crate) published: Vec<SnapshotMeta>,
     /// A complete and durable snapshot that is not published yet.
     finished: Option<StoredSnapshot>,
@@ -49,7 +53,8 @@ pub(crate) fn publish(
         .filter(|other| other.last != last)
         .cloned()
         .partition(|other| other.last.index <= last.index);
-    // A follower that could not read a received snapshot may get an older one from the next leader.
+    // A follower that couldn't read a received snapshot may get an older one from the next leader. Accept the
+    // older snapshot only if all newer ones are corrupt.
     if let Some(newest) = dropped.iter().rfind(|newer| !is_corrupt(shared, newer)) {
         return Err(StorageError::BadSnapshot(format!(
             "the snapshot at {last} is older than the published one at {}",
@@ -101,7 +106,7 @@ pub(crate) fn drop_older(shared: &Shared, list: &Mutex<SnapshotList>) -> Result<
     Ok(())
 }
 
-/// Removes a published snapshot. Its pieces are removed too, unless they have the generation `stays`.
+/// Removes a published snapshot. Also removes its pieces, unless their generation is `stays`.
 pub(crate) fn remove(
     transaction: &WriteTransaction,
     last: EntryId,
@@ -114,7 +119,8 @@ pub(crate) fn remove(
     let stored = removed.and_then(|value| decode::<StoredSnapshot>(&key_of(index, term), value.value()));
     match stored {
         Some((_, generation)) if Some(generation) != stays => remove_pieces(transaction, generation),
-        // The description is corrupt, so the pieces can't be found here. The next recovery removes them.
+        // There may be no such snapshot, or its pieces may still be needed. If its metadata is corrupt, we
+        // can't find the pieces, and the next recovery will remove them.
         _ => Ok(()),
     }
 }
@@ -124,7 +130,7 @@ pub(crate) fn remove_pieces(transaction: &WriteTransaction, generation: u64) -> 
     Ok(pieces.retain_in((generation, 0)..=(generation, u64::MAX), |_, _| false)?)
 }
 
-/// Writes an unpublished snapshot, with several pieces in each transaction.
+/// Writes a snapshot's pieces to the database, where they remain invisible until the snapshot is published.
 #[derive(Debug)]
 pub(crate) struct RedbSnapshotWriter {
     shared: Arc<Shared>,
@@ -132,7 +138,7 @@ pub(crate) struct RedbSnapshotWriter {
     begun: Option<(EntryId, u64)>,
     size: u64,
     crc: u32,
-    /// Bytes that do not fill a piece yet.
+    /// Buffered bytes that don't fill a whole piece yet.
     rest: Vec<u8>,
     /// Number of pieces written.
     pieces: u64,
@@ -143,7 +149,8 @@ impl RedbSnapshotWriter {
         RedbSnapshotWriter { shared, list, begun: None, size: 0, crc: 0, rest: Vec::new(), pieces: 0 }
     }
 
-    /// Writes all complete pieces. With `all`, also writes the last, shorter one.
+    /// Writes all complete pieces in one transaction. If `all` is `true`, also writes the final, shorter
+    /// piece.
     fn store(&mut self, generation: u64, all: bool) -> Result<(), StorageError> {
         let whole = if all { self.rest.len() } else { self.rest.len() / PIECE_BYTES * PIECE_BYTES };
         if whole == 0 {
@@ -184,7 +191,7 @@ impl SnapshotWriter for RedbSnapshotWriter {
     }
 
     fn write(&mut self, data: &[u8]) -> Result<(), StorageError> {
-        // `begun` stays empty after an error, so that only another `begin` can follow.
+        // Leave `begun` as `None` after an error, so that the caller has to start again with `begin`.
         let begun = self
             .begun
             .take()

@@ -1,4 +1,4 @@
-//! The storage itself. Each call is one transaction.
+//! `RedbStorage`, which implements the `Storage` trait. Each batch is written in one transaction.
 
 use std::fmt;
 use std::path::Path;
@@ -22,7 +22,8 @@ use crate::tables::{
 };
 use crate::version_mark;
 
-/// Entries that compaction removes in one transaction. A write waits for at most one such transaction.
+/// The number of entries that compaction removes per transaction, which limits how long it blocks the
+/// snapshot writer's transactions.
 const COMPACTION_BATCH_ENTRIES: u64 = 16_384;
 
 /// A [`Storage`] that keeps all of a server's data in a single redb database file.
@@ -31,9 +32,10 @@ pub struct RedbStorage {
     list: Arc<Mutex<SnapshotList>>,
     /// Last entry of the log, or the entry after which an empty log continues. `None` before recovery.
     last: Option<EntryId>,
-    /// The first final error. After it nothing is written.
+    /// The first fatal error. Once this is set, nothing more is written.
     failed: Option<StorageError>,
-    /// Whether a batch that found no space may be in the database all the same, behind the end of the log.
+    /// Whether a batch that failed for lack of space may have been committed anyway. If so, the next write
+    /// first removes any entries after `last`.
     has_uncertain_batch: bool,
     /// Index up to which the server allows compaction.
     compactable: Index,
@@ -77,7 +79,7 @@ impl RedbStorage {
         }
     }
 
-    /// Runs an operation whose errors may be final.
+    /// Runs an operation unless the storage already failed, and remembers the error if it is fatal.
     fn run<T>(&mut self, call: impl FnOnce(&mut Self) -> Result<T, StorageError>) -> Result<T, StorageError> {
         if let Some(error) = &self.failed {
             return Err(error.clone());
@@ -124,7 +126,8 @@ fn write_fields(transaction: &WriteTransaction, batch: &WriteBatch) -> Result<()
     Ok(())
 }
 
-/// Removes all log entries after `id`.
+/// Removes all log entries after `id`. If the log doesn't contain `id`, it is emptied and continues after
+/// `id`.
 fn truncate_after(
     transaction: &WriteTransaction,
     log: &mut Table<'_, u64, &[u8]>,
@@ -138,8 +141,8 @@ fn truncate_after(
     put(transaction, BASE, &id)
 }
 
-/// Returns the entry before the first one in the log. Always reads it from the database, because a
-/// transaction that found no space may have changed it all the same.
+/// Returns the entry immediately before the log's first entry. This is never cached, because a transaction
+/// that failed for lack of space may have changed it anyway.
 fn base(transaction: &WriteTransaction) -> Result<EntryId, Problem> {
     let meta = transaction.open_table(META)?;
     let Some(value) = meta.get(BASE)? else { return Ok(EntryId::ZERO) };
@@ -156,7 +159,7 @@ fn id_at(log: &impl ReadableTable<u64, &'static [u8]>, index: Index) -> Result<O
     }
 }
 
-/// Writes a batch in one transaction: completely or not at all.
+/// Applies a batch to `transaction`, so that the batch is stored atomically.
 fn write_batch(
     transaction: &WriteTransaction,
     batch: &WriteBatch,
@@ -180,8 +183,8 @@ fn write_batch(
     Ok(())
 }
 
-/// Removes some entries from the start of the log, at most through the last entry of `snapshot`. Returns the
-/// entry before the new start.
+/// Removes a limited number of entries from the start of the log, and returns the log's new base. `through`
+/// must not be after `snapshot`, which is the oldest snapshot's last entry.
 fn compact_some(
     transaction: &WriteTransaction,
     through: Index,
@@ -195,9 +198,10 @@ fn compact_some(
     }
     let base = match id_at(&log, until) {
         Ok(Some(base)) => base,
-        // If the log ends before that index, a truncation empties it later, not this function.
+        // The log ends before `until`. Leave it unchanged, because a later truncation will empty it.
         Ok(None) => return Ok(begin),
-        // The term of a corrupt entry is unknown, but that of the snapshot's last entry is known.
+        // A corrupt entry can't become the base, because its term is unknown. If the whole snapshot's range
+        // may be compacted, use the snapshot's last entry instead.
         Err(Problem::Ours(StorageError::Corrupt(_))) if through == snapshot.index => snapshot,
         Err(Problem::Ours(StorageError::Corrupt(_))) => return Ok(begin),
         Err(problem) => return Err(problem),
@@ -212,7 +216,7 @@ impl Storage for RedbStorage {
         assert!(self.last.is_none() && self.failed.is_none(), "`recover` must be called only once");
         self.run(|this| {
             this.shared.open()?;
-            // The result does not matter here. If there is no space, the next write finds that out.
+            // Create the reserve if possible. If there is no space for it, the next write will find that out.
             this.shared.has_room()?;
             let Found { recovered, last, list } = recovery::recover(&this.shared, entry)?;
             this.last = Some(last);
@@ -252,7 +256,7 @@ impl Storage for RedbStorage {
     fn compact(&mut self, through: Index) -> Result<(), StorageError> {
         self.compactable = self.compactable.max(through);
         self.run(|this| {
-            // The older snapshot is useful only together with the log behind it.
+            // Keep the log after the oldest snapshot, or that snapshot would be useless as a fallback.
             let Some(oldest) = this.list.lock().published.first().map(|meta| meta.last) else {
                 return Ok(());
             };
@@ -272,7 +276,7 @@ impl Storage for RedbStorage {
     }
 
     fn probe(&mut self) -> Result<bool, StorageError> {
-        // The commit of an empty transaction writes and syncs the header of the database.
+        // Even an empty transaction writes and syncs the database's header when it commits.
         match self.run(|this| this.shared.write(0, |_| Ok(()))) {
             Ok(()) => Ok(true),
             Err(StorageError::Full(_)) => Ok(false),

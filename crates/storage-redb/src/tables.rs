@@ -1,5 +1,7 @@
-//! The tables, and the encoding of their values. Every value has a CRC-32C that also covers its key. So a
-//! value under a wrong key counts as corrupt.
+//! Defines the database's tables and the encoding of their values.
+//!
+//! Every value has a CRC-32C that also covers its key, so a value that is stored under the wrong key counts
+//! as corrupt.
 
 use atomix_protocol::peer::SnapshotMeta;
 use atomix_protocol::{ClusterTime, Entry, EntryId, EntryKind, Index, Term, codec};
@@ -11,19 +13,20 @@ use serde::de::DeserializeOwned;
 
 use crate::database::Problem;
 
-/// Fields by name.
+/// Metadata fields, such as the term and vote, keyed by name.
 pub(crate) const META: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("meta");
-/// Entries by index.
+/// Log entries, keyed by index.
 pub(crate) const LOG: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("log");
-/// Published snapshots by index and term.
+/// The metadata of published snapshots, keyed by the index and term of their last entry.
 pub(crate) const SNAPSHOTS: TableDefinition<'_, (u64, u64), &[u8]> = TableDefinition::new("snapshots");
-/// Pieces of snapshots, by generation and number. They include the snapshot that is being written.
+/// Snapshot data, keyed by generation and piece number. This includes the snapshot that is being written.
 pub(crate) const PIECES: TableDefinition<'_, (u64, u64), &[u8]> = TableDefinition::new("pieces");
 
-/// Version of the tables and their values. Invariant: it has the same place in the table in every version.
+/// The version of the tables and their encoding. Invariant: every version stores its number at the start of
+/// the `FORMAT` field.
 pub(crate) const FORMAT_VERSION: u32 = 1;
-/// The same tables, once the log or a snapshot has the [`mark`](atomix_protocol::mark). Versions before 0.1.3
-/// refuse this number.
+/// The version that is stored once the log or a snapshot contains the version
+/// [`mark`](atomix_protocol::mark). The format is unchanged, but releases before 0.1.3 reject this number.
 pub(crate) const MARKED_VERSION: u32 = 2;
 /// Names of the fields in [`META`].
 pub(crate) const FORMAT: &str = "format";
@@ -31,21 +34,21 @@ pub(crate) const IDENTITY: &str = "identity";
 pub(crate) const HARD_STATE: &str = "hard state";
 pub(crate) const CONFIGURATION: &str = "configuration";
 pub(crate) const REPAIR_UNTIL: &str = "abstention";
-/// The entry before the first one in [`LOG`].
+/// The field that stores the entry immediately before the first one in [`LOG`].
 pub(crate) const BASE: &str = "base";
 
-/// Bytes of a snapshot in one piece. With its key, a piece fits into sixteen pages of redb, which allocates
-/// pages in powers of two.
+/// The number of snapshot bytes in one piece. redb allocates pages in powers of two, and this size lets a
+/// piece and its key fit in 16 pages.
 pub(crate) const PIECE_BYTES: usize = 60 << 10;
 
 const CRC_BYTES: usize = 4;
 /// Length of the fields before an entry's payload: term, time, kind, CRC.
 const ENTRY_HEADER: usize = 8 + 8 + 1 + CRC_BYTES;
 
-/// A published snapshot: its description, and the generation of its pieces.
+/// A published snapshot's metadata, and the generation under which its pieces are stored.
 pub(crate) type StoredSnapshot = (SnapshotMeta, u64);
 
-/// Returns the key as the CRC of a value covers it.
+/// Encodes a two-part key as the bytes that the value's CRC covers.
 pub(crate) fn key_of(first: u64, second: u64) -> [u8; 16] {
     let mut key = [0; 16];
     key[..8].copy_from_slice(&first.to_le_bytes());
@@ -53,13 +56,13 @@ pub(crate) fn key_of(first: u64, second: u64) -> [u8; 16] {
     key
 }
 
-/// Appends the CRC.
+/// Returns `value` followed by a CRC of the key and the value.
 pub(crate) fn seal(key: &[u8], value: &[u8]) -> Vec<u8> {
     let crc = crc32c::crc32c_append(crc32c::crc32c(key), value);
     [value, &crc.to_le_bytes()].concat()
 }
 
-/// Returns the value, if its CRC matches under this key.
+/// Returns the value without its CRC, or `None` if the CRC doesn't match the key and the value.
 pub(crate) fn unseal<'a>(key: &[u8], sealed: &'a [u8]) -> Option<&'a [u8]> {
     let (value, crc) = sealed.split_last_chunk::<CRC_BYTES>()?;
     (crc32c::crc32c_append(crc32c::crc32c(key), value) == u32::from_le_bytes(*crc)).then_some(value)
@@ -79,7 +82,7 @@ pub(crate) fn put<T: Serialize>(
     Ok(())
 }
 
-/// Writes the version of the format.
+/// Stores the format version.
 pub(crate) fn put_version(transaction: &WriteTransaction, version: u32) -> Result<(), Problem> {
     transaction
         .open_table(META)?
@@ -91,7 +94,7 @@ pub(crate) fn decode<T: DeserializeOwned>(key: &[u8], sealed: &[u8]) -> Option<T
     codec::from_bytes(unseal(key, sealed)?).ok()
 }
 
-/// Encodes an entry as a value. The key is its index.
+/// Encodes an entry into `out`. The entry's index is omitted, because it is the key.
 pub(crate) fn encode_entry(entry: &Entry, out: &mut Vec<u8>) {
     out.clear();
     out.reserve(ENTRY_HEADER + entry.payload.len());
@@ -106,7 +109,7 @@ pub(crate) fn encode_entry(entry: &Entry, out: &mut Vec<u8>) {
 /// Decodes the entry at an index. Returns `None` if the value is corrupt.
 ///
 /// # Errors
-/// If this version does not know the kind of the entry.
+/// Returns an error if the entry has a type that this version doesn't know.
 pub(crate) fn decode_entry(index: Index, value: &[u8]) -> Result<Option<Entry>, StorageError> {
     let Some((header, payload)) = value.split_first_chunk::<ENTRY_HEADER>() else { return Ok(None) };
     let (mut fields, crc) = header.split_at(ENTRY_HEADER - CRC_BYTES);

@@ -1,5 +1,5 @@
-//! The file as redb uses it. redb returns an I/O error only once, and later only reports that there was one.
-//! This file remembers the error.
+//! Wraps the database file in order to remember its I/O errors. redb returns an I/O error only once, and
+//! afterward reports only that one occurred.
 
 use std::io;
 use std::ops::Bound;
@@ -9,18 +9,18 @@ use atomix_storage::StorageError;
 use parking_lot::Mutex;
 use redb::{BackendError, StorageBackend};
 
-/// The error of a file, if it has failed.
+/// A shared record of a file's I/O error, if it had one.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Fault(Arc<Mutex<Option<StorageError>>>);
 
 impl Fault {
-    /// Returns the error. After several errors, a final one takes precedence.
+    /// Returns the recorded error. If there were several, a fatal error takes precedence over a full disk.
     pub(crate) fn seen(&self) -> Option<StorageError> {
         self.0.lock().clone()
     }
 
     fn note(&self, what: &str, error: &io::Error) {
-        // Only a write may be repeated. After a failed sync, the content of the disk is unknown.
+        // A full disk is recoverable unless it made a sync fail, after which the disk's contents are unknown.
         let is_full = matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
         let text = format!("can't {what} the database: {error}");
         let mut seen = self.0.lock();
@@ -32,7 +32,7 @@ impl Fault {
     }
 }
 
-/// A file that remembers its error.
+/// A file that records its I/O errors in a `Fault`.
 #[derive(Debug)]
 pub(crate) struct TrackedFile {
     file: Box<dyn StorageBackend>,

@@ -1,4 +1,7 @@
-//! The version number that makes versions before 0.1.3 refuse the database (M13).
+//! Raises the database's format version to keep releases before 0.1.3 from opening it (M13).
+//!
+//! The version is raised whenever the log or a snapshot contains the *version mark*, which is the feature
+//! that finishes an upgrade from those releases.
 
 use atomix_protocol::{Index, WriteBatch, mark};
 use redb::{ReadableTable, WriteTransaction};
@@ -6,10 +9,14 @@ use redb::{ReadableTable, WriteTransaction};
 use crate::database::Problem;
 use crate::tables::{FORMAT, FORMAT_VERSION, MARKED_VERSION, META, decode, put, put_version};
 
-/// A field of [`META`], while only an entry of the log has the mark: the index of that entry.
+/// The field in [`META`] that stores the index of the version mark's log entry. It exists only until a
+/// snapshot contains the mark.
 const MARK_ENTRY: &str = "mark entry";
 
-/// Adjusts the version for a batch. `log` has lost what the batch replaces, and lacks its entries yet.
+/// Raises the format version if a batch adds the version mark, and lowers it if the batch overwrites the
+/// mark.
+///
+/// The batch's truncation must already be applied to `log`, but its entries must not be inserted yet.
 pub(crate) fn follow_log(
     transaction: &WriteTransaction,
     log: &impl ReadableTable<u64, &'static [u8]>,
@@ -19,7 +26,7 @@ pub(crate) fn follow_log(
     if batch.truncate_after.is_some() || has_uncertain_batch {
         let field = transaction.open_table(META)?.get(MARK_ENTRY)?.map(|field| field.value().to_vec());
         let index = field.and_then(|field| decode::<Index>(MARK_ENTRY.as_bytes(), &field));
-        // A later leader has replaced the uncommitted mark, so the server can go back again.
+        // A later leader overwrote the uncommitted mark, so the server can be rolled back again.
         if let Some(index) = index
             && log.get(index.0)?.is_none()
         {
@@ -36,7 +43,7 @@ pub(crate) fn follow_log(
     Ok(())
 }
 
-/// Raises the version for ever, because a snapshot has the mark.
+/// Raises the format version permanently, because a snapshot contains the version mark.
 pub(crate) fn make_final(transaction: &WriteTransaction) -> Result<(), Problem> {
     transaction.open_table(META)?.remove(MARK_ENTRY)?;
     put_version(transaction, MARKED_VERSION)

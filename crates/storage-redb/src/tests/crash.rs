@@ -1,4 +1,4 @@
-//! Power cuts at any operation of the device, with any fate of the unsynced ones.
+//! Tests that cut the power at each device operation, with different outcomes for the unsynced writes.
 
 use std::ops::Range;
 

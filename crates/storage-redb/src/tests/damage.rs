@@ -1,4 +1,4 @@
-//! Corrupt data is detected and never returned.
+//! Tests that corrupt data is detected and never returned.
 
 use atomix_protocol::{HardState, Index, ServerId, Term, WriteBatch};
 use atomix_storage::{Recovered, Storage, StorageError};

@@ -1,4 +1,4 @@
-//! A device in memory. It records every operation, may run out of space, and fails on request.
+//! An in-memory device that records every operation, and that can be made to fail or run out of space.
 
 use std::collections::BTreeSet;
 use std::io;

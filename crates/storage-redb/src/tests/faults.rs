@@ -1,4 +1,4 @@
-//! Errors of the device. Only a full disk is not final.
+//! Tests of device errors, all of which are fatal except for a full disk.
 
 use atomix_protocol::Index;
 use atomix_storage::{Storage, StorageError};

@@ -1,4 +1,4 @@
-//! The version number that makes versions before 0.1.3 refuse a database (M13).
+//! Tests of the format version that keeps releases before 0.1.3 from opening a database (M13).
 
 use atomix_protocol::feature::Feature;
 use atomix_protocol::session::{RaiseLevel, SessionEntry};
