@@ -1,7 +1,8 @@
-//! Keeps a new server from being ready while the leader is about to fill a missing vote.
+//! Delays a new server's readiness while the leader is about to fill a missing vote (U2).
 //!
-//! A deployment ends the next instance as soon as the new one is ready, and that may be a second voter. So the new
-//! server waits, whichever standby gets the vote. A server that has been ready once never waits.
+//! A rolling deployment stops the next instance as soon as the new one is ready. If one voter is still
+//! missing, that could take down a second. The new server therefore waits, no matter which standby will get
+//! the vote. The wait never applies to a server that has already been ready.
 
 use core::time::Duration;
 
@@ -13,19 +14,20 @@ use crate::node::Node;
 use crate::node::membership::Membership;
 use crate::reports::readiness;
 
-/// Maximum wait under one leader: a multiple of `replace_after` and an election timeout. If the vote has not moved
-/// by then, the leader still reaches the voter.
+/// The maximum wait under one leader, as a multiple of `replace_after` plus the maximum election timeout. If
+/// the vote hasn't moved by then, the leader can probably still reach the voter.
 const MAX_WAIT_FACTOR: u32 = 3;
 
-/// How far a server that has started from seeds is from being ready for the first time.
+/// The progress of a server that started from seeds toward being ready for the first time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Arrival {
-    /// The server has not caught up with a leader that chooses roles.
+    /// The server hasn't caught up with a leader that assigns roles.
     #[default]
     Behind,
-    /// The server has waited for a change of the voters since this time.
+    /// The server has been waiting for the voters to change since this time.
     Waiting(LocalTime),
-    /// The server has been ready as a member without a copy. It stays ready while it gets one.
+    /// The server was ready as a reserve member. If it is promoted, it remains ready while it copies the
+    /// data.
     WithoutCopy,
     Complete,
 }
@@ -36,7 +38,7 @@ impl Arrival {
     }
 }
 
-/// Notes whether this server has become ready.
+/// Updates this server's `Arrival` state.
 pub(crate) fn observe(node: &mut Node) {
     let Some(settings) = &node.options.autopilot else { return };
     let since = match node.roster.arrival {
@@ -58,7 +60,7 @@ pub(crate) fn observe(node: &mut Node) {
     };
 }
 
-/// Notes whether a server that has been ready lacks a copy.
+/// Tracks whether a server that has already been ready has a copy of the data.
 fn observe_copy(node: &mut Node) {
     if node.is_managed_reserve() {
         node.roster.arrival = Arrival::WithoutCopy;
@@ -67,10 +69,11 @@ fn observe_copy(node: &mut Node) {
     }
 }
 
-/// Returns a missing voter whose vote this server may be denied because of its ephemeral disk (U9).
+/// Returns an unreachable voter that this server may not be allowed to replace, because this server's disk is
+/// ephemeral and the persistent majority needs that vote (U9).
 ///
-/// The wait for that voter has no limit. A deployment that replaces lasting disks by ephemeral ones would otherwise
-/// go on, and end the majority for good.
+/// The wait for such a voter has no time limit. Otherwise, a deployment that replaces persistent disks with
+/// ephemeral ones would continue, and the cluster would permanently lose its quorum.
 fn missing_persistent_voter(node: &Node) -> Option<&Member> {
     let own = node.server().filter(|_| node.has_ephemeral_disk())?;
     let configuration = node.configuration().filter(|latest| !latest.is_voter(own))?;
@@ -79,7 +82,7 @@ fn missing_persistent_voter(node: &Node) -> Option<&Member> {
     configuration.member(needed.find(|voter| !node.peers.reaches(*voter))?)
 }
 
-/// Returns the change of the voters for which this new server waits.
+/// Describes the change of voters that this new server is waiting for, if there is one.
 pub(crate) fn obstacle(node: &Node) -> Option<String> {
     let waited = match node.roster.arrival {
         Arrival::Behind => Duration::ZERO,
@@ -106,7 +109,7 @@ pub(crate) fn obstacle(node: &Node) -> Option<String> {
         ));
     }
 
-    // Until a change is committed, the former voters are needed too.
+    // Until a membership change is committed, the previous voters are needed too.
     for configuration in [latest, committed] {
         let outgoing = configuration.outgoing_voters.iter().flatten().copied();
         let missing = configuration.voters().chain(outgoing).find(|id| !is_reached(*id) || !stays(*id));

@@ -1,28 +1,31 @@
-//! Finds members in a crash loop. Such a member is never silent for long, yet the cluster can't rely on its vote.
+//! Detects members that are in a crash loop.
 //!
-//! Each server counts, so that a new leader need not begin again.
+//! Such a member is never unresponsive for long enough to be replaced, but the cluster can't rely on its
+//! vote. Every server counts the crashes, so that a new leader doesn't have to start from zero.
 
 use atomix_protocol::autopilot::Intent;
 use atomix_protocol::{BootNonce, LocalTime, ServerId};
 
 use crate::node::Node;
 
-/// Number of crashes in a series that make a loop.
+/// The number of consecutive crashes that count as a crash loop.
 const CRASH_LOOP_THRESHOLD: u32 = 3;
-/// Time without a restart that ends a series: a multiple of `replace_after`.
+/// How long a member must run without a restart to reset its crash count, as a multiple of `replace_after`.
 const CRASH_RESET_FACTOR: u32 = 2;
 
-/// The latest process of a member.
+/// The most recent process that was seen running as a member.
 #[derive(Debug)]
 pub(crate) struct Process {
     boot_nonce: BootNonce,
     since: LocalTime,
-    /// Length of the series of crashes before this process.
+    /// The number of consecutive crashes before this process started.
     crashes: u32,
 }
 
-/// Notes the process of a member. The member's previous profile must still be in place, because it tells a
-/// graceful stop from a crash.
+/// Records a member's current process, and counts a crash if the previous one didn't announce its stop.
+///
+/// Must be called before the member's profile is updated, because the previous profile holds that
+/// announcement.
 pub(super) fn note_process(node: &mut Node, server: ServerId, boot_nonce: BootNonce) {
     if node.record(server).is_none() {
         return;
@@ -39,7 +42,7 @@ pub(super) fn is_looping(node: &Node, server: ServerId) -> bool {
     recent(node, server) >= CRASH_LOOP_THRESHOLD
 }
 
-/// Returns the length of a member's series of crashes, or zero if the series has ended.
+/// Returns a member's number of consecutive crashes, or zero if it has since run for long enough.
 fn recent(node: &Node, server: ServerId) -> u32 {
     let (Some(settings), Some(process)) = (&node.options.autopilot, node.roster.processes.get(&server))
     else {

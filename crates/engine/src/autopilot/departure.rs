@@ -1,4 +1,7 @@
-//! The graceful stop of this server. It asks the leader to take its vote, and waits for the answer.
+//! Stops this server gracefully (U3).
+//!
+//! The server tells all members that it is stopping, so that the leader can give its vote to another member.
+//! It then waits for the leader to *release* it, which means allowing it to exit.
 
 use atomix_protocol::autopilot::Intent;
 use atomix_protocol::{Configuration, LinkId, LocalTime, ServerId};
@@ -10,10 +13,10 @@ use crate::node::Node;
 use crate::node::membership::Membership;
 use crate::output::Notice;
 
-/// Maximum wait for a leader: a multiple of the maximum election timeout.
+/// How many maximum election timeouts a stopping voter or a leaving member waits for a leader.
 const ELECTIONS: u32 = 5;
 
-/// Why a server that stops gracefully is still a voter.
+/// Why a server is still a voter when it finishes stopping gracefully.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeptVote {
     /// Only members with ephemeral disks could take the vote, and that would give those disks the majority (U9).
@@ -24,20 +27,20 @@ pub enum KeptVote {
     NotMoved,
 }
 
-/// A stop that waits for the leader.
+/// A graceful stop that is waiting for the leader's release.
 #[derive(Debug)]
 pub(super) struct Departing {
     until: LocalTime,
     next_request: LocalTime,
-    /// When this server has last known a leader.
+    /// The last time at which this server knew a leader, or when the stop started if that is later.
     led_at: LocalTime,
     is_released: bool,
-    /// Whether this server has reported that it waits as the last voter.
+    /// Whether this server already warned that it is the last voter and is waiting for a successor.
     has_warned: bool,
 }
 
 impl Autopilot {
-    /// Begins a graceful stop. A server with a fixed role hands over only its leadership.
+    /// Starts a graceful stop. A server with a fixed role keeps its vote, and only transfers leadership.
     pub(crate) fn depart(&mut self, node: &mut Node, members: &mut Members, intent: Intent) {
         let Some(settings) = &node.options.autopilot else { return finish(node, members) };
         let now = node.now;
@@ -66,7 +69,7 @@ impl Autopilot {
         if node.known_leader().is_some() {
             departing.led_at = now;
         }
-        // This vote would never return, so the server uses all its time to pass it on.
+        // A vote on an ephemeral disk is lost when the server exits, so keep waiting even without a leader.
         let must_pass_vote = holds_ephemeral_vote(node);
         let awaits_successor = awaits_successor(node);
         if awaits_successor && !core::mem::replace(&mut departing.has_warned, true) {
@@ -74,7 +77,7 @@ impl Autopilot {
         }
         if departing.next_request <= now {
             departing.next_request = now + node.options.raft.heartbeat;
-            // Any member may be the next leader.
+            // Notify every member, because any of them could become the next leader.
             let links: Vec<LinkId> = node.peers.outgoing.values().copied().collect();
             links.into_iter().for_each(|link| node.send_profile(link));
             departing.is_released |=
@@ -91,7 +94,8 @@ impl Autopilot {
         if (departing.is_released && !has_newly_connected_voter(node)) || is_in_vain {
             let was_released = departing.is_released;
             self.departing = None;
-            // A member without a log does not see its own removal.
+            // A reserve member receives no log and doesn't see its own removal, so the release has to
+            // suffice.
             let has_left = !is_member || (was_released && !keeps_vote);
             if node.roster.intent == Intent::Leave {
                 let is_last = awaits_successor || (was_released && keeps_vote);
@@ -104,12 +108,13 @@ impl Autopilot {
     }
 }
 
-/// Returns whether this server stops as the last voter, and the data would end with it.
+/// Returns whether this server is stopping as the last voter and has an ephemeral disk, so that the data
+/// would be lost without a successor.
 pub(crate) fn awaits_successor(node: &Node) -> bool {
     node.roster.intent != Intent::Stay && holds_ephemeral_vote(node) && node.is_majority_alone()
 }
 
-/// Returns whether this server's disk does not last, and an election may still need its vote.
+/// Returns whether this server has an ephemeral disk and an election may still need its vote.
 fn holds_ephemeral_vote(node: &Node) -> bool {
     let (Some(settings), Some(raft)) = (&node.options.autopilot, &node.raft) else { return false };
     let own = raft.server();
@@ -120,8 +125,10 @@ fn holds_ephemeral_vote(node: &Node) -> bool {
         && (votes_in(raft.configuration()) || votes_in(raft.committed_configuration()))
 }
 
-/// Returns whether this server leads, and a voter has just connected. A server that has just started can't be elected
-/// for an election timeout, and writes would wait that long if it were the successor.
+/// Returns whether this server is the leader and connected to a voter less than an election timeout ago.
+///
+/// A server that just started can't be elected for one election timeout. If it were chosen as the next
+/// leader, writes would stall for that long.
 fn has_newly_connected_voter(node: &Node) -> bool {
     let Some(raft) = node.raft.as_ref().filter(|_| node.leads()) else { return false };
     let voters = raft.configuration().voters().filter_map(|voter| node.record(voter));
@@ -133,7 +140,8 @@ fn keeps_running(node: &Node, server: ServerId) -> bool {
     node.peers.reaches(server) && node.intent_of(server) == Intent::Stay
 }
 
-/// Tells the operator why this server is still a voter, because the cluster will count on it until it is removed.
+/// Tells the operator why this server is still a voter, because it counts toward the quorum size until it is
+/// removed.
 fn report_kept_vote(node: &mut Node, was_released: bool) {
     // A single server has no one to give its vote to.
     let Some(raft) = node.raft.as_ref().filter(|raft| raft.configuration().members.len() > 1) else { return };
@@ -152,12 +160,13 @@ fn report_kept_vote(node: &mut Node, was_released: bool) {
     node.notice(Notice::KeepsVote { cause, is_needed });
 }
 
-/// Hands the leadership over, and reports a stop that takes the majority away.
+/// Starts the leadership transfer that ends a graceful stop, and warns if the stop costs the cluster its
+/// quorum.
 fn finish(node: &mut Node, members: &mut Members) {
     if let Some(raft) = &node.raft {
         let has_majority = raft.is_majority(|server| server == raft.server() || node.peers.reaches(server));
         let keeps_majority = raft.is_majority(|server| keeps_running(node, server));
-        // The stop of a single server is no surprise.
+        // There is no need to warn that a single-server cluster becomes unavailable when its server stops.
         let is_one_of_several = raft.configuration().members.len() > 1;
         if has_majority
             && !keeps_majority

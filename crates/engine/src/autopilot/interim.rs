@@ -1,17 +1,18 @@
-//! The time between two leaders, at a server that has started from seeds.
+//! Lets a server that started from seeds keep passing readiness probes during a brief leader change.
 //!
-//! A load balancer would drop all instances of a service at once if their probes failed in each election. Calls
-//! only wait meanwhile, so the status marks a server that lacks nothing but the next leader.
+//! If readiness checks failed during every election, a load balancer would drop all instances of a service
+//! simultaneously, even though their requests are only delayed. A server that is missing nothing but the next
+//! leader therefore says so in its status. This period is called the *interim*.
 
 use atomix_protocol::status::Status;
 
 use super::arrival::Arrival;
 use crate::node::Node;
 
-/// Maximum length of an interim: a multiple of the maximum election timeout.
+/// The maximum length of an interim, as a multiple of the maximum election timeout.
 const ELECTIONS: u32 = 5;
 
-/// Notes the term and the time while this server keeps up with a leader.
+/// Records the current term and time if this server has been ready and is keeping up with a leader.
 pub(crate) fn observe(node: &mut Node) {
     if node.roster.arrival.has_been_ready() && keeps_up(node) {
         node.roster.kept_up = node.raft.as_ref().map(|raft| (raft.term(), node.now));
@@ -22,7 +23,8 @@ fn keeps_up(node: &Node) -> bool {
     node.known_leader().is_some() && (node.lag.is_caught_up || node.roster.arrival == Arrival::WithoutCopy)
 }
 
-/// Returns a notice if this server has just lost its leader, and reaches enough voters for another one.
+/// Returns the status notice for an interim if this server recently lost its leader and can reach enough
+/// voters to elect another.
 pub(crate) fn notice(node: &Node) -> Option<String> {
     let (term, at) = node.roster.kept_up.filter(|_| !keeps_up(node))?;
     let raft = node.raft.as_ref()?;

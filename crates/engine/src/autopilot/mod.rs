@@ -1,6 +1,9 @@
-//! Automatic membership: the leader chooses the roles of the servers that have started from seeds.
+//! Automatic membership, in which the leader assigns the roles of the servers that started from seeds.
 //!
-//! Each decision is an ordinary change of the configuration, with all checks that an operator's change gets.
+//! This module collects what the leader knows about the members, passes it to `policy`, and requests the
+//! resulting step. Each step is an ordinary membership change, and goes through the same safety checks as an
+//! operator's. The other submodules mostly handle a server's own side: becoming ready (`arrival`), leader
+//! changes (`interim`), stopping (`departure`), losing contact (`standing`) and being removed (`removal`).
 
 pub(crate) mod arrival;
 pub(crate) mod crashes;
@@ -23,22 +26,23 @@ use crate::members::Members;
 use crate::members::presence::Presences;
 use crate::node::Node;
 
-/// Settings of a server that starts from seeds.
+/// Settings for a server that starts from seeds.
 #[derive(Clone, Debug)]
 pub struct AutopilotOptions {
-    /// Number of voters. The highest number among the members counts, so a deployment changes it only once.
+    /// The number of voters to maintain. The leader uses the highest setting among the members, so that the
+    /// number changes only once during a rolling deployment.
     pub voters: u8,
-    /// Number of members without a vote that keep a copy. The leader's setting counts.
+    /// The number of nonvoting members that keep a copy of the data. Only the leader's setting is used.
     pub standbys: usize,
-    /// Whether this server's data is lost when it stops. Each stop then leaves the cluster.
+    /// Whether this server loses its data when it exits. If so, it leaves the cluster whenever it stops.
     pub has_ephemeral_disk: bool,
-    /// Failure domain of this server. Empty if it has none.
+    /// This server's failure domain, or an empty string if it has none.
     pub zone: String,
-    /// Time after which a member that does not answer loses its role. The leader's setting counts.
+    /// How long a member can be unresponsive before it loses its role. Only the leader's setting is used.
     pub replace_after: Duration,
-    /// Maximum wait of a server that stops for the successor of its vote.
+    /// How long a stopping server waits at most for another member to take over its vote.
     pub hand_over_timeout: Duration,
-    /// Whether this server knows that the cluster exists, and so takes no part in a new one.
+    /// Whether the cluster is known to exist already, in which case this server never helps form a new one.
     pub expects_cluster: bool,
 }
 
@@ -56,16 +60,16 @@ impl Default for AutopilotOptions {
     }
 }
 
-/// This server's own stop, and its decisions as a leader.
+/// Drives this server's graceful stop and, while it is the leader, runs the role policy.
 #[derive(Debug, Default)]
 pub(crate) struct Autopilot {
     departing: Option<Departing>,
-    /// The configuration for which the policy has last run.
+    /// The index of the last committed configuration that triggered a run of the policy.
     decided_for: Index,
 }
 
 impl Autopilot {
-    /// Observes the members, and requests the next step of the policy.
+    /// Continues a graceful stop, observes the members, and requests the policy's next step.
     pub(crate) fn on_time(&mut self, node: &mut Node, members: &mut Members) {
         self.continue_departure(node, members);
         let has_looked = members.presences.observe(node);
@@ -76,7 +80,7 @@ impl Autopilot {
     }
 }
 
-/// Takes the profile of a member, and answers its wish to stop.
+/// Records a member's profile. If the member wants to stop and may exit now, releases it.
 pub(crate) fn on_profile(
     node: &mut Node,
     members: &mut Members,
@@ -98,13 +102,14 @@ pub(crate) fn on_profile(
     }
 }
 
-/// Returns whether this server leads, and can do nothing more for a member that wants to stop.
+/// Returns whether this server is the leader and can release `server`, which is stopping or leaving. Starts
+/// the next step of the policy first, if one is due.
 fn may_go(node: &mut Node, members: &mut Members, server: ServerId) -> bool {
     if !node.is_established() {
         return false;
     }
     take_step(node, members);
-    // A change that is in progress may need the member's vote, or give it one.
+    // A membership change in progress may need the member's vote, or may be promoting the member.
     is_idle(node, members) && view(node, &members.presences).is_some_and(|view| view.may_go(server))
 }
 
@@ -113,7 +118,7 @@ fn is_idle(node: &Node, members: &Members) -> bool {
     !is_pending && !members.has_requests() && node.unnoted_configuration().is_none()
 }
 
-/// Requests the most urgent step that consensus would accept.
+/// Requests the most urgent step that Raft would accept, unless a change is already in progress.
 fn take_step(node: &mut Node, members: &mut Members) {
     let (Some(raft), Some(view)) = (&node.raft, view(node, &members.presences)) else { return };
     if !is_idle(node, members) {
@@ -136,8 +141,10 @@ fn change_for(step: Step, expected: Index) -> Change {
     change
 }
 
-/// Adds a successor to an operator's removal of the only voter. A stop would not move that vote from a lasting disk
-/// to an ephemeral one.
+/// If an operator's change removes the only voter, adds the promotion of a successor to that change.
+///
+/// This lets an operator move the vote from a persistent disk to an ephemeral one, which a graceful stop
+/// never does.
 pub(crate) fn pass_only_vote(node: &Node, presences: &Presences, change: &mut Change) {
     let removes_leader = node.server().is_some_and(|own| change.remove == [own]);
     if removes_leader && change.set_kind.is_empty() && node.is_majority_alone() {
@@ -146,12 +153,14 @@ pub(crate) fn pass_only_vote(node: &Node, presences: &Presences, change: &mut Ch
     }
 }
 
-/// Returns the role for a joining server that has started from seeds, if this leader chooses roles.
+/// Returns the initial role for a joining server that started from seeds, or `None` unless this server is a
+/// leader that assigns roles.
 pub(crate) fn role_of_newcomer(node: &Node, presences: &Presences) -> Option<MemberKind> {
     Some(view(node, presences)?.role_of_newcomer())
 }
 
-/// Returns the members with their next changes, if this leader chooses roles.
+/// Returns each member's zone and next expected role change. Empty unless this server is a leader that
+/// assigns roles.
 pub(crate) fn outlooks(node: &Node, presences: &Presences) -> Vec<Outlook> {
     let Some(view) = view(node, presences) else { return Vec::new() };
     let forecast = view.forecast();
@@ -166,12 +175,14 @@ pub(crate) fn outlooks(node: &Node, presences: &Presences) -> Vec<Outlook> {
     view.members.iter().map(outlook).collect()
 }
 
-/// Returns the stopped voters that only a persistent disk can replace, if this leader chooses roles.
+/// Returns the stopped voters that only a member with a persistent disk may replace. Empty unless this server
+/// is a leader that assigns roles.
 pub(crate) fn held_votes(node: &Node, presences: &Presences) -> Vec<ServerId> {
     view(node, presences).map(|view| view.held_votes()).unwrap_or_default()
 }
 
-/// Returns the highest number of voters in the members' settings, if this member has started from seeds.
+/// Returns the highest `voters` setting among the members, or `None` unless this server started from seeds
+/// and has a configuration.
 pub(crate) fn wanted_voters(node: &Node) -> Option<usize> {
     let own = node.options.autopilot.as_ref()?.voters;
     let members = node.configuration()?.members.iter();
@@ -179,7 +190,8 @@ pub(crate) fn wanted_voters(node: &Node) -> Option<usize> {
     Some(profiles.map(|profile| profile.voters).fold(own, u8::max).into())
 }
 
-/// Returns the input of the policy, if this server leads and has started from seeds.
+/// Builds the policy's input, or returns `None` unless this server is an established leader that started from
+/// seeds.
 fn view<'a>(node: &'a Node, presences: &Presences) -> Option<View<'a>> {
     let settings = node.options.autopilot.as_ref().filter(|_| node.is_established())?;
     let raft = node.raft.as_ref()?;
@@ -193,7 +205,8 @@ fn view<'a>(node: &'a Node, presences: &Presences) -> Option<View<'a>> {
         };
         let is_managed = match node.roster.profiles.get(&member.id) {
             Some(profile) => profile.is_some(),
-            // The member has not connected since this server started, so it must not stay in the list for ever.
+            // Without a profile, we don't know how the member was started. Assume an automatic role unless it
+            // is up and connected, so that a member that is gone isn't kept forever.
             None => !presence.is_up() || !node.peers.reaches(member.id),
         };
         let health = if crashes::is_looping(node, member.id) {

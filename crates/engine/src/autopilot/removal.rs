@@ -1,10 +1,12 @@
-//! Tells a removed server whether it may join again. After an automatic removal it may, but not after an
-//! operator's.
+//! Tells a removed server why it was removed, which determines whether it may rejoin (U4).
 //!
-//! The log records only the removals by operators. They are rare, while each deployment may cause many automatic
-//! ones.
+//! The leader gives the reason, called its *verdict*, when it rejects the server's handshake. After an
+//! automatic removal, the server joins again as a new member. After a removal by an operator, it stops. The
+//! log records only removals by operators, because they are rare, whereas every deployment can cause many
+//! automatic ones.
 //!
-//! The leader of a copy of the cluster gives the same verdict. So a server acts on it only with further evidence.
+//! The leader of a cloned cluster would also claim that the server was removed, so the server needs more
+//! evidence before it acts. Each address that rejects the server as a non-member is a *witness*.
 
 use core::time::Duration;
 
@@ -28,13 +30,13 @@ const BY_OPERATOR: &str = "an operator has removed this member";
 // Other versions match on this text, so never reword it.
 const REFERRAL: &str = "; the leader is at ";
 
-/// Time for which a refusal counts. A refused server dials again much sooner.
+/// How long a rejection counts as evidence. A rejected server redials much sooner than this.
 const REFUSAL_TIME: Duration = Duration::from_secs(3);
-/// Time for which a verdict with weak evidence must last: a multiple of `replace_after`. A leader waits as long
-/// before it removes a silent member.
+/// How long rejections must continue if the evidence is weak, as a multiple of `replace_after`. The leader
+/// waits equally long before it removes an unresponsive member.
 const WEAK_EVIDENCE_WAIT_FACTOR: u32 = 10;
 
-/// The unbroken series of refusals from one address, while this server is stranded.
+/// An uninterrupted series of rejections from one address while this server is stranded.
 #[derive(Debug)]
 pub(crate) struct RejectionStreak {
     since: LocalTime,
@@ -45,8 +47,10 @@ fn name_of(directory: Incarnation) -> String {
     Record::Removed.name(&format!("{:x}", directory.0))
 }
 
-/// Logs the removals in an operator's change, ahead of its configuration. If that is lost, the record makes a
-/// later automatic removal look like the operator's.
+/// Logs a record for each member that an operator's change removes. Must be called before the change starts.
+///
+/// If the records are committed but the change is lost, a later automatic removal of the same member looks
+/// like an operator's.
 pub(crate) fn record(node: &mut Node, change: &Change) -> Result<(), ChangeRefused> {
     let is_needed = node.options.autopilot.is_some() || node.roster.profiles.values().any(Option::is_some);
     let (Some(raft), Some(decided_in)) = (node.raft.as_ref().filter(|_| is_needed), node.leads_in) else {
@@ -63,11 +67,13 @@ pub(crate) fn record(node: &mut Node, change: &Change) -> Result<(), ChangeRefus
     Ok(())
 }
 
-/// Returns the refusal for the handshake of a removed server, if this leader is sure of the removal (U4).
+/// Returns the rejection message for a removed server's handshake, if this server is the leader and is
+/// certain of the removal (U4).
 pub(crate) fn verdict(node: &Node, hello: &Hello) -> Option<String> {
     let raft = node.raft.as_ref().filter(|_| node.options.autopilot.is_some() && node.is_established())?;
     let configuration = raft.configuration();
-    // The record of the removal is applied only with its configuration.
+    // The record of an operator's removal precedes the configuration in the log. Until the configuration is
+    // applied, a missing record doesn't prove that the removal was automatic.
     let is_applied = configuration.index <= raft.applied_index();
     if !is_removed(configuration, hello) || !is_applied {
         return None;
@@ -76,18 +82,19 @@ pub(crate) fn verdict(node: &Node, hello: &Hello) -> Option<String> {
     Some(format!("{cause}{ADD_AGAIN}"))
 }
 
-/// Returns whether a handshake is that of a former member.
+/// Returns whether a handshake comes from a former member of this cluster.
 fn is_removed(configuration: &Configuration, hello: &Hello) -> bool {
     let is_unlisted = match hello.server {
         Some(server) => server.0 < configuration.next_server_id && configuration.member(server).is_none(),
-        // The server knows of its removal, and no longer has an id.
+        // A server that knows that it was removed no longer sends a server ID.
         None => configuration.member_by_incarnation(hello.incarnation).is_none(),
     };
     is_unlisted && hello.role == Role::Peer && hello.cluster == Some(configuration.cluster)
 }
 
-/// Adds the leader's address to a follower's refusal of a removed server. Only the leader gives a verdict, and it may
-/// have joined after that server has left.
+/// Appends the leader's address to `detail` if `hello` comes from a removed server.
+///
+/// Only the leader gives a verdict, and the removed server may not know a leader that joined after it left.
 pub(crate) fn with_referral(node: &Node, hello: &Hello, detail: String) -> String {
     let configuration = node.configuration().filter(|configuration| is_removed(configuration, hello));
     let leader = configuration.and_then(|configuration| configuration.member(node.known_leader()?));
@@ -98,8 +105,8 @@ pub(crate) fn with_referral(node: &Node, hello: &Hello, detail: String) -> Strin
     }
 }
 
-/// Dials the leader that a refusal from `address` names, whenever this server dials its seeds. That leader is no
-/// further witness.
+/// Treats the leader's address in a rejection from `address` as an additional seed to dial. The referral
+/// doesn't make that leader count as another witness.
 pub(crate) fn follow_referral(node: &mut Node, address: &Address, refusal: &Refusal) {
     let leader = refusal.detail.rsplit_once(REFERRAL).map(|(_, leader)| Address::new(leader));
     let leader = leader.filter(|leader| node.options.autopilot.is_some() && !leader.is_too_long());
@@ -112,12 +119,12 @@ pub(crate) fn follow_referral(node: &mut Node, address: &Address, refusal: &Refu
     }
 }
 
-/// Returns whether the text of a refusal says that this server was removed.
+/// Returns whether a rejection message says that this server was removed.
 pub(crate) fn is_reported_in(detail: &str) -> bool {
     [AUTOMATIC, BY_OPERATOR, WAS_REMOVED].iter().any(|text| detail.contains(text))
 }
 
-/// Returns why this server must stop, if it has started from seeds and a refusal is the leader's verdict.
+/// Returns the reason to stop if `refusal` is a leader's verdict and this server started from seeds.
 pub(crate) fn reason_to_stop(node: &Node, refusal: &Refusal) -> Option<StopReason> {
     if node.options.autopilot.is_none() || refusal.reason != RefusalReason::NotAMember {
         None
@@ -128,12 +135,12 @@ pub(crate) fn reason_to_stop(node: &Node, refusal: &Refusal) -> Option<StopReaso
     }
 }
 
-/// Notes that the server at an address refuses this one as a member. Returns whether the evidence is now enough
-/// to act on a verdict from there.
+/// Records that the server at `address` rejected this one as a non-member. Returns whether there is now
+/// enough evidence to act on a verdict from that address.
 pub(crate) fn weigh_refusal(node: &mut Node, address: &Address) -> bool {
     let Some(settings) = &node.options.autopilot else { return false };
     let replace_after = settings.replace_after;
-    // This server's own log shows the removal, and the verdict adds only the cause.
+    // This server's own log proves the removal, so the verdict only has to supply the reason.
     let is_unlisted = node.configuration().is_some_and(|latest| node.own_record(latest).is_none());
     if is_unlisted && !standing::has_leader(node) {
         return true;
@@ -149,17 +156,18 @@ pub(crate) fn weigh_refusal(node: &mut Node, address: &Address) -> bool {
     witness.last = now;
     let refused_for = now.since(witness.since);
 
-    // A seed may be another name of a member's address, so the two counts are not added.
+    // A seed may be an alias for a member's address, so adding the two counts could count a server twice.
     let witnesses = &node.roster.witnesses;
     let members = witnesses.keys().filter(|address| standing::is_members_address(node, address)).count();
     let seeds = witnesses.keys().filter(|address| node.options.join.contains(address)).count();
     let votes = node.raft.as_ref().is_some_and(|raft| raft.configuration().is_voter(raft.server()));
     let has_own_witness = members > 0;
     let has_enough_witnesses = !votes || members.max(seeds) > 1;
-    // Several seeds that all refuse are no stale address among right ones.
+    // If there are several seeds and all of them reject this server, one stale address can't be the cause.
     let are_seeds_unanimous = seeds > 1 && seeds >= node.peers.listed(&node.options).count();
     let patience = if are_seeds_unanimous { 1 } else { WEAK_EVIDENCE_WAIT_FACTOR };
     let has_lasted = refused_for >= replace_after.saturating_mul(patience);
-    // Silent members may be down for a moment, or may all have been replaced. Only time tells.
+    // The members that don't respond may be down briefly, or may all have been replaced. Weaker evidence is
+    // therefore accepted only after the rejections have continued for a while.
     if has_lasted { has_own_witness || has_enough_witnesses } else { has_own_witness && has_enough_witnesses }
 }

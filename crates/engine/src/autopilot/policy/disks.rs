@@ -1,7 +1,11 @@
-//! Lasting disks get votes and copies first, and no graceful stop takes their majority (U9).
+//! Keeps the majority of the votes on persistent disks (U9).
 //!
-//! Each move of a vote between healthy members lowers the number of ephemeral voters, or else spreads the voters
-//! over the zones, or else lowers the number of unknown disks among them. So no move undoes another.
+//! Members with persistent disks are the first choice for voters and standbys, and no graceful stop takes
+//! their majority away.
+//!
+//! Moving votes between healthy members can't loop forever. In order of priority, each move reduces the
+//! number of ephemeral voters, spreads the voters more evenly across zones, or reduces the number of voters
+//! with unknown disks. No move undoes the gain of a higher priority.
 
 use atomix_protocol::MemberKind::{Learner, Voter};
 use atomix_protocol::ServerId;
@@ -9,16 +13,17 @@ use atomix_protocol::autopilot::Intent;
 
 use super::{MemberView, Reason, Step, View};
 
-/// Whether a member's data outlasts its process. The best kind is the lowest.
+/// Whether a member's data survives a restart. The variants are ordered from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Disk {
     Persistent,
-    /// The member has not connected, or its version does not tell. It counts as lasting, which is the default.
+    /// The member hasn't connected yet, or its version doesn't report its disk. Such a disk counts toward the
+    /// persistent majority, because persistent is the default, but `Margin::needs` never holds a vote for it.
     Unknown,
     Ephemeral,
 }
 
-/// The votes on lasting disks, less those on ephemeral ones.
+/// The number of voters with persistent or unknown disks minus the number with ephemeral ones.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Margin(i32);
 
@@ -27,12 +32,14 @@ impl Margin {
         Margin(voters.map(|disk| if disk == Disk::Ephemeral { -1 } else { 1 }).sum())
     }
 
-    /// Returns whether lasting disks would lose their majority if the vote on `disk` went to an ephemeral one.
+    /// Returns whether `disk` is known to be persistent, and moving its vote to an ephemeral disk would cost
+    /// persistent disks their majority.
     pub(crate) fn needs(self, disk: Disk) -> bool {
         disk == Disk::Persistent && matches!(self.0, 1 | 2)
     }
 
-    /// Returns whether lasting disks would lose their majority by one vote less, or by one more ephemeral vote.
+    /// Returns whether persistent disks would lose their majority if they lost one voter or an ephemeral
+    /// voter were added.
     pub(super) fn is_majority_of_one(self) -> bool {
         self.0 == 1
     }
@@ -43,7 +50,8 @@ impl MemberView<'_> {
         self.disk == Disk::Ephemeral
     }
 
-    /// Returns whether it stops gracefully, or may have done so before the leader's process started.
+    /// Returns whether the member announced a graceful stop, or may have done so before the leader's process
+    /// started.
     fn may_have_stopped(&self) -> bool {
         (self.intent == Intent::Stop || !self.was_heard) && !self.is_superseded
     }
@@ -54,25 +62,30 @@ impl View<'_> {
         Margin::of(self.of_kind(Voter).map(|voter| voter.disk))
     }
 
-    /// Returns the margin if no unknown disk lasts.
+    /// Returns the margin under the assumption that every unknown disk is ephemeral.
     fn worst_margin(&self) -> Margin {
         let disks = self.of_kind(Voter).map(|voter| voter.disk);
         Margin::of(disks.map(|disk| if disk == Disk::Unknown { Disk::Ephemeral } else { disk }))
     }
 
-    /// Returns whether a member's disk suits the vote of `voter`. After a failure, any disk is better than none.
+    /// Returns whether `member`'s type of disk allows it to take over `voter`'s vote.
+    ///
+    /// Only a voter that may have stopped gracefully restricts the choice. After a failure, any successor is
+    /// better than a missing vote.
     // Implements U9 of protocol/membership.md.
     pub(super) fn may_succeed(&self, member: &MemberView, voter: &MemberView) -> bool {
         let takes_majority = match member.disk {
             Disk::Persistent => false,
             Disk::Ephemeral if self.margin().needs(voter.disk) => true,
-            // A doubt about disks is worth the wait for another member's copy, but not a missing vote.
+            // The majority is at risk only if unknown disks turn out to be ephemeral. That risk justifies
+            // waiting for a persistent candidate to copy the state, but not leaving the vote unfilled.
             _ => self.worst_margin().needs(voter.disk) && self.has_persistent_candidate(),
         };
         !(takes_majority && voter.may_have_stopped())
     }
 
-    /// Returns the stopped voters that no member may replace, and that a new one with an ephemeral disk couldn't either.
+    /// Returns the stopped voters that keep their votes because only a persistent disk may replace them and
+    /// there is no candidate.
     pub(crate) fn held_votes(&self) -> Vec<ServerId> {
         let is_held = |voter: &&MemberView| {
             voter.may_have_stopped() && self.margin().needs(voter.disk) && !self.has_candidate_for(voter)
@@ -80,17 +93,19 @@ impl View<'_> {
         self.of_kind(Voter).filter(is_held).map(|voter| voter.id).collect()
     }
 
-    /// Returns whether a voter keeps its vote only because of the other members' disks. No copy would change that.
+    /// Returns whether there are healthy nonvoting members, but their disks disqualify all of them from
+    /// replacing `voter`. Adding standbys wouldn't help in that case.
     pub(super) fn lacks_suitable_successor(&self, voter: &MemberView) -> bool {
         self.non_voters().any(Self::is_healthy) && !self.has_candidate_for(voter)
     }
 
-    /// Returns whether an ephemeral voter must go before this one, in a cluster with too many voters.
+    /// Returns whether a cluster with too many voters must demote an ephemeral voter before `voter` to
+    /// preserve the persistent majority.
     pub(super) fn must_demote_ephemeral_first(&self, voter: &MemberView) -> bool {
         voter.disk == Disk::Persistent && voter.may_have_stopped() && self.margin().is_majority_of_one()
     }
 
-    /// Returns whether a voter that stops may wait for a member whose disk is known to last.
+    /// Returns whether any vacating voter may need a successor whose disk is known to be persistent.
     pub(super) fn awaits_persistent_copy(&self) -> bool {
         self.vacating().any(|(voter, _)| self.worst_margin().needs(voter.disk))
     }
@@ -99,8 +114,10 @@ impl View<'_> {
         self.non_voters().any(|member| member.disk == Disk::Persistent && Self::is_healthy(member))
     }
 
-    /// Returns whether a standby's disk suits a further vote. Growth takes the majority from lasting disks only if
-    /// they are too few for the wanted number of voters, even with those that have stopped.
+    /// Returns whether `standby`'s type of disk allows it to become an additional voter.
+    ///
+    /// Adding a voter may cost persistent disks their majority only if there are too few of them to form a
+    /// majority of the configured number of voters, even counting those that stopped.
     pub(super) fn may_add(&self, standby: &MemberView) -> bool {
         let is_expected = |member: &&MemberView| {
             let stays = member.intent == Intent::Stay && self.failure(member).is_none();
@@ -111,17 +128,20 @@ impl View<'_> {
         !(standby.is_ephemeral() && self.margin().is_majority_of_one() && are_enough)
     }
 
-    /// Returns whether a member with a lasting disk should get the vote of an ephemeral one.
+    /// Returns whether a reliable member with a persistent disk should take over an ephemeral voter's vote.
     pub(super) fn owes_vote(&self) -> bool {
         self.of_kind(Voter).any(MemberView::is_ephemeral)
             && self.non_voters().any(|member| member.disk == Disk::Persistent && self.is_reliable(member))
     }
 
-    /// Moves a vote to a lasting disk. That does not wait for stable voters, which a deployment may never leave.
+    /// Returns a step that moves a vote to a member with a persistent disk.
+    ///
+    /// Unlike `balance_voters`, this doesn't wait for all voters to be stable, which may never happen while
+    /// deployments keep replacing them.
     pub(super) fn return_vote(&self) -> Option<Step> {
         self.move_vote(Reason::PersistentDisk, |standby, voter| match (standby.disk, voter.disk) {
             (Disk::Persistent, Disk::Ephemeral) => true,
-            // The voter's disk may last as well, so the zones must not suffer.
+            // The voter's disk may be persistent too, so the move isn't worth a worse spread across zones.
             (Disk::Persistent, Disk::Unknown) if self.is_reliable(voter) => {
                 standby.zone == voter.zone || self.voters_in(standby.zone) < self.voters_in(voter.zone)
             }
@@ -129,8 +149,10 @@ impl View<'_> {
         })
     }
 
-    /// Returns whether a standby keeps its role while its disk hangs. Without a copy it would look healthy, and its
-    /// kind of disk would get it one again and again.
+    /// Returns whether a standby keeps its role even though its disk seems to be hung.
+    ///
+    /// As a reserve member it would look healthy, so it would be promoted over and over in preference to
+    /// members with a worse type of disk.
     pub(super) fn awaits_disk_of(&self, member: &MemberView) -> bool {
         let hangs = member.kind == Learner && member.is_connected && !member.presence.is_up();
         hangs && member.intent == Intent::Stay && self.members.iter().any(|other| other.disk > member.disk)

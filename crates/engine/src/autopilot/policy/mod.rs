@@ -1,7 +1,19 @@
-//! Which member should have which role. The policy is a pure function of what the leader sees.
+//! Decides which role each member should have (U2).
 //!
-//! A voter loses its vote only to a successor, as a surplus, or because a voter leaves. So failures alone
-//! never lower the number of voters.
+//! The policy is a pure function from a `View`, which is what the leader knows about the members, to the
+//! `Step`s that are due. It uses these terms:
+//!
+//! - A *standby* is a Raft learner, which has a copy of the data but no vote.
+//! - A *vacating* voter should give up its vote, because it is stopping, is leaving or has failed.
+//! - A *successor* is a standby that has caught up and can take over a vote now. A *candidate* may still have
+//!   to join or copy the data first.
+//! - A member is *available* if it is responding, isn't stopping or leaving, and wasn't superseded. It is
+//!   *healthy* if it also has neither a full disk nor a crash loop.
+//! - A member is *stable* once it has been responding for a fifth of `replace_after`, and *reliable* if it is
+//!   both healthy and stable.
+//!
+//! A voter loses its vote only when a successor takes it, when there are too many voters, or when a voter
+//! leaves permanently. Failures alone therefore never reduce the number of voters.
 
 mod disks;
 #[cfg(test)]
@@ -23,46 +35,48 @@ pub(crate) use self::disks::{Disk, Margin};
 pub use self::step::{Reason, Step};
 use crate::members::presence::Presence;
 
-/// Maximum number of steps that a forecast follows at one time. That is enough to change each member twice.
+/// The maximum number of steps that a forecast simulates for one point in time. This is enough to change
+/// every member's role twice.
 const MAX_STEPS: usize = 2 * limits::MEMBERS;
 
-/// What the settings ask for.
+/// The settings that the policy works toward.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Goal {
     pub(crate) voters: usize,
-    /// Members without a vote that keep a copy.
     pub(crate) standbys: usize,
-    /// Time after which a member that does not answer loses its role.
+    /// How long a member can be unresponsive before it loses its role.
     pub(crate) replace_after: Duration,
 }
 
 impl Goal {
-    /// Returns how long a member must have answered before it gets a role that can wait.
+    /// Returns how long a member must have been responding before it gets a promotion that isn't urgent.
     fn stable_after(self) -> Duration {
         self.replace_after / 5
     }
 
-    /// Returns how long a member without a vote stays in the list while it does not answer.
+    /// Returns how long a nonvoting member can be unresponsive before it is removed.
     fn remove_after(self) -> Duration {
         self.replace_after.saturating_mul(10)
     }
 }
 
-/// Returns whether a cluster with these numbers of voters and of possible further ones gets another voter.
+/// Returns whether a cluster should add a voter, given how many it has, how many members could be promoted,
+/// and how many voters are configured.
 pub(super) fn grows(voters: usize, candidates: usize, wanted: usize) -> bool {
     let reachable = wanted.min(voters + candidates);
-    // An even number survives no more failures than one voter less, and needs a larger majority.
+    // An even number of voters tolerates no more failures than the odd number below it, but needs a larger
+    // majority. Avoid ending on an even number unless it is the configured one.
     let ends_even = reachable == voters + 1 && reachable.is_multiple_of(2) && reachable < wanted;
     reachable > voters && !ends_even
 }
 
-/// Whether a member that answers is fit for a vote.
+/// Whether a member has a problem that makes it a poor voter even though it responds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Health {
     Good,
-    /// Its disk has been full for this time.
+    /// The member's disk has been full for this long.
     Full(Duration),
-    /// Its process crashes again and again.
+    /// The member's process keeps crashing.
     CrashLoop,
 }
 
@@ -75,24 +89,26 @@ pub(crate) struct MemberView<'a> {
     pub(crate) intent: Intent,
     pub(crate) disk: Disk,
     pub(crate) presence: Presence,
-    /// Whether the leader has a link to it. If it is gone all the same, its disk probably hangs.
+    /// Whether the leader has a connection to the member. A member that is connected but `Gone` probably has
+    /// a hung disk.
     pub(crate) is_connected: bool,
-    /// Whether it has connected since the leader's process started. Otherwise its intent is unknown.
+    /// Whether the member has connected since the leader's process started. If not, its intent is unknown.
     pub(crate) was_heard: bool,
     pub(crate) health: Health,
-    /// False if it was started with a fixed role. It keeps that role, unless it is a voter that is gone.
+    /// Whether the leader assigns the member's role. A member that was started with a fixed role keeps it,
+    /// unless it is a voter that is gone.
     pub(crate) is_managed: bool,
     pub(crate) is_leader: bool,
-    /// Whether its log is complete enough for a vote.
+    /// Whether the member has enough of the log to become a voter.
     pub(crate) is_caught_up: bool,
-    /// Whether a later member answers at its address.
+    /// Whether a newer member now responds at this member's address.
     pub(crate) is_superseded: bool,
-    /// Whether a new server has joined during its current absence, as in a deployment.
+    /// Whether a new server joined during this member's current absence, as happens in a deployment.
     pub(crate) has_replacement: bool,
 }
 
 impl MemberView<'_> {
-    /// Lets time pass without any change in the member's condition.
+    /// Simulates the passing of `elapsed`, assuming that the member's condition doesn't change.
     fn advance(&mut self, elapsed: Duration) {
         let (Presence::Up(time) | Presence::Gone(time)) = &mut self.presence;
         *time = time.saturating_add(elapsed);
@@ -102,16 +118,19 @@ impl MemberView<'_> {
     }
 }
 
-/// What the leader sees.
+/// Everything that the policy knows about the cluster.
 pub(crate) struct View<'a> {
     pub(crate) goal: Goal,
     pub(crate) members: Vec<MemberView<'a>>,
-    /// Whether a server waits for room in the list of members.
+    /// Whether a server is waiting to join because the member list is full.
     pub(crate) has_applicant: bool,
 }
 
 impl<'a> View<'a> {
-    /// Returns the steps that are due, the most urgent first. Each is valid only as the next one (U2).
+    /// Returns the steps that are due, most urgent first (U2).
+    ///
+    /// The steps are alternatives rather than a sequence. After one is taken, the others may no longer be
+    /// valid.
     pub(crate) fn steps(&self) -> Vec<Step> {
         let mut steps: Vec<Step> =
             self.vacating().filter_map(|(voter, why)| self.replace(voter, why)).collect();
@@ -123,7 +142,8 @@ impl<'a> View<'a> {
         steps
     }
 
-    /// Returns the steps that become due if no member comes or goes, each with the time until then.
+    /// Predicts the steps that will be taken if no member's condition changes, each with the time until it is
+    /// due.
     pub(crate) fn forecast(&self) -> Vec<(Duration, Step)> {
         let waits = self.members.iter().flat_map(|member| match member.presence {
             Presence::Up(time) => [self.goal.stable_after(); 2].map(|due| due.saturating_sub(time)),
@@ -147,7 +167,7 @@ impl<'a> View<'a> {
         forecast
     }
 
-    /// Applies the most urgent step. A member that gets a copy has caught up at once.
+    /// Applies the most urgent step to this view, assuming that a new standby catches up instantly.
     fn take_step(&mut self) -> Option<Step> {
         let step = *self.steps().first()?;
         for (id, kind) in step.changes() {
@@ -160,8 +180,10 @@ impl<'a> View<'a> {
         Some(step)
     }
 
-    /// Returns whether a member that wants to stop or to leave should do so now. It waits as long as its vote
-    /// can go to another member (U3).
+    /// Returns whether a member that is stopping or leaving may exit now (U3).
+    ///
+    /// A stopping voter must wait while it can still be demoted or replaced. A leaving member must wait until
+    /// it is removed, unless it is the last voter and no server can replace it.
     pub(crate) fn may_go(&self, id: ServerId) -> bool {
         let Some(member) = self.members.iter().find(|member| member.id == id) else { return true };
         let voters = self.of_kind(Voter).count();
@@ -173,13 +195,14 @@ impl<'a> View<'a> {
         }
     }
 
-    /// Returns the role of a server that joins.
+    /// Returns the initial role for a joining server: standby if the cluster needs one, and otherwise
+    /// reserve.
     pub(crate) fn role_of_newcomer(&self) -> MemberKind {
         let standbys = self.standbys().into_iter().filter(|member| member.kind == Learner);
         if standbys.count() < self.goal.standbys + self.vacancies() { Learner } else { Reserve }
     }
 
-    /// Returns the healthy standby that would get the next vote.
+    /// Returns the healthy standby that is next in line for a vote.
     pub(crate) fn best_successor(&self) -> Option<ServerId> {
         self.successors(Self::is_healthy).first().map(|standby| standby.id)
     }
@@ -188,6 +211,7 @@ impl<'a> View<'a> {
         self.members.iter().filter(move |member| member.kind == kind)
     }
 
+    /// Returns the nonvoting members, except those with fixed roles.
     fn non_voters(&self) -> impl Iterator<Item = &MemberView<'a>> {
         self.members.iter().filter(|member| member.is_managed && member.kind != Voter)
     }
@@ -203,17 +227,19 @@ impl<'a> View<'a> {
         }
     }
 
-    /// Returns how long a silent member keeps its role. A deployment waits for that time.
+    /// Returns how long an unresponsive member keeps its role. The delay is shorter if a new server joined in
+    /// the meantime, because a deployment may be waiting for the replacement.
     fn replacement_delay(&self, member: &MemberView) -> Duration {
         if member.has_replacement { self.goal.stable_after() } else { self.goal.replace_after }
     }
 
-    /// Returns the reason to take the role of a member that has been silent for too long.
+    /// Returns `Reason::Gone` if the member has been unresponsive for long enough to lose its role.
     fn silence(&self, member: &MemberView) -> Option<Reason> {
         Self::gone_for(member, self.replacement_delay(member)).map(Reason::Gone)
     }
 
-    /// Returns the lasting failure for which another member should take this one's place.
+    /// Returns the member's failure, if it is serious enough or has lasted long enough to justify a
+    /// replacement.
     fn failure(&self, member: &MemberView) -> Option<Reason> {
         let illness = match member.health {
             Health::Full(time) if time >= self.goal.replace_after => Some(Reason::FullDisk),
@@ -231,14 +257,17 @@ impl<'a> View<'a> {
         member.intent == Intent::Stay && member.presence.is_up() && !member.is_superseded
     }
 
-    /// Returns whether a server could take a voter's vote: now, or after it has joined and copied the state.
+    /// Returns whether any server could take over `voter`'s vote, either now or after joining and copying the
+    /// state.
     fn has_candidate_for(&self, voter: &MemberView) -> bool {
         self.has_applicant
             || self.non_voters().any(|other| Self::is_healthy(other) && self.may_succeed(other, voter))
     }
 
-    /// Returns the voters that should give up their votes. Those that are gone come first, since that restores
-    /// the tolerance. The leader comes last, so that the next leader is one that stays.
+    /// Returns the voters that should give up their votes, each with the reason.
+    ///
+    /// Unresponsive voters come first, because replacing them restores fault tolerance. The leader comes
+    /// last, so that leadership passes to a voter that is staying.
     fn vacating(&self) -> impl Iterator<Item = (&MemberView<'a>, Reason)> {
         let reason = |voter: &MemberView| match voter.intent {
             Intent::Leave => Some(Reason::Leaves),
@@ -252,19 +281,20 @@ impl<'a> View<'a> {
         vacating.into_iter()
     }
 
-    /// Returns how many votes need a new holder.
+    /// Returns how many new voters are needed to reach the configured number once the vacating voters are
+    /// replaced.
     fn vacancies(&self) -> usize {
         let vacating = self.vacating().filter(|(voter, _)| !self.lacks_suitable_successor(voter));
         self.goal.voters.saturating_sub(self.of_kind(Voter).count() - vacating.count())
     }
 
-    /// Returns how many voters stay in a zone.
+    /// Returns the number of voters in `zone`, not counting vacating ones.
     fn voters_in(&self, zone: &str) -> usize {
         let vacating = self.vacating().filter(|(voter, _)| voter.zone == zone).count();
         self.of_kind(Voter).filter(|voter| voter.zone == zone).count() - vacating
     }
 
-    /// Returns the standbys that can vote now and meet a condition, the best first.
+    /// Returns the standbys that can be promoted now and satisfy `suits`, best first.
     fn successors(&self, suits: impl Fn(&MemberView) -> bool) -> Vec<&MemberView<'a>> {
         let can_vote = |member: &&MemberView| {
             member.kind == Learner && member.is_caught_up && Self::is_available(member) && suits(member)
@@ -277,11 +307,12 @@ impl<'a> View<'a> {
         successors
     }
 
-    /// Returns whether a member is good enough for a role that can wait.
+    /// Returns whether a member qualifies for a promotion that isn't urgent.
     fn is_reliable(&self, member: &MemberView) -> bool {
         Self::is_healthy(member) && self.is_stable(member)
     }
 
+    /// Returns the next step toward taking the vote from a vacating voter, or `None` if it has to wait.
     fn replace(&self, voter: &MemberView, reason: Reason) -> Option<Step> {
         if reason == Reason::Leaves {
             return self.dismiss(voter);
@@ -293,7 +324,7 @@ impl<'a> View<'a> {
         }
         let successors = self.successors(|standby| match reason {
             _ if !self.may_succeed(standby, voter) => false,
-            // A voter that is merely silent may return, so only a stable standby is better than it.
+            // An unresponsive voter may still return, so only a stable standby is an improvement on it.
             Reason::Gone(_) => self.is_stable(standby),
             Reason::FullDisk | Reason::CrashLoop => self.is_reliable(standby),
             _ => true,
@@ -301,7 +332,7 @@ impl<'a> View<'a> {
         Some(Step { promote: Some((successors.first()?.id, Voter)), demote, reason })
     }
 
-    /// Returns the next step towards `demotion` of a voter that needs no successor, because there are too many.
+    /// Returns the next step toward `demotion` when there are too many voters, so `voter` needs no successor.
     fn shrink(&self, voter: &MemberView, demotion: Step) -> Option<Step> {
         let step = if self.must_demote_ephemeral_first(voter) { self.demote_surplus()? } else { demotion };
         let (demoted, _) = step.demote?;
@@ -310,8 +341,9 @@ impl<'a> View<'a> {
         if responding.len() > silent.len() {
             return Some(step);
         }
-        // Consensus would reject that step, and a voter that is stopping would then take the majority with it. Demote
-        // a silent voter first, unless persistent disks need its vote.
+        // That step would leave the voters without a responding majority, so Raft would reject it. A stopping
+        // voter would then exit with its vote and cost the cluster its quorum. Demote an unresponsive voter
+        // first, unless the persistent majority needs its vote.
         let can_go = |other: &&MemberView| {
             !other.presence.is_up() && (other.is_ephemeral() || !self.margin().is_majority_of_one())
         };
@@ -319,13 +351,15 @@ impl<'a> View<'a> {
         Some(Step { promote: None, demote, reason: Reason::TooManyVoters })
     }
 
-    /// Returns the next step towards the removal of a voter that leaves.
+    /// Returns the next step toward removing a voter that is leaving permanently, or `None` if it has to
+    /// wait.
     fn dismiss(&self, voter: &MemberView) -> Option<Step> {
         let removal = Step { promote: None, demote: Some((voter.id, None)), reason: Reason::Leaves };
         let voters = self.of_kind(Voter).count();
         if voters <= self.goal.voters {
             let staying = self.of_kind(Voter).filter(|other| Self::is_available(other)).count();
-            // The voter may be killed before a candidate has its copy. The voters that stay must survive that.
+            // The leaving voter may be killed before a candidate has copied the state. Wait for that copy
+            // only if the other voters can keep a quorum without it, or if none of them is staying.
             let can_wait = voter.presence.is_up() && (staying == 0 || staying * 2 > voters);
             let awaits_lasting =
                 can_wait && self.margin().needs(voter.disk) && self.has_persistent_candidate();
@@ -343,7 +377,8 @@ impl<'a> View<'a> {
         let silent: Vec<_> = others.filter(|other| !other.presence.is_up()).collect();
         let answering = voters - 1 - silent.len();
         match silent.iter().min_by_key(|other| Reverse(other.disk)) {
-            // Both votes go in one change. Between two changes, the majority would need the voter that leaves.
+            // Demote the unresponsive voter in the same change as the removal. Between two separate changes,
+            // the quorum would depend on the leaving voter.
             Some(other) if answering <= silent.len() => {
                 Some(Step { promote: Some((other.id, Learner)), reason: Reason::BlocksLeave, ..removal })
             }
@@ -353,7 +388,8 @@ impl<'a> View<'a> {
 
     fn add_voter(&self) -> Option<Step> {
         let voters = self.of_kind(Voter).count();
-        // After an even number, one more voter does not enlarge the majority. So it need not be stable.
+        // Adding one voter to an even number doesn't increase the quorum size, so the standby needn't be
+        // stable.
         let is_even = voters.is_multiple_of(2);
         let successors =
             self.successors(|standby| Self::is_healthy(standby) && (is_even || self.is_stable(standby)));
@@ -364,7 +400,7 @@ impl<'a> View<'a> {
         Some(Step { promote: Some((successor.id, Voter)), demote: None, reason: Reason::TooFewVoters })
     }
 
-    /// Returns the voters whose roles the leader chooses, first the one that the cluster needs least.
+    /// Returns the voters with automatic roles, starting with the one that the cluster needs least.
     fn dispensable_voters(&self) -> Vec<&MemberView<'a>> {
         let mut voters: Vec<_> = self.of_kind(Voter).filter(|voter| voter.is_managed).collect();
         voters.sort_by_cached_key(|voter| {
@@ -380,8 +416,8 @@ impl<'a> View<'a> {
         Some(Step { promote: None, demote, reason: Reason::TooManyVoters })
     }
 
-    /// Returns the best move of a vote to a reliable standby, among those that `is_gain` accepts. It gets the
-    /// standby and the voter.
+    /// Returns the best step that moves a vote to a reliable standby, considering only the pairs for which
+    /// `is_gain(standby, voter)` is true.
     fn move_vote(&self, reason: Reason, is_gain: impl Fn(&MemberView, &MemberView) -> bool) -> Option<Step> {
         let voters = self.dispensable_voters();
         self.successors(|standby| self.is_reliable(standby)).into_iter().find_map(|standby| {
@@ -390,7 +426,8 @@ impl<'a> View<'a> {
         })
     }
 
-    /// Takes a vote from the zone with the most voters, but only while all voters are well.
+    /// Demotes a surplus voter, or else moves a vote to spread the voters more evenly across zones. Does
+    /// nothing unless all voters are reliable.
     fn balance_voters(&self) -> Option<Step> {
         if !self.of_kind(Voter).all(|voter| self.is_reliable(voter)) {
             return None;

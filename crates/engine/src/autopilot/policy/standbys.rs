@@ -1,4 +1,4 @@
-//! The members without a vote: which of them keep a copy, and which leave the list.
+//! Decides which nonvoting members are standbys, which are reserve members, and which are removed.
 
 use core::cmp::Reverse;
 use core::time::Duration;
@@ -11,13 +11,14 @@ use super::{Disk, Health, MemberView, Reason, Step, View};
 use crate::members::presence::Presence;
 
 impl<'a> View<'a> {
-    /// Returns the members that should have a copy and no vote. Lasting disks come first, and then the zones with the
-    /// fewest copies.
+    /// Chooses the members that should be standbys, best first. Prefers persistent disks, and then the zones
+    /// that have the fewest copies of the data.
     pub(super) fn standbys(&self) -> Vec<&MemberView<'a>> {
         let vacancies = self.vacancies();
         let is_suitable = |member: &&MemberView| match member.kind {
             _ if vacancies > 0 => Self::is_healthy(member),
-            // A standby keeps its place during a short failure, because a new one would have to copy the state.
+            // A standby keeps its role through a brief failure, because a replacement would have to copy the
+            // state.
             Learner => {
                 member.intent == Intent::Stay && !member.is_superseded && self.failure(member).is_none()
             }
@@ -26,13 +27,15 @@ impl<'a> View<'a> {
         let is_disk_first = self.awaits_persistent_copy();
         let mut rest: Vec<_> = self.non_voters().filter(is_suitable).collect();
         let mut chosen: Vec<&MemberView> = Vec::new();
-        // A vote returns only to a member with a copy, also if the settings ask for no standby.
+        // Only a standby can take over an ephemeral voter's vote. Allow one for that purpose even if no
+        // standbys are configured.
         let places = (self.goal.standbys + vacancies).max(self.owes_vote().into());
         while chosen.len() < places && !rest.is_empty() {
             let copies =
                 |zone| self.voters_in(zone) + chosen.iter().filter(|other| other.zone == zone).count();
             rest.sort_by_cached_key(|member| {
-                // A member whose disk hangs loses its copy, and must not be the first to get one again.
+                // Prefer current standbys, then the members that have been responding longest. Otherwise a
+                // member that was just demoted for a hung disk could be the first to be promoted again.
                 let up = if let Presence::Up(time) = member.presence { time } else { Duration::ZERO };
                 let seniority = if member.kind == Learner { Duration::MAX } else { up };
                 let is_doubted = is_disk_first && member.disk == Disk::Unknown;
@@ -44,10 +47,13 @@ impl<'a> View<'a> {
         chosen
     }
 
+    /// Promotes a reserve member that should be a standby, or else demotes a standby that is unresponsive,
+    /// stopped and replaced, or no longer needed.
     pub(super) fn balance_standbys(&self) -> Option<Step> {
         let standbys = self.standbys();
         let is_full = |member: &MemberView| matches!(member.health, Health::Full(_));
-        // If the state is too large for the disks, further copies would only fill those of all members.
+        // If this many disks are full, the state may be too large for any of them. More standbys would then
+        // only fill the remaining members' disks.
         let is_futile = self.non_voters().filter(|member| is_full(member)).count() > self.goal.voters
             && self.of_kind(Voter).all(Self::is_available);
         if !is_futile && let Some(reserve) = standbys.iter().find(|member| member.kind == Reserve) {
@@ -62,11 +68,13 @@ impl<'a> View<'a> {
             && standbys.iter().all(|member| member.is_caught_up);
         self.non_voters().filter(|member| member.kind == Learner && !self.awaits_disk_of(member)).find_map(
             |learner| {
-                // A member without a copy does not report a full disk, so it would get its copy again and again.
+                // A reserve member doesn't report a full disk. If this standby were demoted with one, it
+                // would look healthy and be promoted over and over.
                 let is_surplus = are_complete
                     && !is_full(learner)
                     && standbys.iter().all(|standby| standby.id != learner.id);
-                // The new server has not heard of the stop. As a leader, it would let an upgrade wait for this member.
+                // The server that joined in its place doesn't know that this standby stopped. If that server
+                // became the leader, it would delay upgrades for the standby.
                 let stop =
                     (learner.intent == Intent::Stop && learner.has_replacement).then_some(Reason::Stops);
                 let reason =
@@ -76,7 +84,8 @@ impl<'a> View<'a> {
         )
     }
 
-    /// Returns the removals of members without a vote, first of those that have been gone longest.
+    /// Returns the removals of nonvoting members that are due, starting with the member that has been gone
+    /// longest.
     pub(super) fn removals(&self) -> Vec<Step> {
         let is_full = self.members.len() >= limits::MEMBERS;
         let mut members: Vec<_> = self.non_voters().filter(|member| !self.awaits_disk_of(member)).collect();

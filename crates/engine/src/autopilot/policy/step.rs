@@ -1,4 +1,4 @@
-//! A decision of the policy, and its words for the log.
+//! A membership change that the policy proposes, and the text that describes it in the server's log.
 
 use core::fmt;
 use core::time::Duration;
@@ -6,24 +6,25 @@ use core::time::Duration;
 use atomix_protocol::MemberKind::{Learner, Reserve, Voter};
 use atomix_protocol::{MemberKind, ServerId};
 
-/// One change of the configuration.
+/// A membership change that the leader makes automatically.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Step {
-    /// The member that gets a higher role. With [`Reason::BlocksLeave`], it is the silent voter, and loses its vote.
+    /// The member to promote, and its new role. With [`Reason::BlocksLeave`], this is instead the
+    /// unresponsive voter that is demoted to a standby.
     pub promote: Option<(ServerId, MemberKind)>,
-    /// The member that gets a lower role. Without a role, it is removed.
+    /// The member to demote, and its new role. A role of `None` removes the member.
     pub demote: Option<(ServerId, Option<MemberKind>)>,
     /// Why the leader makes the change.
     pub reason: Reason,
 }
 
 impl Step {
-    /// Returns the members with their new roles, the promoted one first.
+    /// Returns each affected member with its new role, starting with the one in `promote`.
     pub fn changes(self) -> impl Iterator<Item = (ServerId, Option<MemberKind>)> {
         self.promote.map(|(id, kind)| (id, Some(kind))).into_iter().chain(self.demote)
     }
 
-    /// Returns what happens to a member that gets this role.
+    /// Describes what happens to a member that is assigned this role, such as "becomes a voter".
     #[must_use]
     pub fn fate(kind: Option<MemberKind>) -> &'static str {
         match kind {
@@ -35,32 +36,33 @@ impl Step {
     }
 }
 
-/// Why the leader changes a role.
+/// Why the leader changes a member's role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reason {
-    /// The member stops gracefully, or has done so.
+    /// The member is stopping gracefully, or has already stopped.
     Stops,
-    /// The member leaves for good.
+    /// The member is leaving permanently.
     Leaves,
-    /// Another data directory answers at the member's address.
+    /// A server with a different data directory now responds at the member's address.
     Superseded,
-    /// The member has not answered for this time.
+    /// The member has been unresponsive for this long.
     Gone(Duration),
-    /// The member leaves, and the other voters would lack a majority if a silent one kept its vote.
+    /// The member is leaving, and the remaining voters would have no responding majority unless an
+    /// unresponsive one is demoted too.
     BlocksLeave,
-    /// The member's disk stays full.
+    /// The member's disk has been full for at least `replace_after`.
     FullDisk,
-    /// The member's process crashes again and again.
+    /// The member's process keeps crashing.
     CrashLoop,
-    /// The member does not answer, and the list has no room for a new one.
+    /// The member is unresponsive, and the member list has no space for a new server.
     ListIsFull,
-    /// The cluster has fewer voters than its settings ask for.
+    /// The cluster has fewer voters than configured.
     TooFewVoters,
-    /// The cluster has more voters than its settings ask for.
+    /// The cluster has more voters than configured.
     TooManyVoters,
-    /// The voters can be spread over the zones more evenly.
+    /// The change spreads the voters more evenly across zones.
     Zones,
-    /// A member whose disk is known to last can take the vote.
+    /// A member that is known to have a persistent disk can take over the vote.
     PersistentDisk,
     /// The cluster needs this member as a standby.
     NeedsStandby,
@@ -68,7 +70,7 @@ pub enum Reason {
     EnoughStandbys,
 }
 
-/// Completes a sentence that has named the demoted member last.
+/// Formats the reason as a clause to follow "because". The word "it" refers to the demoted member.
 impl fmt::Display for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
