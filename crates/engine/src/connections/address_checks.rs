@@ -115,8 +115,8 @@ pub(crate) struct AddressCheck {
 }
 
 impl AddressCheck {
-    /// Takes the check that a member's report continues out of the roster, or starts a new one. The caller must
-    /// put it back.
+    /// Removes the check for a member's report from the roster and returns it, or starts a new one if no
+    /// active check matches. The caller must put the check back.
     pub(crate) fn take(
         node: &mut Node,
         server: ServerId,

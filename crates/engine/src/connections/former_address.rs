@@ -1,8 +1,11 @@
-//! A member that starts at a new address first asks its recorded address for a twin (I7).
+//! Checks whether a member that starts at a new address is a clone (I7).
 //!
-//! Its directory has either moved or been copied. Copies of most voters would elect a leader, and that leader can
-//! overwrite the log of an original. So until the answer is in, this server dials no member, accepts no handshake
-//! and does not lead. The question is a handshake, which servers of all releases answer.
+//! The member's data directory was either moved or copied. Copies of a majority of the voters could elect a
+//! leader, which could then overwrite an original's log. The member therefore first contacts its recorded
+//! address to see whether a process with the same identity is still running there. Until the check finishes,
+//! it doesn't dial other members, accept handshakes or become the leader.
+//!
+//! The check uses a handshake, because servers of all releases respond to one.
 
 use core::time::Duration;
 
@@ -19,48 +22,49 @@ use crate::node::Node;
 use crate::node::links::LinkStage;
 use crate::output::{Output, StopReason};
 
-/// The refusal of all handshakes while the question is open.
+/// The rejection message for otherwise valid handshakes that arrive during the check.
 pub(super) const ASKING: &str = "this server has a new address, and is checking that no server with the same \
     identity is still running at the old one";
-/// An election timeout that outlasts the question.
+/// A delay long enough to postpone an election until the check finishes.
 const NEVER: Duration = Duration::from_hours(100 * 365 * 24);
 
-/// What this server knows of the address that its record had at the start.
+/// What this server knows about the address that the configuration recorded for it at startup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum FormerAddress {
-    /// It is this server's address, or another name of it.
+    /// The recorded address is this server's current address, or an alias for it.
     #[default]
     Own,
-    /// The question is open on this link.
+    /// The check is in progress on this connection.
     Asking(LinkId),
-    /// The server there was overloaded. This link is dialled at its deadline.
+    /// The server at the recorded address was overloaded. This connection will be dialed at its deadline to
+    /// retry.
     Pausing(LinkId),
-    /// Neither this server nor a twin answers there.
+    /// Neither this server nor a duplicate of it responded at the recorded address.
     Left,
 }
 
-/// Returns the address in this server's record, if the server runs at another one.
+/// Returns this server's recorded address if it differs from the one that the server now uses.
 pub(crate) fn recorded(node: &Node) -> Option<&Address> {
     let record = node.own_record(node.configuration()?)?;
     Some(&record.peer_address).filter(|address| **address != node.options.address)
 }
 
-/// Returns whether this server may still turn out to be a clone.
+/// Returns whether the check is still in progress, so that this server may yet turn out to be a clone.
 pub(crate) fn is_asking(node: &Node) -> bool {
     matches!(node.roster.former_address, FormerAddress::Asking(_) | FormerAddress::Pausing(_))
 }
 
-/// Returns whether this server has left its recorded address, and no leader has logged the new one yet.
+/// Returns whether this server has left its recorded address and no leader has recorded the new one yet.
 pub(crate) fn is_moving(node: &Node) -> bool {
     node.roster.former_address != FormerAddress::Own && recorded(node).is_some()
 }
 
-/// Begins the question at the start of a member. Returns whether the member has a new address.
+/// Starts the check if this member started at a new address. Returns whether it did.
 pub(crate) fn ask(node: &mut Node) -> bool {
     let Some(address) = recorded(node).cloned() else { return false };
     let id = new_link(node, address);
     dial(node, id);
-    // Any other server needs links for an election.
+    // Only a server that can elect itself needs this delay. Any other can't win without connections.
     if node.is_majority_alone()
         && let Some(raft) = &mut node.raft
     {
@@ -84,8 +88,8 @@ fn dial(node: &mut Node, id: LinkId) {
 
 pub(super) fn on_dialed(node: &mut Node, id: LinkId) {
     node.links.set_deadline(id, Some(node.now + node.options.handshake_timeout));
-    // Without cluster and server id, no other member takes this process for the original, and the certificate need
-    // not name the former address.
+    // Omit the cluster ID and the server ID, so that a different member at this address can't mistake this
+    // process for the original, and so that the certificate doesn't have to name the former address.
     let hello = Hello { cluster: None, server: None, ..identity::hello(node, Role::Peer) };
     node.send(id, &Frame::Hello(hello));
 }
@@ -98,7 +102,8 @@ pub(crate) fn on_deadline(node: &mut Node, id: LinkId) {
     }
 }
 
-/// Takes a frame from the recorded address. Only a server's refusal shows a twin.
+/// Handles a frame from the recorded address. Only a server's rejection of this identity as a duplicate
+/// proves that this server is a clone.
 pub(crate) fn on_answer(node: &mut Node, forming: &mut Forming, id: LinkId, bytes: &Bytes) {
     let link = node.links.link(id).filter(|link| link.origin.fits(None, None));
     let Some(address) = link.and_then(|link| link.dialed.clone()) else { return node.close(id) };
@@ -127,7 +132,7 @@ pub(crate) fn on_answer(node: &mut Node, forming: &mut Forming, id: LinkId, byte
     node.close(id);
 }
 
-/// Ends the question if its link has closed without showing a twin.
+/// Finishes the check if its connection closed without finding a duplicate.
 pub(crate) fn on_closed(node: &mut Node, forming: &mut Forming, id: LinkId) {
     if let FormerAddress::Asking(link) | FormerAddress::Pausing(link) = node.roster.former_address
         && link == id

@@ -1,4 +1,8 @@
-//! The first frame in each direction, and which of two processes with one identity stays.
+//! Handles the handshake that starts every connection (I5).
+//!
+//! If a second process claims a server ID that is already connected, a *contest* decides which one is
+//! accepted. This server probes the older process, which keeps its connections if it responds in time.
+//! Otherwise, the newer process replaces it.
 
 use atomix_protocol::access::Denial;
 use atomix_protocol::codec::Frame;
@@ -19,7 +23,7 @@ use crate::node::Node;
 use crate::node::links::{CONTEST, ClientLink, LinkStage, PROBE_EVERY, PeerLink};
 use crate::output::{Notice, StopReason};
 
-/// Follows a refusal that would stop this server if there were more evidence.
+/// Appended to a rejection that would stop this server if there were more evidence.
 const UNCONFIRMED: &str = "this server keeps running until its own cluster's members confirm this, because \
     the address may lead to a copy of its cluster";
 
@@ -36,11 +40,11 @@ impl Connections {
         let dialed = link.dialed.is_some();
         let is_relayed = link.relayed.is_some();
         match Frame::decode_first(bytes) {
-            // The client behind a relay must not become a server, or show another token.
+            // A relayed client must not be able to pose as a server or present a different token.
             Ok(frame) if is_relayed && !matches!(frame, Frame::Hello(Hello { role: Role::Client, .. })) => {
                 node.refuse(id, RefusalReason::WrongRole, "only a client's handshake may follow a relay's");
             }
-            // A client asks whether this server serves without TLS, before it shows its token.
+            // Before it sends its token, a client checks whether this server accepts connections without TLS.
             Ok(Frame::Hello(hello)) if !dialed && hello.is_plain_probe() => node.send(id, &Frame::Pong(0)),
             Ok(Frame::Hello(hello)) => {
                 if !naming::ask_first(node, id, &hello) {
@@ -85,14 +89,16 @@ impl Connections {
         if hello.role == Role::Client
             && let Err(denial) = access::authorize(node, id, Action::Connect)
         {
-            // The client of another cluster must not give up.
+            // A denial could make the client give up. If it just reached the wrong cluster, it should keep
+            // looking.
             if hello.cluster.zip(node.configuration()).is_some_and(|(theirs, ours)| theirs != ours.cluster) {
                 let detail = "this server belongs to another cluster";
                 return node.refuse(id, RefusalReason::ForeignCluster, detail);
             }
             return access::deny(node, id, denial);
         }
-        // The certificate of a removed server fits no record, so this check comes first.
+        // A removed server's certificate matches no member, so give the verdict before checking the
+        // certificate.
         if dialed.is_none()
             && let Some(detail) = removal::verdict(node, &hello)
         {
@@ -110,7 +116,7 @@ impl Connections {
         self.on_authorized(node, forming, id, hello);
     }
 
-    /// Goes on with a handshake whose name and credentials fit.
+    /// Continues a handshake that passed the checks of the cluster name and the credentials.
     fn on_authorized(&mut self, node: &mut Node, forming: &mut Forming, id: LinkId, hello: Hello) {
         let dialed = node.links.link(id).and_then(|link| link.dialed.clone());
         match identity::classify(node, &hello, dialed.as_ref()) {
@@ -132,7 +138,7 @@ impl Connections {
             }
             Ok(Remote::Client) => admit_client(node, id),
             Ok(Remote::Forming) => {
-                // The end that dialled has sent its handshake already.
+                // If this server dialed the connection, it has already sent its handshake.
                 if dialed.is_none() {
                     node.send(id, &Frame::Hello(identity::hello(node, Role::Peer)));
                 }
@@ -150,8 +156,8 @@ impl Connections {
                 if let Some(address) = &dialed {
                     node.note_address(server, address);
                     if !node.peers.met_member(address, node.now) {
-                        // A second address of a member. It shows that the listed server belongs to this
-                        // cluster, but no second link is needed.
+                        // This is an additional address for a member. The handshake showed that the listed
+                        // server belongs to this cluster, and a second connection isn't needed.
                         return node.close(id);
                     }
                 }
@@ -160,8 +166,8 @@ impl Connections {
         }
     }
 
-    /// Accepts a member, unless another process with the same server id may still live. Then that process is
-    /// probed first (I5).
+    /// Accepts a member's connection, unless another process with the same server ID is connected. In that
+    /// case, starts a contest by probing that process (I5).
     fn admit(&mut self, node: &mut Node, id: LinkId, hello: Hello, server: ServerId) {
         let older = other_processes(node, server, &hello);
         if older.is_empty() {
@@ -194,15 +200,15 @@ impl Connections {
         }
         node.send(id, &Frame::Hello(identity::hello(node, Role::Peer)));
         probing::watch(node, id);
-        // The earlier link is from the same process, which has dialled again. Nothing more comes on it, and
-        // nothing was lost.
+        // The same process dialed again, so its previous connection is obsolete. That connection was just
+        // replaced in `incoming`, so closing it doesn't tell Raft that the member disconnected.
         if let Some(before) = node.peers.incoming.insert(server, id) {
             node.close(before);
         }
     }
 
-    /// Probes a process that was just accepted, if later processes with its server id wait. It is not known
-    /// yet whether this one still lives.
+    /// Probes a newly accepted process on behalf of any other processes that are contesting its server ID,
+    /// and restarts their deadlines. The accepted process hasn't yet shown that it is still alive.
     fn probe_for_waiting(&self, node: &mut Node, id: LinkId, settled: &Hello) {
         for (probe, newer) in &self.contests {
             if let Some(LinkStage::Contested(hello)) = node.links.stage(*newer)
@@ -215,9 +221,10 @@ impl Connections {
         }
     }
 
-    /// Takes the answer to a probe. If a later process with the same directory waits for it, that one is the
-    /// duplicate. If the later process has another directory, it is not known yet which of them has the id,
-    /// so it may retry.
+    /// Handles the response to a probe, and rejects the newer process if the probe was part of a contest.
+    ///
+    /// A newer process with the same data directory is a duplicate. If its directory differs, it isn't known
+    /// yet which of the two owns the server ID, so the newer process may retry.
     pub(crate) fn on_pong(&mut self, node: &mut Node, id: LinkId, token: u64) {
         let Some(newer) = self.contests.get(&token).copied() else { return };
         let (Some(peer), Some(LinkStage::Contested(hello))) = (node.links.peer(id), node.links.stage(newer))
@@ -239,8 +246,9 @@ impl Connections {
         }
     }
 
-    /// Disconnects the older process, which did not answer in time. Invariant: each of its links was probed
-    /// at least that long ago.
+    /// Ends a contest by disconnecting the older process, which didn't respond in time.
+    ///
+    /// Invariant: each of that process's connections was probed at least `CONTEST` ago.
     pub(crate) fn end_contest(&mut self, node: &mut Node, id: LinkId) {
         let Some(LinkStage::Contested(hello)) = node.links.stage(id) else {
             return;
@@ -252,7 +260,8 @@ impl Connections {
         self.settle_contests(node, server);
     }
 
-    /// Accepts the processes that waited for one that is disconnected by now.
+    /// Accepts the processes that were contesting the ID `server`, if no other process is connected with it
+    /// anymore.
     pub(super) fn settle_contests(&mut self, node: &mut Node, server: ServerId) {
         for (probe, id) in self.contests.clone() {
             let Some(LinkStage::Contested(hello)) = node.links.stage(id) else {
@@ -268,7 +277,7 @@ impl Connections {
     }
 }
 
-/// Refuses a handshake, and remembers what the dialled address has turned out to be.
+/// Rejects a handshake, and records what it revealed about the dialed address.
 fn refuse_remote(
     node: &mut Node,
     forming: &mut Forming,
@@ -283,8 +292,8 @@ fn refuse_remote(
     if reason == RefusalReason::NotAMember
         && let Some(address) = &dialed
     {
-        // The server there has a directory of this cluster. It is dialled again only if a member
-        // is expected at the address.
+        // The other server has a data directory from this cluster. Redial it only if a member is expected at
+        // this address.
         node.peers.met_member(address, node.now);
     }
     node.refuse(id, reason, detail);
@@ -312,14 +321,14 @@ fn enter_stage(node: &mut Node, id: LinkId, stage: LinkStage) {
     node.links.set_stage(id, stage);
 }
 
-/// Returns the links of other processes that show the same server id.
+/// Returns the connections of other processes that claim the same server ID as `hello`.
 fn other_processes(node: &Node, server: ServerId, hello: &Hello) -> Vec<LinkId> {
     let mut links = node.peers.links_of(server);
     links.retain(|id| node.links.peer(*id).is_some_and(|peer| peer.boot_nonce != hello.boot_nonce));
     links
 }
 
-/// The other end has refused this server.
+/// Handles a rejection from the other end of a connection, which may require this server to stop.
 pub(crate) fn on_refusal(node: &mut Node, forming: &mut Forming, id: LinkId, refusal: &Refusal) {
     if refusal.reason == RefusalReason::DuplicateIdentity && forming.renew_identity(node) {
         return;
@@ -344,14 +353,14 @@ pub(crate) fn on_refusal(node: &mut Node, forming: &mut Forming, id: LinkId, ref
         let detail = if is_doubted { format!("{detail} ({UNCONFIRMED})") } else { detail.clone() };
         let needs_operator =
             is_doubted || matches!(refusal.reason, RefusalReason::NotAMember | RefusalReason::Version);
-        // A server with seeds learns from the leader what its removal means, and logs that.
+        // A server that started from seeds logs its removal once the leader has told it the reason.
         let is_explained_later = node.options.autopilot.is_some() && detail.contains(identity::WAS_REMOVED);
-        // Each dial meets the same refusal, so only a new reason is logged.
+        // Every redial gets the same rejection, so log it only when the reason changes.
         if needs_operator && node.peers.refused(address, &detail) && !is_explained_later {
             node.notice(Notice::Rejected { address: address.clone(), detail });
         }
     }
-    // After a complete handshake, only the leader's check of a joining server refuses a version.
+    // After the handshake, a `Version` rejection can only come from the leader's check of a joining server.
     let is_unfit = node.joins() && matches!(node.links.stage(id), Some(LinkStage::Forming(_)));
     node.close(id);
     if let Some(reason) = verdict.filter(|_| is_confirmed) {
@@ -368,15 +377,18 @@ pub(crate) fn on_refusal(node: &mut Node, forming: &mut Forming, id: LinkId, ref
     }
 }
 
-/// Takes the levels of another server. It sends them once, so they are kept even if the configuration does
-/// not name it yet. Any process can pretend to be such a server, so their number is limited.
+/// Stores the feature versions that another server supports.
+///
+/// The server sends them only once per connection, so they are kept even if it isn't in the configuration
+/// yet. Any process can pose as such a server, so the number of entries is limited.
 pub(crate) fn on_kinds(node: &mut Node, id: LinkId, from: ServerId, kinds: Vec<(String, u16)>) {
     let is_full = node.levels.others.len() >= MEMBERS && node.record(from).is_none();
     let long = kinds.len() > KINDS || kinds.iter().any(|(kind, _)| kind.len() > PATH_BYTES);
     if is_full || long {
         return node.reject(id, "too many resource type versions, or their names are too long".into());
     }
-    // The server may have restarted with a fixed role. A profile would have come before its levels.
+    // A server that started from seeds sends its profile before its feature versions. This one didn't, so it
+    // has a fixed role, even if it had an automatic one before it restarted.
     if node.links.link(id).is_some_and(|link| !link.has_profile) {
         node.note_profile(from, None);
     }

@@ -1,4 +1,5 @@
-//! What the process at the other end of a link is: a client, a member, or a server without a common cluster.
+//! Identifies the process at the other end of a connection as a client, a member, or a server that doesn't
+//! share a cluster with this one yet (I5).
 
 use atomix_protocol::handshake::{Hello, MAGIC, RefusalReason, Role, VERSIONS};
 use atomix_protocol::{Address, GroupId, Incarnation, LinkId, Member, MemberKind, ServerId};
@@ -10,26 +11,26 @@ use crate::members::fitness;
 use crate::node::Node;
 use crate::node::links::LinkStage;
 
-/// The refusal with which a server answers its own handshake.
+/// The rejection message that a server sends when it receives its own handshake.
 // Other versions match on this text, so never reword it.
 pub(super) const THIS_SERVER: &str = "that is this very server";
-/// The end of the refusal that a server gives to another process with its identity.
+/// The end of the rejection message that a server sends to another process with the same identity.
 // Other versions match on this text, so never reword it.
 pub(super) const DUPLICATE_IDENTITY: &str = "uses this data directory's identity";
-/// A part of the refusal that any member gives to a removed one.
+/// Part of the rejection message that any member sends to a removed server.
 // Other versions match on this text, so never reword it.
 pub(crate) const WAS_REMOVED: &str = "it was removed";
 
-/// What the other end of a link is to this server.
+/// What the other end of a connection turned out to be.
 pub(super) enum Remote {
     Client,
-    /// A server, and one of the two has no cluster yet.
+    /// Another server, where at least one of the two servers has no cluster yet.
     Forming,
     /// A member of the same cluster.
     Member(ServerId),
 }
 
-/// Why a handshake is refused.
+/// Why a handshake is rejected.
 type Rejection = (RefusalReason, String);
 
 /// Returns this server's handshake.
@@ -39,7 +40,7 @@ pub(crate) fn hello(node: &Node, role: Role) -> Hello {
     Hello { role, server: node.server(), incarnation: node.identity.incarnation, ..common }
 }
 
-/// Decides from its handshake what the other end is.
+/// Identifies the other end of a connection from its handshake, or returns the reason to reject it.
 pub(super) fn classify(node: &Node, hello: &Hello, dialed: Option<&Address>) -> Result<Remote, Rejection> {
     if hello.magic != MAGIC {
         return Err((RefusalReason::Version, "another protocol".into()));
@@ -84,7 +85,7 @@ pub(super) fn classify(node: &Node, hello: &Hello, dialed: Option<&Address>) -> 
     }
 }
 
-/// Refuses a server that shows this server's own identity.
+/// Rejects a handshake that carries this server's own identity.
 fn check_identity(node: &Node, hello: &Hello) -> Result<(), Rejection> {
     if hello.incarnation != node.identity.incarnation {
         return Ok(());
@@ -92,9 +93,9 @@ fn check_identity(node: &Node, hello: &Hello) -> Result<(), Rejection> {
     if hello.boot_nonce == node.options.boot_nonce {
         return Err((RefusalReason::WrongRole, THIS_SERVER.into()));
     }
-    // Each of the two processes refuses the other. If this one knows a leader, it takes part in the cluster,
-    // and the other one has to stop. Otherwise neither stops, since the copy of a directory could end the
-    // original. Another member finds out which process is live.
+    // Two processes with the same identity reject each other. If this one knows a leader, it is active in the
+    // cluster, so it tells the other to stop. A member without a leader doesn't, because a copy could then
+    // stop the original. In that case, another member finds out which process is live.
     let takes_part = node.raft.as_ref().is_none_or(|raft| {
         raft.leader().is_some_and(|leader| leader != raft.server() || node.is_established())
     });
@@ -102,9 +103,10 @@ fn check_identity(node: &Node, hello: &Hello) -> Result<(), Rejection> {
     Err((reason, format!("the server at {} {DUPLICATE_IDENTITY}", node.options.address)))
 }
 
-/// Decides whether a server of this cluster is the member that its handshake names. If this configuration is
-/// too old to name that id, the server is accepted for now, and consensus decides which of its messages
-/// count. A removed server is refused.
+/// Checks that a server of this cluster is the member that its handshake claims to be.
+///
+/// If this server's configuration is too old to include the ID, the other server is accepted provisionally,
+/// and Raft decides which of its messages count. A removed server is rejected.
 fn membership_of(node: &Node, hello: &Hello, dialed: Option<&Address>) -> Result<Remote, Rejection> {
     let refused = |detail| Err((RefusalReason::NotAMember, detail));
     let directory = short(hello.incarnation);
@@ -117,7 +119,7 @@ fn membership_of(node: &Node, hello: &Hello, dialed: Option<&Address>) -> Result
         let named = node.configuration().and_then(|c| c.member_by_incarnation(hello.incarnation));
         return match named {
             Some(member) => refused(format!("the data directory {directory} is server {}", member.id)),
-            // Ids are never reused, so this one belonged to a member that was removed.
+            // IDs are assigned in order and never reused, so this one belonged to a member that was removed.
             None if server.0 < next => refused(format!(
                 "server {server} is no member of configuration {index}: {WAS_REMOVED}{COME_BACK}; with TLS, also add it with `atomix member add`"
             )),
@@ -127,7 +129,7 @@ fn membership_of(node: &Node, hello: &Hello, dialed: Option<&Address>) -> Result
     if belongs_to_another(node, member, hello.incarnation) {
         return refused(format!("the data directory {directory} is not that of server {server}"));
     }
-    // The record may be undone, so its address says nothing about this server.
+    // The record is for another data directory and may still be rolled back, so its address doesn't apply.
     if member.incarnation != hello.incarnation {
         return Ok(Remote::Member(server));
     }
@@ -141,8 +143,8 @@ fn membership_of(node: &Node, hello: &Hello, dialed: Option<&Address>) -> Result
     }
 }
 
-/// Returns whether the server id that a link shows belongs to another data directory. This server may have
-/// learned that since the handshake.
+/// Returns whether the server ID claimed on a connection belongs to a different data directory. This server
+/// may have learned that only after the handshake.
 pub(crate) fn shows_anothers_id(node: &Node, id: LinkId) -> bool {
     let (server, incarnation) = match node.links.stage(id) {
         Some(LinkStage::Peer(peer)) => (Some(peer.server), peer.incarnation),
@@ -154,11 +156,11 @@ pub(crate) fn shows_anothers_id(node: &Node, id: LinkId) -> bool {
         .is_some_and(|record| belongs_to_another(node, record, incarnation))
 }
 
-/// Returns whether a record shows that a server id belongs to another data directory.
+/// Returns whether `record` proves that its server ID belongs to a data directory other than `incarnation`.
 ///
-/// The record of a learner may come from a change that an earlier leader did not commit. A later leader can
-/// have given the same id to this directory, and that server may even lead by now. So the server is accepted:
-/// a learner's answers do not count for elections and commits.
+/// A learner's record proves nothing if it may come from a change that an earlier leader didn't commit. A
+/// later leader may have given the same ID to this directory, whose server could even be the leader by now.
+/// Accepting the server is safe, because a learner's responses don't count toward elections or commits.
 fn belongs_to_another(node: &Node, record: &Member, incarnation: Incarnation) -> bool {
     if record.incarnation == incarnation {
         return false;
@@ -174,8 +176,8 @@ pub(crate) fn refuse_id(node: &mut Node, id: LinkId) {
     node.refuse(id, RefusalReason::NotAMember, "that server ID belongs to a different data directory");
 }
 
-/// Checks a link again after a change of the configuration. A server accepted without a record may now turn
-/// out to use the id of another directory, or to answer at a wrong address (I5).
+/// Rechecks a connection after a membership change. A provisionally accepted server may now turn out to have
+/// another data directory's ID, or to be at the wrong address (I5).
 pub(crate) fn check_link(node: &mut Node, id: LinkId) {
     relay::check_link(node, id);
     relayed::check_link(node, id);
@@ -191,7 +193,8 @@ pub(crate) fn check_link(node: &mut Node, id: LinkId) {
     }
 }
 
-/// Returns whether this server dialled a member at an address that is not the member's.
+/// Returns whether this server dialed a member at an address that is neither its recorded one nor one that it
+/// is known to have moved to.
 fn is_elsewhere(node: &Node, id: LinkId) -> bool {
     let (Some(link), Some(peer)) = (node.links.link(id), node.links.peer(id)) else { return false };
     let record = node.record(peer.server).filter(|record| record.incarnation == peer.incarnation);
@@ -200,7 +203,7 @@ fn is_elsewhere(node: &Node, id: LinkId) -> bool {
     *dialed != record.peer_address && moved_to != Some(dialed)
 }
 
-/// Returns the first digits of an incarnation, enough to recognise it.
+/// Returns the first eight hex digits of an incarnation, which are enough to recognize it.
 fn short(incarnation: Incarnation) -> String {
     format!("{:08x}", incarnation.0 >> 96)
 }

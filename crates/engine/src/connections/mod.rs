@@ -1,5 +1,8 @@
-//! Keeping connections: opening links, their handshakes, and closing those that are dead or no longer
-//! allowed.
+//! Manages this server's connections, which the code calls *links*.
+//!
+//! This module opens connections, performs their handshakes, relays clients, and closes connections that are
+//! dead or no longer allowed. A connection is *dialed* if this server opened it, and *accepted* if the other
+//! end did.
 
 pub(crate) mod address_checks;
 pub(crate) mod former_address;
@@ -24,21 +27,23 @@ use crate::admission::access;
 use crate::node::Node;
 use crate::node::links::LinkStage;
 
-/// What is undecided about the links.
+/// The pending decisions about connections.
 #[derive(Debug, Default)]
 pub(crate) struct Connections {
-    /// Links whose handshake waits for the answer to a probe, by the number of the probe.
+    /// The connections whose handshake is waiting for the response to a probe, keyed by the probe's number.
     contests: BTreeMap<u64, LinkId>,
-    /// Version of the rules with which this server has compared its links.
+    /// The version of the ACL rules that the connections were last checked against.
     compared: Index,
-    /// End of the log when the rules changed. Entries up to it were allowed by the earlier rules, and may
-    /// still open resources.
+    /// The last log index at the time when the ACL rules changed. Entries up to this index were admitted
+    /// under the old rules and may still open resources, so the connections are checked again once they are
+    /// applied.
     again_at: Option<Index>,
     pub(crate) relays: Relays,
 }
 
 impl Connections {
-    /// Forgets a closed link. Processes that waited for the end of a member's link are accepted.
+    /// Forgets a closed connection. If it belonged to a member, accepts any process that was waiting to take
+    /// over that member's server ID.
     pub(crate) fn forget(&mut self, node: &mut Node, id: LinkId, stage: &LinkStage) {
         match stage {
             LinkStage::Peer(peer) => self.settle_contests(node, peer.server),
@@ -48,7 +53,7 @@ impl Connections {
         }
     }
 
-    /// Returns whether the links must be compared with the rules, and notes that they are.
+    /// Returns `true` once each time the connections need to be checked against the ACL rules.
     pub(crate) fn take_new_rules(&mut self, node: &Node) -> bool {
         let Some(rules) = node.machine.access() else { return false };
         let version = rules.version();
@@ -63,21 +68,22 @@ impl Connections {
     }
 }
 
-/// Closes the links of clients that have lost their token, the membership of their server, or the right to
-/// read what their session has open (A2).
+/// Closes the connections of clients that are no longer authorized (A2).
 ///
-/// Such a session gets no more events, can't attach again, and expires. An earlier end would free its locks
-/// while its client may still rely on them.
+/// That happens when a client's token is revoked, its server certificate no longer names a member, or it may
+/// no longer read a resource that its session has open. The session receives no more events, can't attach
+/// again, and eventually expires. Ending it sooner would release its locks while the client may still rely on
+/// them.
 pub(crate) fn check_clients(node: &mut Node, awaits_change: impl Fn(LinkId) -> bool) {
     let rules = node.machine.access();
     let mut clients = Vec::new();
     for (id, link) in node.links.iter_mut() {
-        // A token that was revoked loses its name.
+        // Clear the client name that a token stood for if the token was revoked.
         if let Some((token, name)) = &mut link.origin.token {
             name.take_if(|name| rules.and_then(|rules| rules.client_of(token)) != Some(name));
         }
-        // A change of members that has begun goes on, so its operator must not get a denial instead of the
-        // outcome.
+        // A membership change continues once it has started, so its operator must receive the outcome rather
+        // than a denial.
         if let LinkStage::Client(client) = &link.stage
             && (client.session.is_some() || !awaits_change(id))
         {

@@ -1,7 +1,8 @@
-//! Keeps servers apart whose clusters have different names (U6).
+//! Keeps servers with different cluster names apart (U6).
 //!
-//! The check comes before all others. A copy of a cluster has the same id and identities, so any other answer to its
-//! handshake could make one of the two servers stop.
+//! Servers learn each other's cluster name from a frame called the *nameplate*. The names are compared before
+//! any other check. A clone of a cluster has the same cluster ID and server identities, so any other response
+//! to its handshake could make one of the two servers stop.
 
 use atomix_protocol::LinkId;
 use atomix_protocol::handshake::{Hello, NAMES, RefusalReason, Role};
@@ -11,17 +12,17 @@ use crate::forming::Forming;
 use crate::node::Node;
 use crate::output::{Notice, Output};
 
-/// How far the two ends of a link are with their names.
+/// The state of the nameplate exchange on one connection.
 #[derive(Debug, Default)]
 pub(crate) struct Naming {
     pub(crate) has_sent: bool,
-    /// Whether the other end has shown the same name as this server.
+    /// Whether the other end reported the same cluster name as this server.
     is_same: bool,
-    /// A handshake that waits for the name of its sender.
+    /// A handshake that is on hold until its sender's nameplate arrives.
     waiting: Option<Box<Hello>>,
 }
 
-/// Returns whether both ends have a name, and not the same one.
+/// Returns whether both servers have a cluster name and the names differ.
 pub(crate) fn differs(node: &Node, theirs: &Nameplate) -> bool {
     let names = node.options.cluster_name.as_ref().zip(theirs.name.as_ref());
     names.is_some_and(|(ours, theirs)| ours != theirs)
@@ -37,7 +38,8 @@ pub(crate) fn send_nameplate(node: &mut Node, id: LinkId) {
     node.push(Output::Send(id, plate.encode()));
 }
 
-/// Asks a server that has dialled for its name, if that matters. Returns whether its handshake must wait.
+/// Requests the nameplate of a server that dialed this one, if this server has a cluster name and the other
+/// can respond. Returns whether the handshake must wait for that nameplate.
 pub(super) fn ask_first(node: &mut Node, id: LinkId, hello: &Hello) -> bool {
     let Some(link) = node.links.link_mut(id) else { return false };
     let can_answer = link.dialed.is_none() && hello.role == Role::Peer && hello.feature_level >= NAMES;
@@ -51,7 +53,8 @@ pub(super) fn ask_first(node: &mut Node, id: LinkId, hello: &Hello) -> bool {
     true
 }
 
-/// Takes a nameplate that comes before the end of the handshake. Returns the handshake that may now go on.
+/// Handles a nameplate that arrives before the handshake is complete. Returns the handshake that was on hold,
+/// if it may now proceed.
 pub(super) fn on_nameplate(
     node: &mut Node,
     forming: &mut Forming,
@@ -88,12 +91,14 @@ pub(super) fn on_nameplate(
     None
 }
 
-/// Keeps this empty server from one without a name, unless the cluster id vouches for it. Returns whether it refused.
+/// Rejects a server without a cluster name if this server has a name and is still empty, unless the other
+/// server belongs to the cluster that this one is joining. Returns whether it rejected the server.
 pub(super) fn refuse_unnamed(node: &mut Node, forming: &mut Forming, id: LinkId, hello: &Hello) -> bool {
     let (Some(name), Some(link)) = (node.options.cluster_name.clone(), node.links.link(id)) else {
         return false;
     };
-    // A member compares the ids in the rest of the handshake, and lets an empty server without a name join.
+    // A member doesn't need the name. It compares cluster IDs later in the handshake, and allows an empty
+    // server without a name to join.
     let is_told_by_id = node.configuration().is_some()
         || hello.cluster.is_some_and(|theirs| forming.is_bound_for(node, theirs));
     if hello.role != Role::Peer || link.naming.is_same || is_told_by_id {
@@ -108,12 +113,14 @@ pub(super) fn refuse_unnamed(node: &mut Node, forming: &mut Forming, id: LinkId,
     }
     forming.note_caller(node, id, hello.cluster);
     let detail = format!("its cluster is named `{name}`: set that as `cluster-name`, or correct the address");
-    // Servers of all releases log this reason, and take it as no evidence against themselves.
+    // Use `Version` because servers of all releases log that reason, and none treats it as a sign that its
+    // own data directory is wrong.
     node.refuse(id, RefusalReason::Version, &detail);
     true
 }
 
-/// Keeps the problem of a dialled address for the status. Each dial meets it again, so only a new one is logged.
+/// Stores a dialed address's naming problem for the status. Every redial hits the same problem, so it is
+/// logged only when it changes.
 fn report(node: &mut Node, id: LinkId, problem: String) {
     let address = node.links.link(id).and_then(|link| link.dialed.as_ref());
     let Some(target) = address.and_then(|address| node.peers.targets.get_mut(address)) else { return };
@@ -123,7 +130,7 @@ fn report(node: &mut Node, id: LinkId, problem: String) {
     }
 }
 
-/// Returns a problem with names, if it may be the reason why this server has no leader.
+/// Returns a problem with cluster names if it may explain why this server has no leader.
 pub(crate) fn notice(node: &Node) -> Option<&str> {
     let problem = node.peers.targets.values().find_map(|target| target.name_problem.as_deref());
     problem.filter(|_| node.known_leader().is_none())

@@ -1,4 +1,7 @@
-//! Opening links, and finding those whose other end is dead.
+//! Opens connections, and detects those whose other end is dead.
+//!
+//! The server that dialed a connection sends pings on it, called *probes*, and expects responses. The server
+//! that accepted the connection only checks that frames keep arriving.
 
 use core::time::Duration;
 
@@ -13,21 +16,22 @@ use crate::node::links::{LinkStage, RelayStage};
 use crate::node::membership::Membership;
 use crate::output::{Notice, Output};
 
-/// Number of unanswered probes after which a link counts as dead.
+/// The number of unanswered probes after which a dialed connection is considered dead.
 const PROBES_UNANSWERED: u32 = 3;
 
-/// Time of silence after which an accepted link counts as dead. The server that dialled it sends probes more
-/// often.
+/// How long an accepted connection must be silent before it can be considered dead. The server that dialed it
+/// sends probes much more often.
 const SILENCE: Duration = Duration::from_secs(10);
 
-/// Dials the addresses whose pause is over.
+/// Dials the addresses whose backoff has elapsed.
 pub(crate) fn dial_due(node: &mut Node) {
     let may_be_clone = former_address::is_asking(node);
     while let Some((address, target)) = node.peers.take_due(node.now) {
         if node.roster.standing.skips_seeds && !target.member {
             continue;
         }
-        // All addresses are due again when the incarnation is durable, or the former address has shown no twin.
+        // Skipping an address is safe. All addresses become due again once the incarnation is durable, or
+        // once the check of the former address finds no duplicate.
         if matches!(node.membership, Membership::Fresh) || may_be_clone {
             continue;
         }
@@ -38,7 +42,7 @@ pub(crate) fn dial_due(node: &mut Node) {
     }
 }
 
-/// A dialled link is open. This end sends its handshake first.
+/// Handles a dialed connection that just opened. The dialing side sends the first frame.
 pub(crate) fn on_dialed(node: &mut Node, id: LinkId) {
     let Some(link) = node.links.link_mut(id) else { return };
     match link.stage {
@@ -55,7 +59,7 @@ pub(crate) fn on_dialed(node: &mut Node, id: LinkId) {
     node.send(id, &Frame::Hello(hello));
 }
 
-/// A client or another server has connected. The other end sends its handshake first.
+/// Handles a new connection from a client or another server, which must send its handshake first.
 pub(crate) fn on_accepted(node: &mut Node, id: LinkId) {
     if limits::is_full(node) {
         let refusal = Refusal { reason: RefusalReason::Busy, detail: limits::OVERLOADED.into() };
@@ -63,7 +67,7 @@ pub(crate) fn on_accepted(node: &mut Node, id: LinkId) {
         node.push(Output::Close(id));
         return;
     }
-    // Before its incarnation is durable, this server talks to no other one. The other end dials again.
+    // This server must not talk to others until its incarnation is durable. The other end will redial.
     if matches!(node.membership, Membership::Fresh) {
         node.push(Output::Close(id));
         return;
@@ -72,8 +76,10 @@ pub(crate) fn on_accepted(node: &mut Node, id: LinkId) {
     node.links.set_deadline(id, Some(node.now + node.options.handshake_timeout));
 }
 
-/// Probes a dialled link, or closes it after too many unanswered probes. Hardly anything else comes back on
-/// such a link, so only a probe shows that it is dead. Returns whether the link stays.
+/// Sends a probe on a dialed connection, or closes it after too many unanswered probes. Returns whether the
+/// connection is still open.
+///
+/// Almost nothing else arrives on a dialed connection, so only a probe can reveal that it is dead.
 pub(crate) fn probe(node: &mut Node, id: LinkId) -> bool {
     let Some(link) = node.links.link_mut(id) else { return false };
     link.unanswered += 1;
@@ -86,8 +92,9 @@ pub(crate) fn probe(node: &mut Node, id: LinkId) -> bool {
     true
 }
 
-/// Closes an accepted link if no frame has come since the last look. The other end sends probes. The look has
-/// a fixed interval, so that a frame does not have to move a deadline.
+/// Closes an accepted connection if no frame, not even a probe, arrived since the last check.
+///
+/// The check runs at a fixed interval, so that receiving a frame doesn't have to update a deadline.
 pub(crate) fn watch(node: &mut Node, id: LinkId) {
     let Some(link) = node.links.link_mut(id) else { return };
     link.unanswered += 1;

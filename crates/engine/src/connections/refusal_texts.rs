@@ -5,7 +5,7 @@
 
 use atomix_protocol::advice::REJOIN;
 
-/// The maximum length of a text from another process.
+/// The maximum length, in characters, of a message from another process.
 const MAX_CHARS: usize = 256;
 
 /// The reason that a restored server gives while it waits for the listed servers to be empty. The receiver may be
@@ -15,7 +15,7 @@ pub(crate) const RESTORED_SEPARATELY: &str = "it was restored separately, and do
     several servers, keep only one of the restored directories";
 const _: () = assert!(RESTORED_SEPARATELY.len() <= MAX_CHARS);
 
-/// The same reason as versions up to 0.1.5 start it.
+/// The start of the same reason in versions up to 0.1.5.
 const RESTORED_SEPARATELY_BEFORE: &str = "it was restored separately, and does not serve: ";
 /// The advice that follows the leader's verdict on a removed server.
 pub(crate) const ADD_AGAIN: &str = "; to add it again, start it with an empty data directory";

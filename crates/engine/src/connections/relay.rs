@@ -1,7 +1,9 @@
-//! Relays clients to members that they can't reach (A8).
+//! Relays clients to members that they can't reach directly (A8).
 //!
-//! Each client gets a link of its own to the member. So the member paces and limits it like any client, a
-//! slow one holds up no other, and no frame of a client shares a link with consensus.
+//! For each client, the relay opens a dedicated connection to the destination, referred to as a *call*. The
+//! destination can therefore pace and limit a relayed client like any other, a slow client doesn't delay the
+//! rest, and client frames never share a connection with Raft messages. The destination's side is in
+//! `relayed`.
 
 use core::ops::RangeInclusive;
 use core::time::Duration;
@@ -23,37 +25,42 @@ use crate::node::Node;
 use crate::node::links::{LinkStage, RelayStage, RelayTarget};
 use crate::output::Output;
 
-/// Maximum number of calls to one member at once. Until its handshake, a call counts for this server's connections there.
-/// With TLS it also shares threads with this server's own dials.
+/// The maximum number of calls to one destination that can be in setup at the same time.
+///
+/// Until its handshake completes, a call counts toward this server's connection limit at the destination.
+/// With TLS, it also competes for threads with this server's own connection attempts.
 const MAX_PENDING_DIALS: usize = 32;
-/// How long frames still pass after the relay or its destination has left the cluster. The operator who has
-/// requested that may wait for the answer.
+/// How long a relay keeps forwarding frames after it or its destination left the cluster. The operator who
+/// requested the removal may be waiting for the response on this connection.
 const LAST_FRAMES: Duration = Duration::from_secs(1);
 
-/// Maximum length of a new server's address: a host name and a port.
+/// The maximum length of a new server's address, which is enough for a host name and a port.
 const ADDRESS_BYTES: usize = 261;
 
-/// The relays that are being set up, by their destinations.
+/// The relays that are still being set up.
 #[derive(Debug, Default)]
 pub(crate) struct Relays {
-    /// Links of clients that have no call yet.
+    /// The client connections for which no call was started yet, sorted by destination.
     waiting: BTreeSet<(RelayTarget, LinkId)>,
-    /// Links to members whose handshake has not arrived yet.
+    /// The calls that are waiting for the destination's handshake or for a token check, sorted by
+    /// destination.
     calls: BTreeSet<(RelayTarget, LinkId)>,
-    /// Handshakes of the clients whose call only checks their token.
+    /// The handshakes of the clients that need a call only to have their token checked.
     unchecked: BTreeMap<LinkId, Hello>,
-    /// Number of requests so far, by which voters take turns.
+    /// The number of requests so far, which a reserve member uses to rotate through the voters.
     requests: u64,
 }
 
 impl Relays {
-    /// Handles a client's request. `awaits_answer` states whether the link has an operator's request pending.
+    /// Handles a client's request to be relayed. `awaits_answer` is true if the connection has a pending
+    /// operator request.
     pub(crate) fn on_request(&mut self, node: &mut Node, id: LinkId, to: &Destination, awaits_answer: bool) {
         if awaits_answer || node.links.client(id).is_none_or(|client| client.is_served() || client.reads > 0)
         {
             return node.refuse_and_close(id, "a link that is in use can't be relayed");
         }
-        // A manager can make the servers dial any address in any case, by adding a member.
+        // Relaying to a new server makes this server dial an arbitrary address. That requires `manage`, which
+        // already allows the same by adding a member.
         let action = if matches!(to, Destination::Newcomer(_)) { Action::Manage } else { Action::Connect };
         if let Err(denial) = access::authorize(node, id, action) {
             return access::deny(node, id, denial);
@@ -65,7 +72,7 @@ impl Relays {
         };
         node.links.set_deadline(id, Some(node.now + node.options.handshake_timeout));
         if node.server().map(RelayTarget::Member) == Some(server) {
-            // The client is at its destination already, as behind a load balancer.
+            // The client has already reached its destination, which can happen behind a load balancer.
             node.links.set_stage(id, LinkStage::Greeting);
             return send(node, id, &RelayFrame::Granted);
         }
@@ -89,7 +96,7 @@ impl Relays {
         }
     }
 
-    /// Lets a voter decide about a client's handshake. Returns `false` if this server can ask none.
+    /// Asks a voter to check a client's handshake. Returns `false` if there is no voter to ask.
     pub(super) fn check_token(&mut self, node: &mut Node, id: LinkId, hello: &Hello) -> bool {
         self.requests += 1;
         let Ok(server) = choose(node, &Destination::Leader, self.requests) else { return false };
@@ -105,7 +112,7 @@ impl Relays {
         self.calls.range(links_of(server)).count() < MAX_PENDING_DIALS
     }
 
-    /// Dials a member for the clients that wait, as far as the limit of calls allows.
+    /// Starts calls to `server` for the waiting clients, up to `MAX_PENDING_DIALS`.
     fn dial_for_waiting_clients(&mut self, node: &mut Node, server: RelayTarget) {
         let RelayTarget::Member(member) = server else { return };
         while self.may_dial(server)
@@ -136,7 +143,7 @@ impl Relays {
         node.push(Output::Dial(call, address));
     }
 
-    /// Handles a frame on a link that takes part in a relay.
+    /// Handles a frame on a connection that is part of a relay.
     pub(crate) fn on_frame(&mut self, node: &mut Node, id: LinkId, stage: RelayStage, bytes: &Bytes) {
         match stage {
             RelayStage::Forwarding { other, .. } => node.push(Output::Send(other, bytes.clone())),
@@ -147,7 +154,8 @@ impl Relays {
         }
     }
 
-    /// Takes the first frame of a called member. The client's token leaves only after this check.
+    /// Handles the destination's first frame. The client's token is sent only after this has verified the
+    /// destination's identity.
     fn on_answer(&mut self, node: &mut Node, id: LinkId, server: RelayTarget, client: LinkId, bytes: &Bytes) {
         let answered = match (RelayFrame::decode_first(bytes), Frame::decode_first(bytes)) {
             (Some(hello), _) if server == RelayTarget::Newcomer && relayed::is_newcomer(&hello) => Ok(server),
@@ -173,7 +181,7 @@ impl Relays {
         node.close(id);
     }
 
-    /// Forgets a closed link, and closes the other link of its relay.
+    /// Forgets a closed connection, and closes the other connection of the same relay.
     pub(super) fn forget(&mut self, node: &mut Node, id: LinkId, stage: RelayStage) {
         self.unchecked.remove(&id);
         match stage {
@@ -196,12 +204,12 @@ impl Relays {
     }
 }
 
-/// The link to a called member is open. This end sends its handshake first.
+/// Sends the relay's handshake on a call that just connected.
 pub(super) fn on_dialed(node: &mut Node, id: LinkId) {
     send(node, id, &RelayFrame::Hello(identity::hello(node, Role::Peer)));
 }
 
-/// Closes a link whose relay was not set up in time, or has had the time for its last frames.
+/// Closes a connection whose relay wasn't set up in time, or whose `LAST_FRAMES` period is over.
 pub(crate) fn on_deadline(node: &mut Node, id: LinkId, stage: RelayStage) {
     match stage {
         RelayStage::Waiting { server, .. } => decline(node, id, &format!("{server} does not answer")),
@@ -209,7 +217,8 @@ pub(crate) fn on_deadline(node: &mut Node, id: LinkId, stage: RelayStage) {
     }
 }
 
-/// Ends the wait of clients for an earlier leader. That one may be frozen, and the clients should ask again.
+/// Turns away the clients that are waiting to be relayed to a previous leader. That server may be frozen, so
+/// the clients should ask again.
 pub(crate) fn on_leader_changed(node: &mut Node, leader: Option<ServerId>) {
     for id in node.links.ids() {
         if let Some(RelayStage::Waiting { server, as_leader: true, .. }) = node.links.relay(id)
@@ -220,7 +229,7 @@ pub(crate) fn on_leader_changed(node: &mut Node, leader: Option<ServerId>) {
     }
 }
 
-/// Checks a link again after a change of the configuration.
+/// Schedules a relay to close if a membership change removed its destination.
 pub(super) fn check_link(node: &mut Node, id: LinkId) {
     if let Some(RelayStage::Forwarding { server: RelayTarget::Member(server), .. }) = node.links.relay(id)
         && relayed::member(node, server).is_none()
@@ -229,7 +238,8 @@ pub(super) fn check_link(node: &mut Node, id: LinkId) {
     }
 }
 
-/// Lets a relay pass its last frames. Returns `false` if the link passes no frames on.
+/// Schedules a relayed connection to close after `LAST_FRAMES`. Returns `false` and does nothing if the
+/// connection isn't forwarding frames.
 pub(crate) fn close_soon(node: &mut Node, id: LinkId) -> bool {
     let forwards = matches!(node.links.relay(id), Some(RelayStage::Forwarding { .. }));
     if forwards && node.links.link(id).is_some_and(|link| !link.has_deadline()) {
@@ -238,7 +248,7 @@ pub(crate) fn close_soon(node: &mut Node, id: LinkId) -> bool {
     forwards
 }
 
-/// Tells the called server what this one knows about the client.
+/// Sends the client's name, address and token to the destination.
 fn introduce(node: &mut Node, call: LinkId, server: RelayTarget, client: LinkId) {
     let Some(origin) = node.links.link(client).map(|link| &link.origin) else { return };
     let mut introduction = RelayedClient::default();
@@ -250,14 +260,15 @@ fn introduce(node: &mut Node, call: LinkId, server: RelayTarget, client: LinkId)
         && let Some(cluster) = origin.peer.as_deref().and_then(|peer| peer.strip_suffix(ANONYMOUS))
         && let Some(name) = origin.name()
     {
-        // Only members get tokens, but with TLS a client needs a name.
+        // Tokens are forwarded only to members, but with TLS the new server needs a name for the client. Send
+        // the name that the token stands for instead.
         introduction.peer = Some(format!("{cluster}client/{name}"));
     }
     introduction.earlier_relays = earlier_relays(node, client);
     send(node, call, &RelayFrame::Client(introduction));
 }
 
-/// Passes the frames of a client and the called server on from now on.
+/// Completes the relay, and starts forwarding frames between the client and the destination.
 fn join(node: &mut Node, call: LinkId, server: RelayTarget, client: LinkId) {
     if node.links.link(client).is_none() {
         return node.close(call);
@@ -274,7 +285,8 @@ fn links_of(server: RelayTarget) -> RangeInclusive<(RelayTarget, LinkId)> {
     (server, LinkId(0))..=(server, LinkId(u64::MAX))
 }
 
-/// Returns the server that a destination stands for.
+/// Resolves a client's requested destination to a server. `turn` selects the voter if this is a reserve
+/// member.
 fn choose(node: &Node, to: &Destination, turn: u64) -> Result<RelayTarget, String> {
     let Some(raft) = &node.raft else { return Err("it takes no part in a cluster".into()) };
     let own = raft.configuration().member(raft.server());
@@ -293,7 +305,7 @@ fn choose(node: &Node, to: &Destination, turn: u64) -> Result<RelayTarget, Strin
         Destination::Leader if is_reserve(node) => {
             let voters = raft.configuration().voters().filter(|voter| address_of(node, *voter).is_ok());
             let voters: Vec<ServerId> = voters.collect();
-            // The voters take turns, because one may be cut off from the leader.
+            // Rotate through the voters, because any one of them may be cut off from the leader.
             let place = turn.checked_rem(voters.len() as u64).ok_or("it reaches no voter")?;
             voters[place as usize]
         }
@@ -312,7 +324,8 @@ fn leader(node: &Node) -> Option<ServerId> {
     node.raft.as_ref()?.leader()
 }
 
-/// Returns the address at which this server is connected to a member, if that member accepts relays.
+/// Returns the address at which this server is connected to a member. Fails if there is no connection, or if
+/// the member is too old to accept relays.
 fn address_of(node: &Node, server: ServerId) -> Result<Address, String> {
     let link = node.peers.outgoing.get(&server).and_then(|id| node.links.link(*id));
     match link.filter(|_| relayed::member(node, server).is_some()) {
@@ -328,8 +341,8 @@ fn earlier_relays(node: &Node, id: LinkId) -> u8 {
     node.links.link(id).and_then(|link| link.relayed).map_or(0, |relayed| relayed.relays)
 }
 
-/// Tells a client why it gets no relay, and closes its link. The client has done nothing wrong, so no refusal
-/// is counted.
+/// Tells a client why it can't be relayed, and closes its connection. The client did nothing wrong, so this
+/// doesn't count as a rejected frame.
 fn decline(node: &mut Node, id: LinkId, reason: &str) {
     if node.links.link(id).is_some() {
         let detail = format!("the server at {} can't relay this client: {reason}", node.options.address);

@@ -1,5 +1,8 @@
-//! Accepts clients that another member relays (A8). Only a member may speak for a client, and the link then
-//! has that client's rights and limits.
+//! Accepts clients that another member relays to this server (A8).
+//!
+//! The relay first *introduces* its client by sending the client's name, address and token. From then on, the
+//! connection has that client's permissions and limits. Only a member may introduce a client, unless this
+//! server has no cluster yet.
 
 use atomix_protocol::handshake::{Hello, MAGIC, RefusalReason, Role};
 use atomix_protocol::relay::{MOST_RELAYS, RelayFrame};
@@ -12,13 +15,14 @@ use crate::admission::{access, limits};
 use crate::node::Node;
 use crate::node::links::{LinkStage, RelayStage, Relayed};
 
-/// Maximum length of name and address of an introduced client, together. A server's certificate may have
-/// many names.
+/// The maximum combined length of an introduced client's name and address. This is generous because a
+/// server's certificate can contain many names.
 const ORIGIN_BYTES: usize = 16 << 10;
 
-/// Takes the first frame of a server that wants to relay a client.
+/// Handles the handshake of a server that wants to relay a client to this one.
 pub(super) fn on_hello(node: &mut Node, id: LinkId, hello: &Hello) {
-    // A server without a cluster has nothing to protect, and closes the link when it gets a cluster.
+    // A server without a cluster accepts any server as a relay. It has nothing to protect yet, and closes the
+    // connection when it joins a cluster.
     let is_server = node.links.link(id).is_some_and(|link| link.origin.fits(None, None));
     let by = match member_at(node, id, hello) {
         Ok(by) => Some(by),
@@ -32,19 +36,22 @@ pub(super) fn on_hello(node: &mut Node, id: LinkId, hello: &Hello) {
     relay::send(node, id, &RelayFrame::Hello(identity::hello(node, Role::Peer)));
 }
 
-/// Returns whether a handshake is that of a server without a cluster.
+/// Returns whether a handshake comes from a server without a cluster.
 pub(super) fn is_newcomer(hello: &Hello) -> bool {
     hello.magic == MAGIC && hello.role == Role::Peer && hello.cluster.is_none()
 }
 
-/// Replaces all that is known about the other end of a link, also the relay's own token, by what the relay
-/// knows about its client. The client's handshake follows.
+/// Handles a relay's introduction of its client, which the client's handshake will follow.
+///
+/// The client's details replace everything that was known about the other end of the connection, including
+/// the relay's own token.
 pub(super) fn on_introduction(node: &mut Node, id: LinkId, by: Option<ServerId>, bytes: &Bytes) {
     let Some(RelayFrame::Client(client)) = RelayFrame::decode(bytes) else {
         return node.reject(id, "the relay has not introduced its client".into());
     };
     let Some(link) = node.links.link_mut(id) else { return };
-    // Any process can claim to be a member here, so a name would replace a token.
+    // Without TLS, any process can claim to be a member. Accepting a name from it would bypass the need for a
+    // token.
     let is_unproven = link.origin.transport_identity == TransportIdentity::Plain && client.peer.is_some();
     let length = client.remote.len() + client.peer.as_ref().map_or(0, String::len);
     if is_unproven || length > ORIGIN_BYTES || client.earlier_relays >= MOST_RELAYS {
@@ -59,7 +66,7 @@ pub(super) fn on_introduction(node: &mut Node, id: LinkId, by: Option<ServerId>,
     }
 }
 
-/// Closes a link unless a member has spoken for its client, and still is one.
+/// Closes a relayed connection unless its relay is a current member. Has no effect on other connections.
 pub(super) fn check_link(node: &mut Node, id: LinkId) {
     let by = match node.links.relay(id) {
         Some(RelayStage::AwaitingIntroduction { by }) => Some(by),
@@ -70,10 +77,10 @@ pub(super) fn check_link(node: &mut Node, id: LinkId) {
     }
 }
 
-/// Returns the member at the other end of a link between a relay and its destination.
+/// Identifies the member at the other end of a connection between a relay and its destination.
 ///
-/// It must be the process with which this server has a link for consensus. That link has settled which of two
-/// processes with one identity counts.
+/// The other end must be the same process that this server exchanges Raft messages with. That connection's
+/// handshake already decided which process is the member if two share an identity.
 pub(super) fn member_at(node: &Node, id: LinkId, hello: &Hello) -> Result<ServerId, String> {
     let cluster = node.configuration().map(|configuration| configuration.cluster);
     let is_of_cluster = hello.magic == MAGIC && hello.role == Role::Peer && hello.cluster == cluster;
@@ -89,7 +96,8 @@ pub(super) fn member_at(node: &Node, id: LinkId, hello: &Hello) -> Result<Server
     }
     let origin = node.links.link(id).map(|link| &link.origin).ok_or("the link has closed")?;
     let is_same_process = |known: LinkId| {
-        // The names of a program's own transport have no roles, so only the member's own name counts.
+        // Names from a custom transport don't distinguish servers from clients, so the name must match the
+        // one on the member's Raft connection.
         let has_same_name = node
             .links
             .link(known)
@@ -103,8 +111,8 @@ pub(super) fn member_at(node: &Node, id: LinkId, hello: &Hello) -> Result<Server
     Ok(server)
 }
 
-/// Returns the record of a member. A removal counts once it is committed, because it may be undone until
-/// then.
+/// Returns a member's record. A member counts as removed only once its removal is committed, because the
+/// removal could be rolled back until then.
 pub(super) fn member(node: &Node, server: ServerId) -> Option<&Member> {
     let mut configurations = node.configuration().into_iter().chain(&node.roster.committed);
     configurations.find_map(|configuration| configuration.member(server))

@@ -1,4 +1,4 @@
-//! The spare connections of clients. They use only room that no working connection needs (S18).
+//! Tracks clients' spare connections, which may use only capacity that no active connection needs (S18).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -9,12 +9,12 @@ use crate::admission::limits;
 use crate::leader::Leader;
 use crate::node::Node;
 
-/// The links that clients have marked as spares.
+/// The connections that clients marked as spares.
 #[derive(Debug, Default)]
 pub(crate) struct Spares {
-    /// Each link, after its account. A session may have moved to a link since.
+    /// The marked connections, sorted by account. A session may have moved to one since it was marked.
     marked: BTreeSet<(Arc<str>, LinkId)>,
-    /// The first link that was accepted under the present certificates and CAs.
+    /// The lowest link ID that can have been accepted with the current certificates and CAs.
     first_trusted: u64,
 }
 
@@ -28,7 +28,7 @@ impl Spares {
     }
 }
 
-/// Handles the frame by which a client marks its link as a spare.
+/// Handles the frame with which a client marks its connection as a spare.
 pub(crate) fn on_mark(node: &mut Node, leader: Option<&mut Leader>, id: LinkId) {
     keep_or_close(node, id);
     if let Some(leader) = leader {
@@ -36,7 +36,8 @@ pub(crate) fn on_mark(node: &mut Node, leader: Option<&mut Leader>, id: LinkId) 
     }
 }
 
-/// Keeps a link as a spare, if there is room for it.
+/// Keeps a connection as a spare if there is capacity and it was accepted with the current TLS files.
+/// Otherwise, closes it if it is idle.
 pub(crate) fn keep_or_close(node: &mut Node, id: LinkId) {
     if id.0 >= node.links.spares.first_trusted && limits::has_capacity_for_spare(node, id) {
         let account = node.account_of(id);
@@ -46,7 +47,8 @@ pub(crate) fn keep_or_close(node: &mut Node, id: LinkId) {
     }
 }
 
-/// Closes a spare of this account, or of any. Returns whether there was one.
+/// Closes one idle spare connection of `account`, or of any account if that is `None`. Returns whether it
+/// found one.
 pub(crate) fn close_one(node: &mut Node, account: Option<&Arc<str>>) -> bool {
     loop {
         let marked = &mut node.links.spares.marked;
@@ -65,14 +67,14 @@ pub(crate) fn close_one(node: &mut Node, account: Option<&Arc<str>>) -> bool {
     }
 }
 
-/// Closes all spares after this server's TLS files have changed, because it may no longer trust the certificates of
-/// their clients. No older link can become a spare.
+/// Closes all spare connections after this server's TLS files changed, because it may no longer trust those
+/// clients' certificates. Connections from before the change can't become spares either.
 pub(crate) fn on_new_credentials(node: &mut Node) {
     node.links.spares.first_trusted = node.links.next_id().0;
     while close_one(node, None) {}
 }
 
-/// Returns whether a link is open, and carries no session.
+/// Returns whether a client connection is open and has neither a session nor a parked request.
 pub(crate) fn is_idle(node: &Node, id: LinkId) -> bool {
     let client = node.links.client(id);
     client.is_some_and(|client| {

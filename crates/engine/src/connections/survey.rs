@@ -1,8 +1,10 @@
-//! Finds other clusters behind the seeds (U7).
+//! Detects seeds that lead to other clusters (U7).
 //!
-//! A server asks each seed at which it has no link into its own cluster for its nameplate. No handshake follows, so
-//! a copy of the cluster can neither accept nor refuse it. The answers change only its status, unless it looks for
-//! a successor.
+//! A server regularly requests the nameplate of each seed that isn't known to be in its own cluster. It sends
+//! no handshake, so a clone of the cluster can neither accept nor reject it. The responses affect only this
+//! server's status, except that a stopping last voter also uses them to find a successor.
+//!
+//! A server is *outnumbered* if most of its seeds lead to one other cluster.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,33 +21,34 @@ use crate::node::links::LinkStage;
 use crate::node::membership::Membership;
 use crate::output::{Notice, Output};
 
-/// Time between two looks at the seeds.
+/// The interval between survey rounds.
 const ROUND: Duration = Duration::from_secs(1);
-/// Time between two questions to a seed that has shown no other cluster. Any answer counts for as long.
+/// The interval between requests to a seed that didn't report another cluster. A response that did report one
+/// remains valid for the same time.
 const PAUSE: Duration = Duration::from_secs(4);
-/// Number of questions in a row that a seed may leave unanswered, before it counts as a server before 0.1.4.
+/// The number of consecutive unanswered requests after which a seed is assumed to be older than 0.1.4.
 const UNANSWERED: u32 = 3;
-/// Time between two questions to such a server, which counts each as a refused frame.
+/// The interval between requests to a seed older than 0.1.4, which counts each one as a rejected frame.
 const LONG_PAUSE: Duration = Duration::from_secs(30);
-/// Time for which an outnumbered server stays ready. In it, the server learns whether the other cluster is
+/// How long an outnumbered server remains ready. This gives it time to learn whether the other cluster is
 /// outnumbered too.
 const GRACE: Duration = Duration::from_secs(3);
-/// Maximum number of clusters that a notice names.
+/// The maximum number of clusters to list in a notice.
 const MAX_NAMED: usize = 3;
 
-/// What the seeds have answered.
+/// What this server has learned from its seeds' nameplates.
 #[derive(Debug, Default)]
 pub(crate) struct Survey {
     pub(crate) next_round: Option<LocalTime>,
-    /// The last question to each seed, and the earliest time of the next one.
+    /// For each seed, the connection of the last request and the earliest time for the next one.
     questions: BTreeMap<Address, (LinkId, LocalTime)>,
-    /// The number of questions that have reached each seed since its last answer.
+    /// For each seed, the number of requests that were sent since its last response.
     unanswered: BTreeMap<Address, u32>,
-    /// The seeds that belong to other clusters, and when each has answered.
+    /// The seeds that belong to other clusters, each with its nameplate and when that arrived.
     foreign: BTreeMap<Address, (Nameplate, LocalTime)>,
-    /// The other cluster that has most of the seeds, and since when.
+    /// The other cluster that most of the seeds lead to, and since when they have done so.
     outnumbered: Option<(ClusterId, LocalTime)>,
-    /// The finding for operators.
+    /// The problem to report to operators, if there is one.
     pub(crate) notice: Option<String>,
 }
 
@@ -63,7 +66,7 @@ impl Survey {
     }
 }
 
-/// Returns the cluster in which this server with seeds is a member, or which it has asked to add it.
+/// Returns the cluster that this server belongs to or is asking to join, if the server started from seeds.
 fn own_cluster(node: &Node) -> Option<ClusterId> {
     node.options.autopilot.as_ref()?;
     match node.membership {
@@ -73,7 +76,7 @@ fn own_cluster(node: &Node) -> Option<ClusterId> {
     }
 }
 
-/// Judges the answers so far, and asks the seeds that are due.
+/// Evaluates the responses so far, and sends the requests that are due.
 pub(crate) fn on_time(node: &mut Node) {
     let Some(own) = own_cluster(node) else {
         node.survey = Survey::default();
@@ -83,7 +86,7 @@ pub(crate) fn on_time(node: &mut Node) {
     if now < *node.survey.next_round.get_or_insert(now + ROUND) {
         return;
     }
-    // New servers must hear of the last voter before they are enough for a cluster of their own.
+    // A stopping last voter must reach new servers before there are enough of them to form their own cluster.
     let is_urgent = successors::are_wanted(node);
     node.survey.next_round = Some(now + if is_urgent { node.options.raft.heartbeat } else { ROUND });
     let unknown = node.options.join.iter().filter(|seed| !leads_into(node, seed, own));
@@ -104,7 +107,8 @@ pub(crate) fn on_time(node: &mut Node) {
     }
 }
 
-/// Returns whether a seed is this server, or an open link shows that it belongs to `own`.
+/// Returns whether `seed` is this server's own address, or an open connection shows that it belongs to
+/// cluster `own`.
 fn leads_into(node: &Node, seed: &Address, own: ClusterId) -> bool {
     let link = node.peers.targets.get(seed).and_then(|target| target.link);
     match link.and_then(|link| node.links.stage(link)) {
@@ -125,7 +129,7 @@ pub(super) fn on_dialed(node: &mut Node, id: LinkId) {
     }
 }
 
-/// Takes the only frame of a seed.
+/// Handles a seed's response, which is a single frame, and closes the connection.
 pub(crate) fn on_answer(node: &mut Node, id: LinkId, bytes: &Bytes) {
     let link = node.links.link(id).filter(|link| link.origin.fits(None, None));
     let seed = link.and_then(|link| link.dialed.clone());
@@ -145,7 +149,8 @@ pub(crate) fn on_answer(node: &mut Node, id: LinkId, bytes: &Bytes) {
     note_majority(node);
 }
 
-/// Notes the other cluster that has most of the seeds, with at least two servers, unless names tell it from this one.
+/// Records whether most of the seeds lead to one other cluster, and to at least two of its servers. Ignores
+/// clusters that can be told apart from this one by name.
 fn note_majority(node: &mut Node) {
     let mut processes: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for plate in node.survey.plates().filter(|plate| !naming::differs(node, plate)) {
@@ -160,11 +165,12 @@ fn note_majority(node: &mut Node) {
     }
 }
 
-/// Updates the notice, and logs a new one.
+/// Updates the status notice, and logs it if it changed.
 fn judge(node: &mut Node, own: ClusterId) {
     note_majority(node);
     let survey = &node.survey;
-    // If the seeds of each cluster name mostly the other one, they show nothing about either.
+    // If each cluster's seeds mostly lead to the other, there is no telling which one is wrong, so both
+    // remain ready.
     let is_mutual = survey.plates().any(|plate| plate.outnumbered_by == Some(own));
     let has_lasted = survey.outnumbered.is_some_and(|(_, since)| node.now.since(since) >= GRACE);
     let finding =

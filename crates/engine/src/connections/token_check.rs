@@ -1,5 +1,7 @@
-//! A reserve member has no state, and so knows no tokens. It asks a voter before it admits a client with one
-//! (A8): it begins a relay, and shows the client's handshake to the voter.
+//! Checks a client's access token on a reserve member (A8).
+//!
+//! A reserve member has no copy of the state, so it doesn't know any tokens. It starts a relay to a voter,
+//! forwards the client's handshake, and admits the client only if the voter does.
 
 use atomix_protocol::LinkId;
 use atomix_protocol::client::ClientResponse;
@@ -11,7 +13,7 @@ use crate::admission::origin::TransportIdentity;
 use crate::node::Node;
 use crate::output::Output;
 
-/// Returns whether only a voter can decide about the client at a link.
+/// Returns whether this server must ask a voter before it can admit the client on connection `id`.
 pub(super) fn is_needed(node: &Node, id: LinkId) -> bool {
     let Some(origin) = node.links.link(id).map(|link| &link.origin) else { return false };
     let depends_on_token = matches!(origin.token, Some((_, None)))
@@ -19,11 +21,12 @@ pub(super) fn is_needed(node: &Node, id: LinkId) -> bool {
     depends_on_token && relay::is_reserve(node) && node.rules().is_none()
 }
 
-/// Takes the voter's answer to the client's handshake.
+/// Handles the voter's response to the client's handshake. `call` is the connection to the voter.
 pub(super) fn on_verdict(node: &mut Node, call: LinkId, client: LinkId, bytes: &Bytes) {
     match (Frame::decode(bytes), node.links.link_mut(client)) {
         (Ok(Frame::Hello(_)), Some(link)) => {
-            // The voter does not tell the name. No rule has the name of a host.
+            // The voter doesn't reveal the client's name. Use the host as a placeholder, which no ACL rule
+            // can match.
             if let Some((_, name)) = &mut link.origin.token {
                 *name = Some(link.origin.host.clone());
             }
