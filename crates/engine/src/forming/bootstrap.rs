@@ -1,5 +1,8 @@
-//! From an empty data directory to a member: the directory's incarnation, and forming a cluster from a list
-//! of empty servers.
+//! Takes a server from startup to membership.
+//!
+//! This module assigns an empty data directory its incarnation (I1), and forms a cluster from a fixed list of
+//! empty servers (I2). An empty server becomes a member by *adopting* a configuration that includes its
+//! incarnation, which means writing that configuration to disk and then starting Raft.
 
 use std::collections::BTreeSet;
 
@@ -23,7 +26,7 @@ use crate::node::membership::{Adoption, Membership, NonMember};
 use crate::output::Notice;
 
 impl Forming {
-    /// Decides from the data directory what this server is: a member, removed, or empty (I1).
+    /// Determines from the data directory whether this server is a member, was removed, or is empty (I1).
     pub(crate) fn start(&mut self, node: &mut Node, mut recovered: Recovered) {
         self.restored_at = restored::index_of(&recovered);
         let of_snapshot = recovered.snapshot.as_mut().map(|meta| &mut meta.configuration);
@@ -36,9 +39,10 @@ impl Forming {
             recovered.configuration.iter().chain(of_snapshot).max_by_key(|c| c.index).cloned();
         node.roster.committed.clone_from(&configuration);
         match (recovered.identity, configuration) {
-            // A joining server takes a new incarnation at each start. An earlier join request may have been
-            // granted and undone since. A server that is behind would then give this one a place that it no
-            // longer has. A server that starts from seeds recovers from that, and may be one of the first voters.
+            // A server that joins with a fixed role picks a new incarnation on every start. The cluster may
+            // have accepted an earlier request and then removed that member, and a lagging server could still
+            // offer it the removed membership. A server that starts from seeds keeps its incarnation, because
+            // it can recover from that situation and may already be listed as one of the first voters.
             (identity, None) if identity.is_none() || (node.joins() && node.options.autopilot.is_none()) => {
                 twins::write_identity(node);
             }
@@ -59,7 +63,8 @@ impl Forming {
                         disk::report_corruption(node);
                         return;
                     }
-                    // A directory holds no later configuration than the one that removed its server.
+                    // A removed server stores no further configurations, so this must be the one that removed
+                    // it.
                     None if configuration.index > Index::ZERO => NonMember::removed(configuration),
                     _ => NonMember {
                         configuration,
@@ -84,7 +89,8 @@ impl Forming {
         self.discover(node);
     }
 
-    /// A write from before there is consensus is durable: the incarnation, or the first configuration.
+    /// Continues after a write from before Raft started is durable. The write contained either the
+    /// incarnation or the adopted configuration.
     pub(crate) fn on_own_write(&mut self, node: &mut Node) {
         match core::mem::replace(&mut node.membership, Membership::Empty { outside_of: None }) {
             Membership::Fresh => self.find_cluster(node),
@@ -93,8 +99,8 @@ impl Forming {
         }
     }
 
-    /// Handles a message about forming a cluster, or finding one. Requests come on accepted links, answers on
-    /// dialled ones.
+    /// Handles a message about forming or finding a cluster. Requests are valid only on accepted connections,
+    /// and responses only on dialed ones.
     pub(crate) fn on_bootstrap(&mut self, node: &mut Node, id: LinkId, message: BootstrapMessage) {
         let dialed = node.links.link(id).and_then(|link| link.dialed.clone());
         match (message, dialed) {
@@ -107,7 +113,8 @@ impl Forming {
                     self.on_report(node, id, &address, incarnation, configuration);
                 }
             }
-            // No action is needed. The other end closes the link, and shows its new cluster on the next one.
+            // Nothing to do. The other server closes this connection and reports its new cluster in its next
+            // handshake.
             (BootstrapMessage::Formed { .. }, Some(_)) => {}
             _ => node.reject(id, "a misplaced message about forming a cluster".into()),
         }
@@ -150,26 +157,26 @@ impl Forming {
         }
     }
 
-    /// An empty server learns of a cluster. It adopts the configuration if that names this very data
-    /// directory (I2).
+    /// Handles a configuration that this empty server received, and adopts it if it includes this data
+    /// directory's incarnation (I2).
     fn meet_cluster(&mut self, node: &mut Node, id: LinkId, configuration: Configuration) {
         let Membership::Empty { outside_of } = &node.membership else { return };
-        // During a change of the configuration, this server waits for the next one.
+        // Don't adopt a joint configuration. Wait for the one that completes the membership change.
         if configuration.outgoing_voters.is_some() {
             return;
         }
         if !is_sound(&configuration) {
             return node.notice(Notice::Refused { link: id, detail: "an invalid configuration".into() });
         }
-        // A newer configuration of the same cluster does not name this server any more. An id taken from this
-        // one would be void.
+        // A newer configuration of the same cluster doesn't include this server, so any server ID that this
+        // older one assigns to it is no longer valid.
         if *outside_of == Some(configuration.cluster) && configuration.index < self.absent_from {
             return;
         }
         let asked = node.links.link(id).is_some_and(|link| link.dialed.is_some());
         if node.own_record(&configuration).is_none() {
-            // A server sends its configuration unasked only to those that it names. Another one must not keep
-            // this server from forming a cluster.
+            // A member sends its configuration unprompted only to servers that are in it. Ignore any other
+            // unrequested configuration, so that it can't keep this server from forming a cluster.
             if asked {
                 self.stay_outside(node, &configuration);
             }
@@ -184,15 +191,18 @@ impl Forming {
         adopt(node, Adoption { configuration, from: Some(id), formed_here: false });
     }
 
-    /// Notes that the listed servers have a cluster without this one. If there are several clusters, the one
-    /// with most of the servers counts. Between equals it stays the first one while it is connected, since a
-    /// single server may have the wrong directory.
+    /// Records that the listed servers already have a cluster that doesn't include this server.
+    ///
+    /// If they belong to several clusters, this chooses the one with the most listed servers, because a
+    /// single server may have the wrong data directory. In a tie, the first choice stands as long as it is
+    /// connected.
     fn stay_outside(&mut self, node: &mut Node, configuration: &Configuration) {
         let Membership::Empty { outside_of } = &mut node.membership else { return };
         let cluster = configuration.cluster;
         let presence = |cluster| {
             let (count, is_connected) = node.peers.presence(cluster, &node.options);
-            // The clients of a server that joins again still use its former cluster.
+            // A rejoining server prefers its former cluster above all, because its clients still use that
+            // cluster.
             (is_connected && self.former_cluster == Some(cluster), count, is_connected)
         };
         if outside_of.is_some_and(|met| met != cluster && presence(met) >= presence(cluster)) {
@@ -207,7 +217,7 @@ impl Forming {
         joining::ask_members(node, configuration);
     }
 
-    /// The first configuration is durable. From now on this server votes.
+    /// Makes this server a member, now that the configuration that it adopted is durable.
     fn on_adopted(&mut self, node: &mut Node, adoption: Adoption) {
         let Adoption { configuration, from, formed_here } = adoption;
         let is_accepted = |from: &LinkId| node.links.link(*from).is_some_and(|link| link.dialed.is_none());
@@ -219,7 +229,8 @@ impl Forming {
         node.roster.discovered.clear();
         node.roster.join_addresses.retain(|_| node.options.autopilot.is_none());
         become_member(node, configuration, Recovered::default());
-        // A new cluster has no leader to wait for. The pre-vote reaches each member when its link opens.
+        // A new cluster has no leader to wait for, so campaign immediately. Each member receives the pre-vote
+        // when its connection opens.
         if formed_here && let Some(raft) = &mut node.raft {
             raft.campaign_at(node.now);
         }
@@ -228,8 +239,8 @@ impl Forming {
     }
 }
 
-/// Completes this server's record in a configuration restored from a backup, which does not contain the new
-/// address.
+/// Fills in this server's addresses in a configuration that was restored from a backup, which leaves them
+/// empty.
 fn fill_in(node: &Node, configuration: &mut Configuration) {
     let members = configuration.members.iter_mut();
     for own in members.filter(|member| member.incarnation == node.identity.incarnation) {
@@ -240,22 +251,24 @@ fn fill_in(node: &Node, configuration: &mut Configuration) {
     }
 }
 
-/// Sends what a server without a common cluster has to know, and repeats it until the link ends. Each end
-/// closes the link when it becomes a member.
+/// Sends the messages for forming or joining a cluster on a connection that this server dialed, and schedules
+/// them to be resent.
+///
+/// The messages repeat until the connection closes. Each side closes it on becoming a member.
 pub(crate) fn send_messages(node: &mut Node, id: LinkId) {
     let Some(link) = node.links.link(id) else { return };
     let (Some(address), LinkStage::Forming(hello)) = (link.dialed.clone(), &link.stage) else { return };
     let are_both_empty = hello.cluster.is_none() && matches!(node.membership, Membership::Empty { .. });
     let (message, join) = match (&node.membership, &node.roster.committed) {
         (Membership::Empty { outside_of }, _) => {
-            // Only the cluster that this server has chosen gets a join request.
+            // Send a join request only to the cluster that this server has chosen.
             let is_chosen = hello.cluster.is_some() && hello.cluster == *outside_of;
             let joins = node.joins() && is_chosen && joining::may_join_at(node, &address);
             let join = joins.then(|| BootstrapMessage::Join(node.join_request()));
             (Some(BootstrapMessage::Probe { address }), join)
         }
-        // Only a committed configuration is sent. Another one may be undone, and a server that had adopted it
-        // would keep it for ever.
+        // Send only a committed configuration. An uncommitted one could be rolled back, but a server that
+        // adopted it would keep it forever.
         (Membership::Member { .. }, Some(configuration)) => {
             let meant = configuration.member_by_incarnation(hello.incarnation).is_some();
             let is_empty = hello.cluster.is_none();
@@ -284,7 +297,7 @@ pub(crate) fn send_messages(node: &mut Node, id: LinkId) {
 }
 
 fn report(node: &mut Node, id: LinkId, address: Address) {
-    // Only durable facts are reported. The other server repeats its request.
+    // Report only what is durable. The other server will repeat its request.
     if matches!(node.membership, Membership::Fresh | Membership::Adopting(_)) {
         return;
     }
@@ -299,8 +312,8 @@ fn adopt(node: &mut Node, adoption: Adoption) {
     node.membership = Membership::Adopting(adoption);
 }
 
-/// Forms a cluster, if this server has the lowest listed address and all listed servers have reported that
-/// they are empty (I2).
+/// Forms a cluster if this server has the lowest listed address and all listed servers reported that they are
+/// empty (I2).
 fn consider_forming(node: &mut Node) {
     if !matches!(node.membership, Membership::Empty { .. }) {
         return;
@@ -313,26 +326,25 @@ fn consider_forming(node: &mut Node) {
     let incarnations: Option<Vec<Incarnation>> =
         list.iter().map(|address| known_empty(node, address)).collect();
     let Some(incarnations) = incarnations else { return };
-    // Two addresses lead to one data directory, which must not get two votes.
+    // If two addresses lead to the same data directory, that directory would get two votes.
     if incarnations.iter().collect::<BTreeSet<_>>().len() < list.len() {
         return;
     }
     form(node, list.into_iter().zip(incarnations).collect());
 }
 
-/// Forms a cluster with these voters.
 pub(super) fn form(node: &mut Node, voters: Vec<(Address, Incarnation)>) {
     let configuration = first_configuration(node, voters);
     adopt(node, Adoption { configuration, from: None, formed_here: true });
 }
 
-/// Returns the listed servers in the given order, without repetitions.
+/// Returns the addresses in the `bootstrap` option in their original order, without duplicates.
 pub(crate) fn listed(node: &Node) -> Vec<Address> {
     let mut seen = BTreeSet::new();
     node.options.bootstrap.iter().filter(|address| seen.insert(*address)).cloned().collect()
 }
 
-/// Returns the incarnation of a listed server that has reported an empty directory.
+/// Returns the incarnation of a listed server if it reported an empty data directory.
 pub(crate) fn known_empty(node: &Node, address: &Address) -> Option<Incarnation> {
     if *address == node.options.address {
         return Some(node.identity.incarnation);
@@ -365,8 +377,8 @@ fn first_configuration(node: &Node, voters: Vec<(Address, Incarnation)>) -> Conf
     }
 }
 
-/// Closes the links, whose handshakes no longer describe this server. Links on which others wait for the
-/// first configuration stay.
+/// Closes the connections whose handshakes are out of date now that this server is a member. If this server
+/// formed the cluster, it keeps those that it needs for sending the first configuration.
 fn renew_handshakes(node: &mut Node, formed_here: bool) {
     let waits_for_form = |link: &Link| link.dialed.is_some() && matches!(link.stage, LinkStage::Forming(_));
     for id in node.links.ids() {
@@ -394,7 +406,8 @@ fn become_member(node: &mut Node, configuration: Configuration, recovered: Recov
     let config = node.options.raft.clone();
     let mut raft =
         atomix_raft::Raft::with_older(config, server, recovered, older, node.options.seed, node.now);
-    // The random number tells this leadership from one at the same index in another history.
+    // Put the random boot nonce in each no-op entry, to distinguish this server's leadership from one that
+    // starts at the same index in a different history of the log (S12).
     raft.set_no_op(Bytes::copy_from_slice(&node.options.boot_nonce.0.to_le_bytes()));
     node.raft = Some(raft);
     node.consensus(atomix_raft::Input::Room(!node.disk.full));
@@ -402,8 +415,8 @@ fn become_member(node: &mut Node, configuration: Configuration, recovered: Recov
     node.update_targets();
 }
 
-/// Reports a list of servers that differs from the configuration. On a directory in use the list has no
-/// effect.
+/// Logs a notice if the listed servers differ from the configuration. The list doesn't change the membership
+/// of a data directory that is already in use.
 fn compare_list(node: &mut Node) {
     let Some(configuration) = node.configuration() else { return };
     let members: BTreeSet<&Address> = configuration.members.iter().map(|m| &m.peer_address).collect();
@@ -415,10 +428,12 @@ fn compare_list(node: &mut Node) {
     }
 }
 
-/// Highest index and id accepted from another server, so that counting on from them never overflows.
+/// The highest log index and server ID to accept from another server, so that incrementing them can't
+/// overflow.
 const FAR: u64 = u64::MAX >> 1;
 
-/// Returns whether a received configuration is valid, committed and complete. Consensus relies on that.
+/// Returns whether a received configuration is well formed, within the limits, and not in the middle of a
+/// membership change. Raft relies on these properties.
 fn is_sound(configuration: &Configuration) -> bool {
     let members = &configuration.members;
     let fits = |member: &Member| !member.peer_address.is_too_long() && !member.client_address.is_too_long();

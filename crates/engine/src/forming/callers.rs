@@ -1,4 +1,7 @@
-//! An empty server that a member has dialled forms no cluster (U1). Its own seeds may lag, and name only empty servers.
+//! Keeps an empty server from forming a cluster after a member of an existing cluster dialed it (U1).
+//!
+//! The empty server's own seeds may be out of date and lead only to other empty servers. The member that
+//! dialed it is called the *caller*.
 
 use core::time::Duration;
 
@@ -9,11 +12,12 @@ use crate::node::Node;
 use crate::node::links::LinkStage;
 use crate::node::membership::Membership;
 
-/// Time for which a call counts. The caller repeats it much sooner.
+/// How long a member's connection attempt prevents a new cluster. The member redials much sooner than this.
 const CALL_TIME: Duration = Duration::from_secs(10);
 
 impl Forming {
-    /// Notes the cluster of a server whose handshake this one has accepted. A name rules a neighbour out.
+    /// Records the cluster of a server whose handshake this server accepted. If this server has a cluster
+    /// name, the caller can't be from an unrelated cluster, so the record doesn't expire.
     pub(crate) fn note_handshake(&mut self, node: &Node, id: LinkId, cluster: Option<ClusterId>) {
         if node.options.cluster_name.is_some() {
             self.met_cluster = self.met_cluster.or(cluster);
@@ -22,8 +26,8 @@ impl Forming {
         }
     }
 
-    /// Notes the cluster of a server that has dialled this one. It may be a neighbour with a stale address, so it
-    /// counts only while it goes on dialling.
+    /// Records the cluster of a server that dialed this one. The caller may be from an unrelated cluster and
+    /// have a stale address, so the record expires unless it keeps dialing.
     pub(crate) fn note_caller(&mut self, node: &Node, id: LinkId, cluster: Option<ClusterId>) {
         let is_from_server =
             node.links.link(id).is_some_and(|link| link.dialed.is_none() && link.origin.fits(None, None));
@@ -35,12 +39,14 @@ impl Forming {
         }
     }
 
+    /// Forgets an expired caller, and tries again to form a cluster.
     pub(crate) fn forget_caller(&mut self, node: &mut Node) {
         let is_over = self.caller.take_if(|(_, until)| *until <= node.now).is_some();
         if !is_over || !matches!(node.membership, Membership::Empty { outside_of: None }) {
             return;
         }
-        // A member keeps a link that it no longer needs. If it still knows this address, it dials again.
+        // An open connection proves nothing, because a member keeps one even when it no longer needs it.
+        // Close it and wait once more. If the member still knows this address, it will redial.
         for id in node.links.ids() {
             if let Some(link) = node.links.link(id).filter(|link| link.dialed.is_none())
                 && let LinkStage::Forming(hello) = &link.stage
@@ -53,7 +59,8 @@ impl Forming {
         self.discover(node);
     }
 
-    /// Returns the cluster whose member has dialled this server.
+    /// Returns the existing cluster that keeps this server from forming a new one, usually because a member
+    /// dialed it.
     pub(super) fn called_by(&self) -> Option<ClusterId> {
         self.met_cluster.or(self.caller.map(|(cluster, _)| cluster))
     }

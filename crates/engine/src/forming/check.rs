@@ -1,5 +1,5 @@
-//! Checks that a data directory in use belongs to the cluster of the listed servers. If they are another
-//! cluster, the server stops.
+//! Checks that an existing data directory belongs to the same cluster as the listed servers, and stops this
+//! server if it doesn't (I2).
 
 use core::time::Duration;
 
@@ -9,21 +9,23 @@ use super::{Forming, restored};
 use crate::node::Node;
 use crate::output::StopReason;
 
-/// Maximum wait for the listed servers to report their cluster. It is well below the default session timeout,
-/// so that a restart costs clients no locks.
+/// How long to wait for the listed servers to report their cluster. This is well below the default session
+/// timeout, so that clients don't lose their locks during a restart.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Forming {
-    /// Starts the check, if the list names servers that the configuration does not. A server that is a
-    /// majority by itself would lead at once, and serve the state of a wrong cluster. So it first waits for
-    /// the answers (I2).
+    /// Starts the check if the list includes servers that aren't in the configuration (I2).
+    ///
+    /// A server that can elect itself would otherwise become the leader immediately and might serve another
+    /// cluster's state, so its election is delayed until the responses arrive.
     pub(crate) fn check_cluster(&mut self, node: &mut Node) {
         let Some(configuration) = node.configuration() else { return };
         let known = |address: &Address| {
             *address == node.options.address
                 || configuration.members.iter().any(|member| member.peer_address == *address)
         };
-        // The name of the seeds may not have the other restored servers yet.
+        // The seeds' DNS name may not resolve to other restored servers yet, so a restored server always
+        // checks.
         let may_lack_seeds = node.options.autopilot.is_some() && self.is_restored_alone(node);
         if !may_lack_seeds && node.options.bootstrap.iter().chain(&node.options.join).all(known) {
             return;
@@ -37,22 +39,22 @@ impl Forming {
         self.await_listed_if_restored(node);
     }
 
-    /// Ends the check when the listed servers' cluster is known, or when the time is over.
+    /// Finishes the check once its result is known or it times out.
     pub(crate) fn end_cluster_check(&mut self, node: &mut Node) {
         if self.awaits_listed {
             return self.lead_if_listed_are_empty(node);
         }
         let Some(until) = self.check_until else { return };
         let alone = node.is_majority_alone();
-        // If other members are needed to elect a leader, an election shows that the cluster is right. They
-        // get the whole time.
+        // A server that needs other votes waits for the full timeout, unless a successful election proves
+        // first that it is in the right cluster.
         let is_known = self.is_confirmed || (alone && node.peers.were_all_asked(&node.options));
         if node.now < until && !is_known {
             return;
         }
         self.check_until = None;
         self.stop_if_misplaced(node);
-        // The check has delayed the election of a server that needs no other vote.
+        // Start the election that `check_cluster` delayed.
         if alone
             && let Some(raft) = &mut node.raft
             && raft.leader().is_none()
@@ -61,8 +63,8 @@ impl Forming {
         }
     }
 
-    /// Notes whether other members take part with this one. A server that is a majority by itself leads
-    /// anywhere, which shows nothing.
+    /// Marks the cluster as confirmed if this server is working with other members under a leader. Merely
+    /// being the leader proves nothing for a server that can elect itself.
     pub(crate) fn confirm_cluster(&mut self, node: &Node) {
         let is_led = node.raft.as_ref().is_some_and(|raft| raft.leader().is_some());
         if is_led && (!node.is_majority_alone() || node.peers.have_met_own()) {
@@ -70,7 +72,7 @@ impl Forming {
         }
     }
 
-    /// The server at an address belongs to another cluster.
+    /// Handles the discovery that the server at `address` belongs to another cluster.
     pub(crate) fn met_foreign(&mut self, node: &mut Node, address: &Address) {
         node.peers.met_foreign(address);
         if self.is_restored_alone(node) {
@@ -80,14 +82,14 @@ impl Forming {
         }
     }
 
-    /// Stops this server if most of the other listed servers belong to another cluster, and none has ever
-    /// belonged to this one. A single foreign server does not stop the others.
+    /// Stops this server if most of the other listed servers belong to another cluster and none was ever seen
+    /// in this one. A single server from another cluster therefore can't stop the rest.
     fn stop_if_misplaced(&mut self, node: &mut Node) {
         self.confirm_cluster(node);
-        // The other servers behind a shared address may be this one's. It can't lead without them, so it may
-        // wait.
+        // If an address resolves to several servers, the others may belong to this server's cluster. Waiting
+        // for them is safe as long as this server can't elect itself.
         let is_shared = |address| node.options.shared_addresses.contains(address);
-        // While the other members are down, one stale address may be all that the seeds name.
+        // While the other members are down, the seeds may resolve to nothing but one stale address.
         let may_be_stale = node.options.autopilot.is_some() && node.peers.foreign().count() == 1;
         let may_meet_own = !node.is_majority_alone() && (may_be_stale || node.peers.foreign().any(is_shared));
         if self.is_confirmed || may_meet_own || !node.peers.is_misplaced(&node.options) {

@@ -1,9 +1,13 @@
-//! Forming a cluster from seeds, which need not be equal or complete.
+//! Forms a cluster from seed lists, which may be incomplete or differ between servers (U1).
 //!
-//! An empty server asks each server that it knows of, and learns of further ones from the answers. It forms a
-//! cluster only if all have answered that they are empty, and it has the lowest address among them. A server
-//! remembers each lower address that has asked it. So of two servers that ask the same one, the later learns of
-//! the earlier, and needs its answer too.
+//! An empty server queries every server that it knows of, and learns of more servers from the responses. It
+//! forms the cluster only if all of them responded that they are empty, there are enough of them, and it has
+//! the lowest address.
+//!
+//! Two servers that don't know each other could both believe that they have the lowest address. To prevent
+//! this, a server remembers each lower address that queried it, and includes those addresses in its
+//! responses. When two servers query the same third one, the second learns of the first and must wait for its
+//! response too.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,12 +20,12 @@ use crate::node::Node;
 use crate::node::links::LinkStage;
 use crate::node::membership::Membership;
 
-/// Time after which a server forgets one with a higher address that has stopped asking.
+/// How long a server remembers a requester with a higher address after that requester's last query.
 const REQUESTER_TIMEOUT: Duration = Duration::from_secs(3);
-/// Maximum number of missing servers that a notice names.
+/// The maximum number of missing servers to list in a notice.
 const MAX_NAMED: usize = 8;
 
-/// Why an empty server forms no cluster.
+/// Why an empty server can't form a cluster now.
 enum Obstacle<'a> {
     NoSeeds,
     ExpectsCluster(&'a Address),
@@ -32,13 +36,13 @@ enum Obstacle<'a> {
 }
 
 impl Forming {
-    /// Takes the addresses that the seeds have now.
+    /// Updates the addresses that the seeds currently resolve to.
     pub(crate) fn on_seeds(&mut self, node: &mut Node, mut seeds: Vec<Address>) {
         seeds.sort();
         seeds.dedup();
         seeds.truncate(SEEDS);
         if seeds != node.options.join {
-            // A server that has left the name of the seeds is gone for good.
+            // Treat a server that disappeared from the seeds as permanently gone, and stop waiting for it.
             for gone in node.options.join.iter().filter(|seed| !seeds.contains(seed)) {
                 let advertised = node.peers.targets.get(gone).and_then(|target| target.advertised.as_ref());
                 self.requesters.remove(advertised.unwrap_or(gone));
@@ -49,12 +53,12 @@ impl Forming {
         }
     }
 
-    /// Answers an empty server, which advertises `requester`.
+    /// Responds to a discovery request from the server whose advertised address is `requester`.
     pub(crate) fn on_discover(&mut self, node: &mut Node, id: LinkId, requester: Address) {
         let (Some(settings), Membership::Empty { .. }) = (&node.options.autopilot, &node.membership) else {
             return;
         };
-        // The requester may form a cluster with this answer, so only one that is remembered gets it.
+        // The requester may form a cluster based on our response, so respond only if we can remember it.
         if self.requesters.len() >= SEEDS && !self.requesters.contains_key(&requester) {
             return;
         }
@@ -79,7 +83,8 @@ impl Forming {
         {
             target.advertised = Some(discovery.address.clone());
             let answer = Some((hello.incarnation, discovery));
-            // Each server repeats its answer, and a look at all answers takes long if there are many.
+            // Servers keep repeating their responses, and evaluating all of them is slow when there are many.
+            // Limit how often an unchanged response triggers that.
             let is_new = target.discovered != answer;
             target.discovered = answer;
             if is_new || node.now.since(self.discovered_at) >= REPEAT {
@@ -88,7 +93,7 @@ impl Forming {
         }
     }
 
-    /// Dials all servers that this one knows of, and forms a cluster if nothing stands in the way.
+    /// Dials every server that this one knows of, and forms a cluster if all conditions are met.
     pub(crate) fn discover(&mut self, node: &mut Node) {
         if node.options.autopilot.is_none() || !matches!(node.membership, Membership::Empty { .. }) {
             return;
@@ -116,7 +121,8 @@ fn expects_cluster(node: &Node) -> bool {
     has_met_one || node.options.autopilot.as_ref().is_some_and(|settings| settings.expects_cluster)
 }
 
-/// Returns the first voters, if this server is the one to form the cluster now (U1).
+/// Returns the initial voters if this server should form the cluster now, or else the reason why it can't
+/// (U1).
 fn founders<'a>(node: &'a Node, forming: &Forming) -> Result<Vec<(Address, Incarnation)>, Obstacle<'a>> {
     let own = &node.options.address;
     let Some(settings) = node.options.autopilot.as_ref().filter(|_| !node.options.join.is_empty()) else {
@@ -155,7 +161,7 @@ fn founders<'a>(node: &'a Node, forming: &Forming) -> Result<Vec<(Address, Incar
     }
 }
 
-/// Returns why this empty server is in no cluster yet.
+/// Explains why this empty server isn't in a cluster yet.
 pub(crate) fn why_waiting(node: &Node, forming: &Forming) -> String {
     match founders(node, forming) {
         Ok(_) => "this server is forming the cluster".into(),

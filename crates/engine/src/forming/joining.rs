@@ -1,5 +1,5 @@
-//! Joining a cluster that exists. The server sends join requests until it has the role that it was started to
-//! have.
+//! Joins an existing cluster. The server repeats its join request until it has the role that it was started
+//! with.
 
 use core::time::Duration;
 
@@ -15,13 +15,15 @@ use crate::node::Node;
 use crate::node::membership::Membership;
 use crate::output::Notice;
 
-/// Time after which a server that has not joined dials a listed address anew.
+/// How long a joining server waits before it redials a listed address that didn't get it into the cluster. A
+/// seed's reported configuration counts as recent for the same time.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(2);
-/// Time for which a leader's word counts that the list of members is full. It covers an election.
+/// How long a rejection because of a full member list remains valid. This is long enough to span an election.
 pub(crate) const FULL_LIST_TIME: Duration = Duration::from_secs(3);
 
 impl Forming {
-    /// Returns whether this server without a configuration has chosen a cluster, or has been its member.
+    /// Returns whether this server, which has no configuration yet, is joining `cluster` or used to be a
+    /// member of it.
     pub(crate) fn is_bound_for(&self, node: &Node, cluster: ClusterId) -> bool {
         let chosen = match &node.membership {
             Membership::Empty { outside_of } => *outside_of,
@@ -35,14 +37,15 @@ impl Forming {
         self.full_list = Some((leader, node.now));
     }
 
-    /// Returns the leader, if this server stays outside only because the list of members is full.
+    /// Returns the leader's ID if a full member list is all that keeps this server from joining.
     pub(crate) fn leader_of_full_list(&self, node: &Node) -> Option<ServerId> {
         let (leader, heard) = self.full_list?;
         let is_outside = matches!(node.membership, Membership::Empty { outside_of: Some(_) });
         (is_outside && node.now.since(heard) < FULL_LIST_TIME).then_some(leader)
     }
 
-    /// Returns the configuration of the cluster whose list is too full for this server. Its clients use that cluster.
+    /// Returns the newest known configuration of the cluster whose member list is too full for this server.
+    /// This server's clients use that cluster in the meantime.
     pub(crate) fn full_configuration<'a>(&self, node: &'a Node) -> Option<&'a Configuration> {
         self.leader_of_full_list(node)?;
         let Membership::Empty { outside_of } = node.membership else { return None };
@@ -51,7 +54,8 @@ impl Forming {
         reports.filter(|report| Some(report.cluster) == outside_of).max_by_key(|report| report.index)
     }
 
-    /// Notes the configuration that the server at an address has reported, if this one is empty and has seeds.
+    /// Records the configuration that the server at `address` reported, if this server is empty and started
+    /// from seeds.
     pub(super) fn note_report(&mut self, node: &mut Node, address: &Address, configuration: &Configuration) {
         let is_searching =
             node.options.autopilot.is_some() && matches!(node.membership, Membership::Empty { .. });
@@ -61,14 +65,14 @@ impl Forming {
         if let Some(target) = node.peers.targets.get_mut(address) {
             target.report = Some((configuration.clone(), node.now));
         }
-        // The indexes of a cluster and of its copy can't be compared.
+        // The seeds may lead to both a cluster and its clone, whose log indexes aren't comparable.
         if agreements(node, configuration).any(|agrees| !agrees) {
             self.absent_from = Index::ZERO;
         }
     }
 
-    /// Continues an interrupted join after a restart. If the join was not interrupted, a server with a lower
-    /// role reports that it does not ask.
+    /// Resumes join requests after a restart if joining was interrupted. Otherwise, if this server has a
+    /// lower role than it was started with, logs that it won't request a promotion.
     pub(crate) fn resume_joining(&mut self, node: &mut Node, interrupted: bool) {
         self.next_join = interrupted.then_some(node.now);
         if !interrupted && lacks_wanted_role(node) {
@@ -76,23 +80,23 @@ impl Forming {
         }
     }
 
-    /// Ends the join requests once this server has the role that it wanted. From then on only an operator
-    /// changes its role.
+    /// Stops the join requests once this server has the role that it wanted. It doesn't ask again if it is
+    /// demoted later.
     pub(crate) fn end_joining(&mut self, node: &Node) {
         if !lacks_wanted_role(node) {
             self.next_join = None;
         }
     }
 
-    /// Sends a join request again, until this member has had the role that it wants.
+    /// Resends the join request when it is due, until this member has the role that it wants.
     pub(crate) fn repeat_join(&mut self, node: &mut Node) {
         let is_due = self.next_join.take_if(|at| *at <= node.now).is_some();
         if !is_due || !lacks_wanted_role(node) {
             return;
         }
         self.next_join = Some(node.now + REPEAT);
-        // An uncommitted configuration in the log may give this server the role, or an applied one may have
-        // given it before.
+        // Wait until the latest configuration is known to be committed. That configuration may already give
+        // this server the role, or one before it may show that the server had the role and was demoted.
         let used = node.configuration().map(|configuration| configuration.index);
         if used != node.roster.committed.as_ref().map(|committed| committed.index) {
             return;
@@ -101,7 +105,7 @@ impl Forming {
         let known = leader.and_then(|leader| node.peers.outgoing.get(&leader));
         let links: Vec<LinkId> = match known {
             Some(link) => vec![*link],
-            // A reserve member does not know the leader.
+            // A reserve member doesn't know the leader, so ask every member.
             None => node.peers.outgoing.values().copied().collect(),
         };
         for link in links {
@@ -110,8 +114,10 @@ impl Forming {
     }
 }
 
-/// Returns whether this empty server may join through an address. A cluster and its copy have one id, but no member
-/// at the same address. If the seeds name both, the one with fewer seeds is left out (U5).
+/// Returns whether this empty server may join through `address` (U5).
+///
+/// A cluster and its clone share a cluster ID, but have no member at the same address. If the seeds lead to
+/// both, this rules out the one that fewer seeds lead to.
 pub(super) fn may_join_at(node: &Node, address: &Address) -> bool {
     if node.options.autopilot.is_none() {
         return true;
@@ -122,7 +128,8 @@ pub(super) fn may_join_at(node: &Node, address: &Address) -> bool {
     margin >= 0
 }
 
-/// Returns, for each seed that has lately reported the same cluster id, whether the two have a member in common.
+/// Compares `configuration` with each seed's recent report for the same cluster ID. Yields whether the two
+/// have a member in common at the same address.
 fn agreements<'a>(node: &'a Node, configuration: &'a Configuration) -> impl Iterator<Item = bool> + 'a {
     let is_common = move |member: &Member| {
         let record = configuration.member_by_incarnation(member.incarnation);
@@ -136,7 +143,8 @@ fn agreements<'a>(node: &'a Node, configuration: &'a Configuration) -> impl Iter
         .map(move |(report, _)| report.members.iter().any(is_common))
 }
 
-/// Connects to all members of the cluster that this server wants to join, since one of them leads.
+/// Connects to every member of the cluster that this server wants to join, because any of them may be the
+/// leader.
 pub(crate) fn ask_members(node: &mut Node, configuration: &Configuration) {
     let asked: Vec<_> = configuration.members.iter().map(|member| member.peer_address.clone()).collect();
     if node.joins() && asked != node.roster.join_addresses {
@@ -145,9 +153,11 @@ pub(crate) fn ask_members(node: &mut Node, configuration: &Configuration) {
     }
 }
 
-/// Returns whether a link to a listed address has not led into the cluster in time. The address may be a name
-/// of several servers. The server that answered may be empty too, or frozen, and the next dial reaches
-/// another one.
+/// Returns whether a connection to a listed address has been open for too long without getting this server
+/// into the cluster.
+///
+/// The address may resolve to several servers. If the one that responded is also empty, or is frozen,
+/// redialing can reach a different one.
 pub(crate) fn has_join_stalled(node: &Node, id: LinkId) -> bool {
     let Some(address) = node.links.link(id).and_then(|link| link.dialed.as_ref()) else { return false };
     let is_waiting = node.joins() && matches!(node.membership, Membership::Empty { .. });
@@ -155,9 +165,11 @@ pub(crate) fn has_join_stalled(node: &Node, id: LinkId) -> bool {
     is_waiting && is_old && !node.roster.join_addresses.contains(address)
 }
 
-/// Returns whether the directory shows that this server never had the role that it was started to have. Then
-/// it was interrupted while joining, and goes on. If it once had the role, an operator has changed it since.
-/// If a snapshot or corruption hides the earlier configurations, the server does not ask again.
+/// Returns whether the data directory proves that this server never had the role that it was started with,
+/// which means that it was interrupted while joining.
+///
+/// If the server once had that role, an operator has changed it since, and the server must not ask for it
+/// again. To be safe, this also returns `false` if a snapshot or corruption hides the older configurations.
 pub(crate) fn was_interrupted(node: &Node, recovered: &Recovered) -> bool {
     let below = |configuration: &Configuration| {
         node.own_record(configuration).is_none_or(|record| wants_more_than(node, record.kind))
@@ -175,7 +187,7 @@ pub(crate) fn was_interrupted(node: &Node, recovered: &Recovered) -> bool {
         && logged.all(|configuration| below(&configuration))
 }
 
-/// Returns whether this member was started to join, and has a lower role than it wants.
+/// Returns whether this member was started to join a cluster and has a lower role than it asked for.
 pub(crate) fn lacks_wanted_role(node: &Node) -> bool {
     let (Some(raft), Some(committed)) = (&node.raft, &node.roster.committed) else { return false };
     let below = committed.member(raft.server()).is_some_and(|record| wants_more_than(node, record.kind));
@@ -185,6 +197,6 @@ pub(crate) fn lacks_wanted_role(node: &Node) -> bool {
 fn wants_more_than(node: &Node, kind: MemberKind) -> bool {
     use MemberKind::{Learner, Reserve, Voter};
     let is_lower = matches!((kind, node.options.kind), (Learner | Reserve, Voter) | (Reserve, Learner));
-    // The leader chooses the role of a server that has started from seeds.
+    // A server that started from seeds never asks for a promotion, because the leader assigns its role.
     is_lower && node.options.autopilot.is_none()
 }

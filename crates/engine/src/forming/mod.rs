@@ -1,5 +1,9 @@
-//! From a data directory to a member: forming a cluster, joining one, and checking that the directory belongs
-//! to it.
+//! Turns a starting server into a cluster member.
+//!
+//! A server with an empty data directory, called an *empty server*, either forms a new cluster or joins an
+//! existing one. A server that has data checks that its directory belongs to the right cluster. Both rely on
+//! the *listed servers*, which are the addresses in the `bootstrap` and `join` options. For a server that
+//! starts from seeds, `join` holds the seeds.
 
 pub(crate) mod bootstrap;
 mod callers;
@@ -15,42 +19,46 @@ use std::collections::BTreeMap;
 
 use atomix_protocol::{Address, ClusterId, Index, LocalTime, ServerId};
 
-/// Time after which a message about forming or joining a cluster is sent again.
+/// The interval at which requests to form or join a cluster are resent.
 pub(crate) const REPEAT: Duration = Duration::from_millis(500);
 
-/// How far this server is with the servers that it was started with.
+/// This server's progress in forming, joining or checking its cluster.
 #[derive(Debug, Default)]
 pub(crate) struct Forming {
-    /// The newest configuration of their cluster that did not name this server.
+    /// The index of the newest configuration of the cluster to join that didn't include this server.
     absent_from: Index,
-    /// The cluster that has removed this server, if it now joins again.
+    /// The cluster that removed this server, if the server is now rejoining.
     pub(crate) former_cluster: Option<ClusterId>,
-    /// A cluster of this server's name that has dialled it, or one that it has met under an earlier identity.
+    /// A cluster that is known to exist, so that this server must not form a new one. Either a member with
+    /// the same cluster name dialed this server, or this server found the cluster under its previous
+    /// identity.
     met_cluster: Option<ClusterId>,
-    /// A cluster that has lately dialled this empty server, and until when that counts.
+    /// A cluster whose member recently dialed this empty server, and when that stops preventing a new
+    /// cluster.
     caller: Option<(ClusterId, LocalTime)>,
     /// When to send the next join request.
     next_join: Option<LocalTime>,
-    /// Until when the listed servers may report their cluster. Set if the list names servers that the
-    /// configuration does not.
+    /// The deadline for the listed servers to report which cluster they belong to. `None` unless that check
+    /// is in progress.
     check_until: Option<LocalTime>,
-    /// Whether other members have taken part with this process under a leader. Then the directory is in its
-    /// own cluster.
+    /// Whether this process has worked with other members under a leader, which proves that its data
+    /// directory is in the right cluster.
     is_confirmed: bool,
-    /// Index of the configuration that a restore wrote, if it was the newest durable one at the start.
+    /// The index of the configuration that a restore wrote, if that was the latest one on disk at startup.
     restored_at: Option<Index>,
-    /// Whether this restored server waits for all listed servers before it leads for the first time.
+    /// Whether this restored server is waiting for all listed servers before it becomes the leader for the
+    /// first time.
     awaits_listed: bool,
-    /// The empty servers that have asked this empty one, and when each has last done so.
+    /// The servers that sent this empty server a discovery request, and when each last did so.
     requesters: BTreeMap<Address, LocalTime>,
-    /// When this empty server has last looked at all answers.
+    /// When this empty server last evaluated all discovery responses.
     discovered_at: LocalTime,
-    /// The last leader whose list of members was too full for this server, and when it said so.
+    /// The last leader that turned this server away because the member list was full, and when it did so.
     full_list: Option<(ServerId, LocalTime)>,
 }
 
 impl Forming {
-    /// Returns whether this member still asks for a higher role.
+    /// Returns whether this member is still requesting a promotion.
     pub(crate) fn is_joining(&self) -> bool {
         self.next_join.is_some()
     }

@@ -1,9 +1,9 @@
-//! The first server of a restored cluster, as long as it is the only member (I2).
+//! Keeps a server that was restored from a backup from running alongside another cluster (I2).
 //!
-//! Each restore makes a cluster of its own, whose only member needs no vote of another server. If an operator
-//! restores on several machines, each of them could lead. So this server leads for the first time only when
-//! all listed servers have shown that they are empty. A server that does not answer may be another restored
-//! one.
+//! Each restore creates a new cluster whose only member can elect itself. If an operator restores the backup
+//! on several machines, each of them could become a leader. A restored server therefore becomes the leader
+//! for the first time only after all listed servers have shown that they are empty. It can't skip an
+//! unresponsive server, which may have been restored too.
 
 use core::time::Duration;
 
@@ -16,11 +16,11 @@ use crate::disk::storage::Recovered;
 use crate::node::Node;
 use crate::output::{Notice, StopReason};
 
-/// An election timeout that never ends.
+/// A delay long enough to postpone an election indefinitely.
 const NEVER: Duration = Duration::from_hours(100 * 365 * 24);
 
-/// Returns the index of the configuration that a restore wrote, if the directory has no later one. Only that
-/// configuration lacks its member's address.
+/// Returns the index of the directory's latest configuration if a restore wrote it. Such a configuration is
+/// the only one in which a member has no address.
 pub(super) fn index_of(recovered: &Recovered) -> Option<Index> {
     let configuration = recovered.configuration.as_ref()?;
     let lacks_address = configuration.members.iter().any(|member| member.peer_address.as_str().is_empty());
@@ -28,13 +28,14 @@ pub(super) fn index_of(recovered: &Recovered) -> Option<Index> {
 }
 
 impl Forming {
-    /// Returns whether this server's cluster comes from a restore, and has never had another member.
+    /// Returns whether this server's cluster was created by a restore and still has its original
+    /// configuration, in which this server is the only member.
     pub(crate) fn is_restored_alone(&self, node: &Node) -> bool {
         node.configuration().is_some_and(|configuration| Some(configuration.index) == self.restored_at)
     }
 
-    /// Suspends elections if this server has not led since the restore. A leader would have appended an
-    /// entry.
+    /// Suspends elections if this server hasn't been the leader since the restore. In that case the log still
+    /// ends at the restored configuration, because every new leader appends an entry.
     pub(super) fn await_listed_if_restored(&mut self, node: &mut Node) {
         let Some(raft) = &mut node.raft else { return };
         self.awaits_listed = Some(raft.last().index) == self.restored_at;
@@ -43,9 +44,10 @@ impl Forming {
         }
     }
 
-    /// Starts the first election if all listed servers are connected and empty. Reports a long wait once.
+    /// Starts the first election once all listed servers are connected and empty, and there are enough of
+    /// them. If that takes too long, logs the reason once.
     pub(super) fn lead_if_listed_are_empty(&mut self, node: &mut Node) {
-        // One answer at a shared address says nothing about the other servers there.
+        // If an address resolves to several servers, a response from one says nothing about the others.
         let has_shared_address = !node.options.shared_addresses.is_empty();
         let are_all_empty = node.peers.not_connected(&node.options).next().is_none();
         if !has_shared_address && are_all_empty && lacking_servers(node) == 0 {
@@ -61,15 +63,17 @@ impl Forming {
         }
     }
 
-    /// Returns the answer to a server of another cluster, while this one waits.
+    /// Returns the rejection message for a server of another cluster while this restored server is waiting to
+    /// lead.
     ///
-    /// The usual refusal would stop a restored server that serves already. This server is no danger to it,
-    /// since it never leads while that one answers.
+    /// The usual `ForeignCluster` rejection would stop a restored server that is already serving clients.
+    /// This server is no threat to that one, because it can't become the leader while that one responds.
     pub(crate) fn refusal_while_waiting(&self) -> Option<String> {
         self.awaits_listed.then(|| RESTORED_SEPARATELY.into())
     }
 
-    /// Returns why this restored server does not lead yet, and the remedy. `None` if it does not wait.
+    /// Explains why this restored server isn't the leader yet and what to do about it. Returns `None` if the
+    /// server isn't waiting.
     pub(crate) fn why_restored_waits(&self, node: &Node) -> Option<String> {
         if !self.awaits_listed {
             return None;
@@ -108,14 +112,15 @@ impl Forming {
     }
 }
 
-/// Returns how many more servers must start, because a cluster that starts from seeds begins with all its
-/// voters (U1).
+/// Returns how many more servers must start. A cluster that starts from seeds needs one for each configured
+/// voter (U1).
 fn lacking_servers(node: &Node) -> usize {
     let voters = node.options.autopilot.as_ref().map_or(1, |settings| usize::from(settings.voters));
     voters.saturating_sub(1 + node.peers.connected(&node.options))
 }
 
-/// Stops this server, because a listed one belongs to another cluster. Both could grant the same lock.
+/// Stops this restored server because a listed server belongs to another cluster. Otherwise, both clusters
+/// could grant the same lock.
 pub(super) fn stop_for_other_cluster(node: &mut Node, address: &Address, may_have_served: bool) {
     let caution = if may_have_served {
         "This server may have accepted writes since the restore that no other server has, so don't delete its directory. "

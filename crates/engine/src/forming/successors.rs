@@ -1,7 +1,9 @@
-//! The last voter invites the empty servers of its name while it waits for a successor (U3).
+//! Finds a successor for a stopping last voter by inviting empty servers that have the same cluster name
+//! (U3).
 //!
-//! A platform takes a server out of DNS when it asks it to stop, so the seeds of the new servers no longer name it.
-//! Only a seed whose nameplate shows an empty server gets a handshake, because another one may be a copy (U5).
+//! A platform removes a server from DNS when it asks that server to stop, so new servers can't find it
+//! through their seeds. The stopping server contacts them instead. It sends a handshake only to a seed whose
+//! nameplate shows an empty server, because any other seed may belong to a clone of the cluster (U5).
 
 use atomix_protocol::autopilot::Message;
 use atomix_protocol::nameplate::Nameplate;
@@ -12,12 +14,14 @@ use crate::node::Node;
 use crate::node::links::LinkStage;
 use crate::output::Output;
 
-/// Returns whether this server looks for a successor. Without a name, an empty server may be another service's.
+/// Returns whether this server should look for a successor. This requires a cluster name, because an empty
+/// server could otherwise belong to an unrelated service.
 pub(crate) fn are_wanted(node: &Node) -> bool {
     node.options.cluster_name.is_some() && departure::awaits_successor(node)
 }
 
-/// Takes the nameplate of a seed. The first one of a possible successor opens a link, and later ones invite it.
+/// Handles a seed's nameplate. If the seed is a possible successor, connects to it, or invites it if there is
+/// already a connection.
 pub(crate) fn on_nameplate(node: &mut Node, seed: &Address, plate: &Nameplate) {
     let is_successor = plate.cluster.is_none() && plate.name == node.options.cluster_name;
     if !is_successor || !are_wanted(node) {
@@ -35,7 +39,8 @@ pub(crate) fn on_nameplate(node: &mut Node, seed: &Address, plate: &Nameplate) {
     }
 }
 
-/// Tells an empty server this one's address. It dials each server that has asked it, and joins the cluster there.
+/// Sends this server's address to an empty server as a discovery request. An empty server dials every server
+/// that queries it, so it will find this cluster and join.
 fn invite(node: &mut Node, id: LinkId, plate: &Nameplate) {
     if matches!(node.links.stage(id), Some(LinkStage::Forming(hello)) if Some(hello.boot_nonce) == plate.process)
     {

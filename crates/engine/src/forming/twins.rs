@@ -1,7 +1,8 @@
-//! Copies of a directory that has an identity and no data, as in a machine image (I1).
+//! Handles copies of a data directory that has an identity but no data, as in a machine image (I1).
 //!
-//! Such a directory has never voted, so it may take a new identity. It does so only when it learns of a twin,
-//! because a first configuration may name it already.
+//! Servers that started from such copies are *twins*. An empty directory has never voted, so it can safely
+//! take a new identity. It does so only after it learns of a twin, because the cluster's first configuration
+//! may already list its current identity.
 
 use atomix_protocol::handshake::{Hello, Role};
 use atomix_protocol::{Configuration, Identity, WriteBatch};
@@ -18,7 +19,8 @@ pub(crate) fn shares_our_identity(node: &Node, hello: &Hello) -> bool {
         && hello.boot_nonce != node.options.boot_nonce
 }
 
-/// Returns whether a member at another address has the identity of this server with seeds.
+/// Returns whether this server started from seeds and `configuration` lists its identity at a different
+/// address.
 pub(super) fn has_duplicate_identity_in(node: &Node, configuration: &Configuration) -> bool {
     let record = node.own_record(configuration);
     node.options.autopilot.is_some()
@@ -26,8 +28,8 @@ pub(super) fn has_duplicate_identity_in(node: &Node, configuration: &Configurati
 }
 
 impl Forming {
-    /// Gives a directory without data a new identity, unless this process has drawn the current one. Returns
-    /// whether it did. All links are then closed.
+    /// Gives an empty data directory a new identity and closes all connections. Returns `false` and does
+    /// nothing if the directory isn't empty, or if this process chose the current identity itself.
     pub(crate) fn renew_identity(&mut self, node: &mut Node) -> bool {
         let Membership::Empty { outside_of } = node.membership else { return false };
         if node.identity.incarnation == node.options.fresh_incarnation {
