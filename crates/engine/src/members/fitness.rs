@@ -1,7 +1,8 @@
-//! Refuses a server whose program can't read the state (M2).
+//! Rejects servers whose binary is too old to read the cluster's state (M2).
 //!
-//! A joining server would stop as a learner, and that member would hold up each later upgrade. A member of a
-//! version before 0.1.3 would not even stop.
+//! If such a server were allowed to join, it would stop while still a learner, and would then block every
+//! future upgrade. A member older than 0.1.3 is worse, because it would keep running without the features
+//! that it lacks.
 
 use std::collections::BTreeMap;
 
@@ -13,8 +14,8 @@ use atomix_protocol::stop::revision_of;
 use crate::node::Node;
 use crate::node::levels::{check_operation, check_revision};
 
-/// Takes the levels that a server sends ahead of its join request. Any process can send them, so only those
-/// that this program has too are kept.
+/// Stores the feature versions that a server sends before its join request. Any process can send these, so
+/// only the names that this binary also knows are kept.
 pub(crate) fn on_kinds(node: &mut Node, id: LinkId, mut levels: Vec<(String, u16)>) {
     levels.retain(|(name, _)| node.levels.own.contains_key(name));
     if let Some(link) = node.links.link_mut(id) {
@@ -22,10 +23,11 @@ pub(crate) fn on_kinds(node: &mut Node, id: LinkId, mut levels: Vec<(String, u16
     }
 }
 
-/// Returns whether a joining server has what the cluster uses. Refuses its link otherwise.
+/// Returns whether a joining server supports everything that the cluster uses. If not, rejects its
+/// connection.
 pub(super) fn admits(node: &mut Node, id: LinkId) -> bool {
     let Some(link) = node.links.link(id) else { return false };
-    // Servers before 0.1.3 report no levels.
+    // Servers older than 0.1.3 don't report their feature versions.
     let check_levels = || link.joiner_levels.iter().try_for_each(|known| check_kinds(node, known));
     let Err(reason) = check_version(node, link.feature_level).and_then(|()| check_levels()) else {
         return true;
@@ -34,9 +36,10 @@ pub(super) fn admits(node: &mut Node, id: LinkId) -> bool {
     false
 }
 
-/// Checks that a member stops by itself at a feature that it lacks, if the cluster has the mark (M13).
+/// Rejects a member that is too old to stop at an unknown feature, if the cluster has the version mark (M13).
 ///
-/// Only the applied mark counts. An uncommitted one may have to give way to the log of such a member.
+/// The mark counts only once it is applied, because such a member's log could still overwrite an uncommitted
+/// one.
 pub(crate) fn check_member(node: &Node, handshake_level: u32) -> Result<(), String> {
     if handshake_level >= UPGRADES || node.levels.agreed(Feature::Mark.name()) == 0 {
         return Ok(());

@@ -1,8 +1,10 @@
-//! Join requests, as a leader handles them. It adds the server as a learner, and promotes it when it has
-//! caught up.
+//! Handles join requests.
 //!
-//! A server whose directory was wiped joins in the same way, under a new id. The change that gives it the
-//! vote removes its old record.
+//! The leader adds a joining server as a learner or reserve member. If the server asked to be a voter, the
+//! leader promotes it once it has caught up.
+//!
+//! A server whose data directory was wiped joins in the same way, under a new ID. The change that promotes it
+//! to a voter also removes its old record.
 
 use atomix_protocol::autopilot::Message;
 use atomix_protocol::change::{Change, ChangeRefused, NewMember};
@@ -18,8 +20,11 @@ use crate::node::links::LinkStage;
 use crate::output::Notice;
 
 impl Members {
-    /// Handles a join request: from a server without a cluster, or from a member that wants a higher role or
-    /// has moved. Only the leader acts on it. What the leader can't do yet is requested again.
+    /// Handles a join request from a server without a cluster, or from a member that wants a promotion or has
+    /// moved.
+    ///
+    /// Only the leader changes the configuration, but followers also act on a new address. A request that
+    /// can't be granted yet is dropped, because the sender repeats it.
     pub(crate) fn on_join(&mut self, node: &mut Node, id: LinkId, mut joining: NewMember) {
         let has_seeds = node.links.link(id).is_some_and(|link| link.has_profile);
         if has_seeds && let Some(kind) = autopilot::role_of_newcomer(node, &self.presences) {
@@ -37,7 +42,7 @@ impl Members {
     }
 }
 
-/// Checks a join request, and returns the change that this server can make for it now.
+/// Validates a join request, and returns the membership change that this server can make for it now, if any.
 fn requested_change(
     node: &mut Node,
     presences: &Presences,
@@ -48,7 +53,7 @@ fn requested_change(
         Some(LinkStage::Forming(hello)) => (Some(hello.incarnation), None),
         Some(LinkStage::Peer(peer)) => match node.record(peer.server) {
             Some(record) => (Some(record.incarnation), Some(peer.server)),
-            // This server's configuration may be too old to name the member, so the link stays.
+            // This server's configuration may be too old to include the member, so keep the connection open.
             None => return None,
         },
         _ => (None, None),
@@ -57,8 +62,7 @@ fn requested_change(
         node.reject(id, "a join request for another data directory than the sender's".into());
         return None;
     }
-    // A long address could make the configuration too large for a frame. It does not appear in the notice
-    // either.
+    // A very long address could make the configuration too large for a frame. Leave it out of the notice too.
     if joining.address_too_long().is_some() {
         node.reject(id, "a join request with an address that is too long".into());
         return None;
@@ -70,11 +74,11 @@ fn requested_change(
     if let Some(server) = server
         && moved::on_new_address(node, presences, id, server, joining)
     {
-        // The member has moved. It keeps its role until the configuration names the new address.
+        // The member has moved. Don't change its role until the configuration records the new address.
         return None;
     }
-    // A removed server that does not know of its removal yet is not added again, since its directory has an
-    // id already.
+    // A server that doesn't know about its removal yet may still ask to join. Don't add it back, because a
+    // data directory gets only one ID (I3).
     let removed = server.is_some_and(|id| node.configuration().is_none_or(|c| c.member(id).is_none()))
         || node.roster.has_departed(joining.incarnation);
     if removed || !node.is_established() || node.unnoted_configuration().is_some() {
@@ -90,7 +94,7 @@ fn requested_change(
     step_towards(configuration, joining, own, reached)
 }
 
-/// Counts and logs what has become of the change for the server at `address`.
+/// Updates the statistics and logs the outcome of a join request from the server at `address`.
 pub(super) fn report(
     node: &mut Node,
     id: LinkId,
@@ -107,7 +111,7 @@ pub(super) fn report(
             node.stats.replacements += u64::from(replaces);
             node.notice(Notice::Joining { address, index: entry.index });
         }
-        // These reasons pass, and the server sends its request again.
+        // These conditions are temporary, and the server will repeat its request.
         Err(
             ChangeRefused::Pending(_)
             | ChangeRefused::NotCaughtUp { .. }
@@ -124,8 +128,8 @@ pub(super) fn report(
     }
 }
 
-/// Returns the next change towards a configuration in which the server has the role that it wants. `None` if
-/// no change is needed, or possible.
+/// Returns the next change toward giving the joining server the role that it wants, or `None` if no change is
+/// needed or possible.
 fn step_towards(
     configuration: &Configuration,
     joining: &NewMember,
@@ -138,7 +142,7 @@ fn step_towards(
         };
         configuration.members.iter().filter(same)
     };
-    // This leader runs at that address, so the joining server can't be its replacement.
+    // The leader itself is running at that address, so the joining server can't be its replacement.
     if namesakes().any(|member| member.id == own) {
         return None;
     }
@@ -147,7 +151,8 @@ fn step_towards(
         let kind =
             if joining.kind == MemberKind::Reserve { MemberKind::Reserve } else { MemberKind::Learner };
         change.add = vec![NewMember { kind, ..joining.clone() }];
-        // A voter at the same address keeps its vote until the new server there has caught up.
+        // Remove unreachable nonvoting members at the same address now. A voter at that address keeps its
+        // vote until the new server has caught up.
         change.remove = namesakes()
             .filter(|member| matches!(member.kind, MemberKind::Learner | MemberKind::Reserve))
             .map(|member| member.id)
@@ -162,7 +167,7 @@ fn step_towards(
     };
     change.set_kind = vec![(record.id, kind)];
     if kind == MemberKind::Voter {
-        // If the new server is reached at the address, the older one is no longer there.
+        // Require a connection to the new server, which shows that the old one is no longer at the address.
         if !reached(record.id) {
             return None;
         }

@@ -1,5 +1,5 @@
-//! Keeping members: changes of the configuration and of the leader, and what follows from a new
-//! configuration.
+//! Manages the cluster's membership: carries out membership changes and leadership transfers, and reacts to
+//! each new configuration.
 
 pub(crate) mod fitness;
 mod joins;
@@ -20,38 +20,42 @@ use crate::node::Node;
 use crate::node::membership::{Membership, NonMember};
 use crate::output::Notice;
 
-/// How long a removed server may still connect, to learn of its removal: a multiple of the maximum election
-/// timeout.
+/// How long a removed server can still connect so that it learns of its removal, as a multiple of the maximum
+/// election timeout.
 const GRACE: u32 = 10;
 
-/// Changes of members that are in progress.
+/// The membership changes and leadership transfers that are in progress.
 #[derive(Debug, Default)]
 pub(crate) struct Members {
     pub(crate) presences: Presences,
-    /// Changes that wait for a round, oldest first.
+    /// Requested changes that are waiting for a heartbeat round, oldest first.
     requests: Vec<ChangeRequest>,
-    /// Operators that wait for a change. The change is complete with a configuration of that index.
+    /// Operators who are waiting for a change that has started, each with the index of its first
+    /// configuration. The change is complete once a configuration that isn't joint is committed at or after
+    /// that index.
     changes: Vec<OperatorRequest<Index>>,
-    /// Operators that wait for another leader.
+    /// Operators who are waiting for a leadership transfer.
     transfers: Vec<OperatorRequest<()>>,
-    /// Until when a server that is to be shut down waits for the next leader.
+    /// When this server, which is shutting down, stops waiting for the next leader.
     shutdown_until: Option<LocalTime>,
-    /// Whether this server was removed, and closes its links as soon as it no longer leads.
+    /// Whether this server was removed and must close its connections as soon as it is no longer the leader.
     leaving: bool,
-    /// The configurations for which links were last chosen: the one in use, and the committed one.
+    /// The configurations that the connections were last checked against: the term and index of the current
+    /// one, and the index of the committed one.
     linked_for: Option<((Option<Term>, Index), Index)>,
     /// When to report this server's own new address again.
     next_report: Option<LocalTime>,
-    /// Whether this server has transferred leadership once, so that another leader can log its new address.
+    /// Whether this server already transferred leadership so that another leader could record its new
+    /// address.
     has_transferred: bool,
 }
 
-/// A request of an operator that is not answered yet.
+/// An operator's request that is still waiting for its response.
 #[derive(Debug)]
 struct OperatorRequest<T> {
     link: LinkId,
     ticket: u64,
-    /// Term in which the leader accepted the request.
+    /// The term in which the leader accepted the request.
     term: Term,
     awaits: T,
 }
@@ -63,7 +67,7 @@ impl<T> OperatorRequest<T> {
 }
 
 impl Members {
-    /// A configuration is committed. After a restart, consensus reports known ones again.
+    /// Handles a newly committed configuration. Ignores known ones, which Raft reports again after a restart.
     pub(crate) fn on_configuration_committed(&mut self, node: &mut Node, configuration: &Configuration) {
         let before = node.roster.committed.as_ref();
         if before.is_some_and(|before| before.index >= configuration.index) {
@@ -82,13 +86,13 @@ impl Members {
         node.roster.disks.retain(|id, _| exists(id));
         node.roster.processes.retain(|id, _| exists(id));
 
-        // A server whose program lacked a level may have been removed.
+        // Reevaluate the feature versions, because the server that didn't support one may have been removed.
         node.levels.changed();
         let joint = configuration.outgoing_voters.is_some();
         let index = configuration.index;
         let members = configuration.members.len();
         node.notice(Notice::Configuration { index, members, joint });
-        // The change is complete only with the next configuration.
+        // A joint configuration is only the first half of a change.
         if joint {
             return;
         }
@@ -106,24 +110,25 @@ impl Members {
         }
     }
 
-    /// Returns true once, when this server was removed and no longer leads.
+    /// Returns `true` once, when this server has been removed and is no longer the leader.
     pub(crate) fn take_departure(&mut self, node: &Node) -> bool {
-        // A removed leader needs its links until it has transferred the leadership.
+        // A removed leader needs its connections until it has transferred leadership.
         let has_stepped_down = node.raft.as_ref().is_some_and(|raft| raft.role() != Role::Leader);
         has_stepped_down && core::mem::take(&mut self.leaving)
     }
 
-    /// Returns true once after each change of the configuration in use, or of the committed one.
+    /// Returns `true` once after each change to the current or the committed configuration.
     pub(crate) fn take_new_configuration(&mut self, node: &Node) -> bool {
         let Some(raft) = &node.raft else { return false };
-        // An uncommitted configuration can be undone, and replaced by another one at the same index. So its
-        // term counts too.
+        // An uncommitted configuration can be replaced by a different one at the same index, so compare the
+        // term too.
         let used = raft.configuration().index;
         let configurations = ((raft.entry_term(used), used), node.roster.committed_index());
         self.linked_for.replace(configurations) != Some(configurations)
     }
 
-    /// Does what is due by now: a transfer of leadership is given up, and removed members are disconnected.
+    /// Handles expired deadlines: stops waiting for the next leader during a shutdown, and disconnects
+    /// removed members.
     pub(crate) fn on_time(&mut self, node: &mut Node) {
         let now = node.now;
         self.shutdown_until.take_if(|until| *until <= now);

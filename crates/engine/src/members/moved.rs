@@ -1,8 +1,9 @@
-//! Members that have moved: they answer at another address than the configuration names.
+//! Handles members that have *moved*, which means that they run at a different address than the configuration
+//! records.
 //!
-//! A server that moves keeps its data directory, and so its vote. The others find it through their lists, or
-//! through its own report. The leader then writes the new address into the configuration, when
-//! [`new_address`] says that this is safe.
+//! A server that moves keeps its data directory, and therefore its vote. The other members find it through
+//! their listed addresses or through its own report. The leader records the new address in the configuration
+//! once [`new_address`] decides that this is safe.
 
 use atomix_protocol::bootstrap::BootstrapMessage;
 use atomix_protocol::change::NewMember;
@@ -19,13 +20,14 @@ use crate::node::Node;
 use crate::output::Notice;
 
 impl Members {
-    /// Forgets the new addresses that the configuration in use contains, and reports this server's own one if
-    /// that is missing.
+    /// Forgets the new addresses that the current configuration now records. Starts reporting this server's
+    /// own address if the configuration has a different one.
     pub(crate) fn compare_addresses(&mut self, node: &mut Node) {
         let Some(configuration) = node.configuration().cloned() else { return };
         let is_new = |server: &ServerId, address: &Address| match configuration.member(*server) {
             Some(member) => member.peer_address != *address,
-            // The configuration may be too old to name this server. With a lower id it was removed.
+            // An ID that hasn't been assigned yet means that this configuration is too old to include the
+            // server. A lower ID means that the server was removed.
             None => server.0 >= configuration.next_server_id,
         };
         node.roster.moved.retain(|server, address| is_new(server, address));
@@ -39,7 +41,8 @@ impl Members {
         }
     }
 
-    /// Reports this server's new address to the others, until the configuration names it.
+    /// Periodically reports this server's new address to the other members until the configuration records
+    /// it.
     pub(crate) fn report_address(&mut self, node: &mut Node) {
         let is_due = self.next_report.take_if(|at| *at <= node.now).is_some();
         if !is_due || !has_moved(node) {
@@ -73,7 +76,8 @@ impl Members {
             Decision::Wait => return,
             Decision::LeaveToSuccessor => {}
         }
-        // A successor that has moved as well would transfer leadership in its turn.
+        // Wait while another connected member has moved too. As the next leader, it might just transfer
+        // leadership again.
         let mut moved = node.roster.moved.keys();
         let waits = moved.any(|server| node.peers.reaches(*server));
         if !waits
@@ -85,7 +89,7 @@ impl Members {
     }
 }
 
-/// Returns whether this server's record names another address than its own.
+/// Returns whether the configuration records a different server or client address than this server now uses.
 fn has_moved(node: &Node) -> bool {
     let record = node.server().and_then(|own| node.configuration()?.member(own));
     record.is_some_and(|record| is_elsewhere(record, &node.options.address, &node.options.client_address))
@@ -108,7 +112,8 @@ pub(super) fn on_new_address(
         node.roster.moved.insert(server, new.peer_address.clone());
         node.update_targets();
     }
-    // A server before 0.1.4 doesn't respond to a check, so only this server's own connection can show where it is.
+    // A server older than 0.1.4 doesn't respond to address checks, so the only evidence of its address is
+    // this server's own connection to it.
     let responds_to_checks = node.links.link(link).is_some_and(|link| link.feature_level >= NAMES);
     let is_safe = if is_same_for_servers || !responds_to_checks {
         new_address::is_connected_at(node, link, &new.peer_address)
@@ -121,7 +126,7 @@ pub(super) fn on_new_address(
     true
 }
 
-/// Writes the addresses of a member into the configuration. If this leader can't do that now, the member
+/// Records a member's new addresses in the configuration. A failure can be ignored, because the member
 /// repeats its report.
 fn relocate(node: &mut Node, server: ServerId, new: &NewMember) {
     if retired::before_move(node, server, &new.peer_address).is_err() {

@@ -41,8 +41,8 @@ struct Objection {
     uses_recorded_address: bool,
 }
 
-/// Continues the check on a member's report, and returns what this server should do. A follower tells the leader
-/// what it found, and always waits.
+/// Handles a member's report of a new address, and returns what this server should do. A follower only tells
+/// the leader what it found, and always returns `Wait`.
 ///
 /// `link` is the connection that the report arrived on, or `None` if this leader is the member.
 pub(super) fn check(

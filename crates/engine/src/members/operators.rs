@@ -1,4 +1,4 @@
-//! Changes of the configuration and of the leader, as operators request them (R7).
+//! Handles operators' requests for membership changes and leadership transfers (R7).
 
 use atomix_protocol::autopilot::Intent;
 use atomix_protocol::change::{ChangeRefused, TransferRefused};
@@ -11,14 +11,13 @@ use super::{Members, OperatorRequest};
 use crate::node::Node;
 use crate::reports::audit;
 
-/// Maximum number of waiting requests of operators on one link.
+/// The maximum number of pending operator requests on one connection.
 const MAX_WAITING: usize = 16;
-/// Maximum wait of a server that is to be shut down for the next leader: a multiple of the maximum election
+/// How long a leader that is shutting down waits for the next leader, as a multiple of the maximum election
 /// timeout.
 const SHUTDOWN_WAIT: u32 = 2;
 
 impl Members {
-    /// Handles a request of an operator.
     pub(crate) fn on_manage(&mut self, node: &mut Node, id: LinkId, manage: Manage) {
         let Manage { ticket, action } = manage;
         let busy = self.waiting_on(id) >= MAX_WAITING;
@@ -35,7 +34,7 @@ impl Members {
             }
             ManageAction::Transfer(to) => {
                 let started = transfer(node, to);
-                // After these refusals, the client sends the same request again.
+                // Don't audit these rejections, because the client retries the same request after them.
                 if !matches!(started, Err(TransferRefused::NotLeader { .. } | TransferRefused::Changing)) {
                     let successor = to.map_or("any voter".into(), |server| format!("server {server}"));
                     audit::report(node, id, "member-transfer", successor, audit::begun_or_refused(&started));
@@ -51,17 +50,17 @@ impl Members {
         node.respond(id, ClientResponse::Managed(Managed { ticket, outcome }));
     }
 
-    /// A transfer of leadership has failed. Operators that wait for it learn that.
+    /// Tells the operators who are waiting for a leadership transfer that it failed.
     pub(crate) fn on_transfer_failed(&mut self, node: &mut Node) {
         for waiting in core::mem::take(&mut self.transfers) {
             waiting.answer(node, ManageOutcome::TransferRefused(TransferRefused::TimedOut));
         }
     }
 
-    /// This server is to be shut down. It transfers its leadership first, so that the cluster does not have
-    /// to wait for an election timeout.
+    /// Transfers leadership before this server shuts down, so that the cluster doesn't have to wait for an
+    /// election timeout.
     pub(crate) fn on_hand_over(&mut self, node: &mut Node) {
-        // If another voter stops too, it would have to hand over again.
+        // If another voter is stopping too, name a successor that isn't, to avoid a second transfer.
         let others = node.configuration().into_iter().flat_map(|configuration| configuration.voters());
         let (staying, stopping): (Vec<_>, Vec<_>) = others
             .filter(|voter| node.peers.reaches(*voter))
@@ -77,25 +76,25 @@ impl Members {
         self.shutdown_until.is_some()
     }
 
-    /// Answers operators whose request ended with the leadership.
+    /// Responds to the operators whose requests were ended by a leader change.
     pub(crate) fn end_waiting(&mut self, node: &mut Node) {
         let Some(raft) = &node.raft else { return };
         let term = raft.term();
         let role = raft.role();
         let leader = raft.leader();
         let own = raft.server();
-        // A shutdown waits no longer once the transfer has failed, or the next leader is known.
+        // A shutdown can proceed once the transfer has failed or the next leader is known.
         if !raft.is_handing_over() && (role == Role::Leader || leader.is_some()) {
             self.shutdown_until = None;
         }
-        // The next leader may still complete the change.
+        // The outcome is unknown, because the next leader may still complete the change.
         for waiting in self.changes.extract_if(.., |waiting| role != Role::Leader || term != waiting.term) {
             waiting.answer(node, ManageOutcome::Unknown);
         }
         let Some(leader) = leader else { return };
         for waiting in self.transfers.extract_if(.., |waiting| term > waiting.term) {
             let outcome = if leader == own {
-                // This server has won the next election itself.
+                // This server won the next election itself, so the transfer failed.
                 ManageOutcome::TransferRefused(TransferRefused::TimedOut)
             } else {
                 ManageOutcome::Transferred(leader)
@@ -104,7 +103,7 @@ impl Members {
         }
     }
 
-    /// Answers all waiting operators, because this server no longer takes part in the cluster.
+    /// Responds to all waiting operators, because this server no longer participates in the cluster.
     pub(crate) fn dismiss_operators(&mut self, node: &mut Node) {
         self.decide_requests(node);
         let leader = node.leader_address();
@@ -120,7 +119,7 @@ impl Members {
         self.leaving = false;
     }
 
-    /// Forgets the requests of a closed link.
+    /// Drops the pending changes and transfers of a closed connection.
     pub(crate) fn forget(&mut self, link: LinkId) {
         self.changes.retain(|waiting| waiting.link != link);
         self.transfers.retain(|waiting| waiting.link != link);
@@ -133,7 +132,7 @@ impl Members {
     }
 }
 
-/// Starts a transfer of leadership. Returns the current term.
+/// Starts a leadership transfer, and returns the current term.
 fn transfer(node: &mut Node, to: Option<ServerId>) -> Result<Term, TransferRefused> {
     let now = node.now;
     let not_leader = TransferRefused::NotLeader { leader: node.leader_address() };

@@ -1,4 +1,4 @@
-//! How long each member has answered this leader, or has been gone.
+//! Tracks, on the leader, how long each member has been responding or unresponsive.
 
 use core::time::Duration;
 use std::collections::BTreeMap;
@@ -9,15 +9,16 @@ use atomix_raft::Role;
 use crate::node::Node;
 use crate::output::Notice;
 
-/// Time after which the leader reports a voter that does not answer, and a member a missing leader.
+/// How long the leader waits before it reports an unresponsive voter, and a member before it reports that it
+/// has no leader.
 pub(crate) const REPORT_AFTER: Duration = Duration::from_secs(5);
 
-/// What the leader has seen of a member. The times count from its election at the earliest.
+/// Whether a member is responding to the leader. Durations never reach back before the leader's election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Presence {
-    /// The member has answered for this time, with no pause as long as an election timeout.
+    /// The member has been responding for this long, with no gap as long as the maximum election timeout.
     Up(Duration),
-    /// The member has been silent for this time, or its disk hangs.
+    /// The member has been unresponsive, or its disk has been hung, for this long.
     Gone(Duration),
 }
 
@@ -32,23 +33,24 @@ struct Observation {
     up: Duration,
     silent: Duration,
     is_reported: bool,
-    /// Time for which the member's disk has been full.
+    /// How long the member's disk has been full.
     full: Option<Duration>,
-    /// Whether a new server has joined during the member's current absence.
+    /// Whether a new server joined during the member's current absence.
     has_replacement: bool,
 }
 
-/// The observations of one leadership.
+/// What the leader has observed of each member. Reset when this server is no longer the leader.
 #[derive(Debug, Default)]
 pub(crate) struct Presences {
     members: BTreeMap<ServerId, Observation>,
     last_look: Option<LocalTime>,
-    /// The id for the next new member, as of the last look.
+    /// The configuration's `next_server_id` at the last observation. An increase means that a server joined.
     next_server_id: Option<u64>,
 }
 
 impl Presences {
-    /// Looks at the members about once in a heartbeat, while this server leads. Returns whether it did (U2).
+    /// Updates the observations about once per heartbeat while this server is the leader. Returns whether it
+    /// updated them (U2).
     pub(crate) fn observe(&mut self, node: &mut Node) -> bool {
         let Some(raft) = node.raft.as_ref().filter(|_| node.leads()) else {
             *self = Presences::default();
@@ -62,7 +64,7 @@ impl Presences {
             return false;
         }
         self.last_look = Some(node.now);
-        // A pause of this process says nothing about the members.
+        // If this process was paused, don't count the whole pause against the members.
         let elapsed = elapsed.min(config.election_timeout.1);
         self.next_server_id = Some(configuration.next_server_id);
         self.members.retain(|id, _| configuration.member(*id).is_some());
@@ -90,8 +92,8 @@ impl Presences {
         true
     }
 
-    /// Ends the silence of a member that is back from a stop. This leader has yet to dial it, and meanwhile the time of
-    /// the stop must not count as a failure.
+    /// Resets the unresponsive time of a member that restarted after a graceful stop. The leader hasn't
+    /// reconnected to it yet, and the downtime must not count as a failure in the meantime.
     pub(crate) fn note_return(&mut self, server: ServerId) {
         if let Some(seen) = self.members.get_mut(&server) {
             seen.silent = Duration::ZERO;
@@ -103,12 +105,13 @@ impl Presences {
         self.members.get(&server)?.full
     }
 
-    /// Returns whether a member is absent, and a new server has joined meanwhile.
+    /// Returns whether a member is absent and a new server joined during that absence.
     pub(crate) fn has_replacement(&self, server: ServerId) -> bool {
         self.members.get(&server).is_some_and(|seen| seen.has_replacement)
     }
 
-    /// Returns the presence of a member. One that this leader has not looked at yet is up, but not stable.
+    /// Returns a member's presence. A member that the leader hasn't observed yet counts as up, but not as
+    /// stable.
     pub(crate) fn of(&self, node: &Node, server: ServerId) -> Presence {
         let seen = self.members.get(&server).copied().unwrap_or_default();
         if seen.silent < node.options.raft.election_timeout.1 {
@@ -119,8 +122,10 @@ impl Presences {
     }
 }
 
-/// Returns whether a member works, as far as this server can tell. Only a leader gets answers, and only from
-/// members with a log.
+/// Returns whether a member is working, as far as this server can tell.
+///
+/// Only the leader gets Raft responses, and only from members that have a log. In all other cases, an open
+/// connection has to suffice.
 fn answers(node: &Node, server: ServerId) -> bool {
     let Some(raft) = &node.raft else { return false };
     let has_log =
@@ -132,7 +137,7 @@ fn answers(node: &Node, server: ServerId) -> bool {
     }
 }
 
-/// Returns how many more voters may fail before the majority is lost.
+/// Returns how many more voters can fail before the cluster loses its quorum.
 pub(crate) fn failure_tolerance(node: &Node) -> u64 {
     let Some(configuration) = node.configuration() else { return 0 };
     let spare = |voters: &[ServerId]| {
@@ -142,7 +147,7 @@ pub(crate) fn failure_tolerance(node: &Node) -> u64 {
     spare(&voters).min(spare(configuration.outgoing_voters.as_ref().unwrap_or(&voters))) as u64
 }
 
-/// Returns how many voters do not answer this server.
+/// Returns how many voters aren't responding to this server.
 pub(crate) fn missing_voters(node: &Node) -> u64 {
     let voters = node.configuration().into_iter().flat_map(|configuration| configuration.voters());
     voters.filter(|voter| !answers(node, *voter)).count() as u64

@@ -1,7 +1,9 @@
-//! Requested changes of the configuration, until the leader has heard from the servers that they need.
+//! Holds each requested membership change until the leader has heard from the servers that it depends on
+//! (R7).
 //!
-//! A server that has just stopped still counts as answering for an election timeout. A change that relies on
-//! it would leave the cluster without a majority. So each request waits for a round that begins after it.
+//! A server that just stopped still appears to be responding for one election timeout, and a change that
+//! depended on it could cost the cluster its quorum. Each request therefore waits for the responses to a
+//! heartbeat round that starts after the request arrives.
 
 use atomix_protocol::change::{Change, ChangeRefused, Plan};
 use atomix_protocol::client::{ClientResponse, ManageOutcome, Managed};
@@ -16,32 +18,32 @@ use crate::output::Notice;
 use crate::reports::audit::{self, begun_or_refused, change_in_words};
 use crate::reports::vacancies;
 
-/// A change that is neither logged nor refused yet.
+/// A requested membership change that hasn't been started or rejected yet.
 #[derive(Debug)]
 pub(super) struct ChangeRequest {
     change: Change,
     pub(super) purpose: Purpose,
-    /// The first round after the request, and its term.
+    /// The first heartbeat round after the request arrived, and its term.
     round: (Term, Round),
-    /// When the leader decides without the servers that have not answered the round.
+    /// When the leader stops waiting for responses to the round and decides without them.
     deadline: LocalTime,
 }
 
-/// What a request is for.
+/// Who requested a change, and why.
 #[derive(Debug)]
 pub(super) enum Purpose {
-    /// An operator wants to know what the change would do.
+    /// An operator wants a preview of the change.
     Plan { link: LinkId, ticket: u64 },
-    /// An operator wants the change.
+    /// An operator wants to make the change.
     Change { link: LinkId, ticket: u64 },
-    /// The server at this address joins, or wants a higher role.
+    /// The server at this address wants to join or be promoted.
     Join { link: LinkId, address: Address },
-    /// This leader's policy wants the change.
+    /// The leader's role policy proposed the change.
     Step(Step),
 }
 
 impl Purpose {
-    /// Returns the link on which the request has come.
+    /// Returns the connection that the request arrived on.
     pub(super) fn link(&self) -> Option<LinkId> {
         match self {
             Purpose::Plan { link, .. } | Purpose::Change { link, .. } | Purpose::Join { link, .. } => {
@@ -53,8 +55,10 @@ impl Purpose {
 }
 
 impl ChangeRequest {
-    /// Returns the plan of the change, once no further answer to the round can alter the decision. An error
-    /// refuses the request, whatever consensus would presume of the servers (R7).
+    /// Returns the plan for the change, or `None` while more responses to the round could alter the decision
+    /// (R7).
+    ///
+    /// An error rejects the request even if Raft, judging by older responses, would accept it.
     fn verdict(&self, node: &Node) -> Option<Result<Plan, ChangeRefused>> {
         let (term, round) = self.round;
         let Some(raft) = node.raft.as_ref().filter(|raft| raft.role() == Role::Leader && raft.term() == term)
@@ -69,12 +73,12 @@ impl ChangeRequest {
             presumed.refused,
             Some(ChangeRefused::NoQuorum { .. } | ChangeRefused::NotCaughtUp { .. })
         );
-        // Right after an election, the leader knows too little to refuse a change.
+        // Right after an election, the leader hasn't heard from enough followers to reject a change.
         let is_early =
             (lacks_answers && raft.awaits_first_answers(node.now)) || node.unnoted_configuration().is_some();
         match self.purpose {
             _ if is_operator && is_early && !is_late => None,
-            // A plan also shows how many voters answer, so it waits for each of them.
+            // A preview also reports how many voters are responding, so it waits for all of them.
             Purpose::Plan { .. } => (heard == presumed || is_late).then_some(Ok(heard)),
             _ if heard.refused == presumed.refused => Some(Ok(heard)),
             _ => heard.refused.filter(|_| is_late).map(Err),
@@ -83,7 +87,8 @@ impl ChangeRequest {
 }
 
 impl Members {
-    /// Takes a request for a change. A change that leaves the voters alone needs no answer to the round.
+    /// Queues a membership change and starts a heartbeat round for it. A change that doesn't affect the
+    /// voters is decided without waiting for the round.
     pub(super) fn request(&mut self, node: &mut Node, mut change: Change, purpose: Purpose) {
         if matches!(purpose, Purpose::Plan { .. } | Purpose::Change { .. }) {
             autopilot::pass_only_vote(node, &self.presences, &mut change);
@@ -91,7 +96,7 @@ impl Members {
         let now = node.now;
         let round = node.raft.as_mut().and_then(|raft| Some((raft.term(), raft.begin_round(now).ok()?)));
         let deadline = now + node.options.raft.election_timeout.1;
-        // A server that does not lead refuses at once, so it needs no round.
+        // If this server isn't the leader, the request is rejected immediately, so the round doesn't matter.
         self.requests.push(ChangeRequest { change, purpose, round: round.unwrap_or_default(), deadline });
         self.decide_requests(node);
     }
@@ -104,10 +109,10 @@ impl Members {
         !self.requests.is_empty()
     }
 
-    /// Starts or refuses the changes for which the leader has heard enough.
+    /// Starts or rejects each queued change for which the leader has enough responses.
     pub(crate) fn decide_requests(&mut self, node: &mut Node) {
         for request in core::mem::take(&mut self.requests) {
-            // The requester has disconnected, and nothing is logged yet.
+            // The requester disconnected. Nothing was logged yet, so the request can simply be dropped.
             if request.purpose.link().is_some_and(|link| node.links.link(link).is_none()) {
                 continue;
             }
@@ -132,7 +137,7 @@ impl Members {
             }
             Purpose::Change { link, ticket } => {
                 let started = plan.and_then(|_| start_for_operator(node, &change));
-                // After these refusals, the client sends the same request again.
+                // Don't audit these rejections, because the client retries the same request after them.
                 if !matches!(started, Err(ChangeRefused::NotLeader { .. } | ChangeRefused::NotEstablished)) {
                     audit::report(
                         node,
@@ -149,7 +154,7 @@ impl Members {
                     Err(refused) => (link, ticket, ManageOutcome::ChangeRefused(refused)),
                 }
             }
-            // The policy asks again for a step that is refused.
+            // A rejected step can be dropped, because the policy will propose it again if it is still due.
             Purpose::Step(_) if plan.is_err() => return,
             Purpose::Step(step) => return start_step(node, &change, step),
             Purpose::Join { link, address } => {
@@ -174,7 +179,8 @@ impl Members {
     }
 }
 
-/// Starts a step of the policy. It retires no address, because a member that it removes may join again.
+/// Starts a step of the role policy. This retires no address, because an automatically removed member may
+/// rejoin.
 fn start_step(node: &mut Node, change: &Change, step: Step) {
     let address_of = |server| node.record(server).map(|member| member.peer_address.clone());
     let promoted = step.promote.and_then(|(server, _)| address_of(server));
@@ -195,13 +201,14 @@ fn start_for_operator(node: &mut Node, change: &Change) -> Result<EntryId, Chang
     retired::change(node, change)
 }
 
-/// Starts a change. Returns the entry of its first configuration.
+/// Starts a membership change, and returns the log entry of its first configuration.
 fn start(node: &mut Node, change: &Change) -> Result<EntryId, ChangeRefused> {
     check_departed(node, change)?;
     retired::change(node, change)
 }
 
-/// Checks that a change adds no member that was removed lately.
+/// Checks that a change doesn't add back a recently removed member. Also fails while the latest committed
+/// configuration's removals haven't been recorded yet.
 fn check_departed(node: &Node, change: &Change) -> Result<(), ChangeRefused> {
     if let Some(index) = node.unnoted_configuration() {
         return Err(ChangeRefused::Pending(index));

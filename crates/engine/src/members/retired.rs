@@ -1,12 +1,16 @@
-//! Addresses that have left the cluster. A certificate that names one must not join again by itself, and so
-//! regain all rights (A6).
+//! Tracks *retired* addresses, which belonged to former members (A6).
 //!
-//! The replicated levels hold one pseudo kind for each such address. An odd level means that the address has
-//! left, and an even one that it was admitted again. Servers of all releases apply these entries alike, and
-//! keep the levels in snapshots and backups.
+//! A server whose certificate names a retired address must not be able to rejoin without authorization,
+//! because it would regain all permissions.
 //!
-//! The leader logs the level before the configuration. So no removal is committed without it. If the removal
-//! is lost, the level does no harm, because it counts only for certificates that name no member.
+//! Each such address is stored as a pseudo resource type among the replicated feature versions (`levels`). An
+//! odd level means that the address is retired, and an even one that it was admitted again. This encoding
+//! works because all releases apply these entries in the same way and keep the levels in snapshots and
+//! backups.
+//!
+//! The leader logs the level before the configuration, so no removal can be committed without it. If the
+//! removal is lost, the level is harmless, because it affects only certificates that don't name a current
+//! member.
 
 use atomix_protocol::change::{Change, ChangeRefused};
 use atomix_protocol::feature::Record;
@@ -19,7 +23,7 @@ fn kind_of(address: &str) -> String {
     Record::Retired.name(&address.to_ascii_lowercase())
 }
 
-/// Returns whether a name in a server's certificate is an address or a server id that has left the cluster.
+/// Returns whether a name in a server's certificate is a retired address or the ID of a removed server.
 pub(crate) fn is_retired(node: &Node, name: &str) -> bool {
     match (name.parse(), node.configuration()) {
         (Ok(id), Some(known)) => id < known.next_server_id && known.member(ServerId(id)).is_none(),
@@ -27,7 +31,7 @@ pub(crate) fn is_retired(node: &Node, name: &str) -> bool {
     }
 }
 
-/// Starts a change of the configuration, after logging which addresses leave and which return.
+/// Starts a membership change, after logging which addresses it retires and which it admits again.
 pub(super) fn change(node: &mut Node, change: &Change) -> Result<EntryId, ChangeRefused> {
     let not_leader = ChangeRefused::NotLeader { leader: None };
     if uses_certificates(node)
@@ -51,8 +55,8 @@ pub(super) fn change(node: &mut Node, change: &Change) -> Result<EntryId, Change
     node.raft.as_mut().ok_or(not_leader)?.change(node.now, change)
 }
 
-/// Logs that a member is about to move to another address. An earlier certificate may name only the address
-/// that it leaves.
+/// Retires a member's current address before it moves, and admits the new one. The member's old certificate
+/// may name only the old address.
 pub(super) fn before_move(node: &mut Node, server: ServerId, to: &Address) -> Result<(), ChangeRefused> {
     let Some(from) = node.record(server).map(|record| record.peer_address.clone()) else { return Ok(()) };
     if from == *to || !uses_certificates(node) {
@@ -62,13 +66,14 @@ pub(super) fn before_move(node: &mut Node, server: ServerId, to: &Address) -> Re
     record(node, to, false)
 }
 
-/// Without TLS, any process can claim any address, so a record would protect nothing.
+/// Returns whether servers authenticate with certificates. Without them, any process can claim any address,
+/// so retiring one would protect nothing.
 fn uses_certificates(node: &Node) -> bool {
     let has_role = |id| node.links.link(id).is_some_and(|link| link.origin.has_role());
     node.options.certificate.has_role() || node.links.ids().into_iter().any(has_role)
 }
 
-/// Logs whether an address has left, unless the applied level shows that already.
+/// Logs that `address` is retired or admitted again, unless the applied level already says so.
 fn record(node: &mut Node, address: &Address, has_left: bool) -> Result<(), ChangeRefused> {
     let kind = kind_of(address.as_str());
     let level = node.levels.agreed(&kind);
