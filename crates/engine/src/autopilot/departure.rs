@@ -94,7 +94,7 @@ impl Autopilot {
         if (departing.is_released && !has_newly_connected_voter(node)) || is_in_vain {
             let was_released = departing.is_released;
             self.departing = None;
-            // A reserve member receives no log and doesn't see its own removal, so the release has to
+            // A reserve member receives no log and may not see its own removal, so the release has to
             // suffice.
             let has_left = !is_member || (was_released && !keeps_vote);
             if node.roster.intent == Intent::Leave {
