@@ -140,7 +140,7 @@ impl Limit {
         Limit::StateMemory,
     ];
 
-    /// Returns whether this limit is a quota of the state, which all clients share.
+    /// Returns `true` if this limit is a quota on the size of the state, which all clients share.
     #[doc(hidden)]
     #[must_use]
     pub const fn is_quota(self) -> bool {

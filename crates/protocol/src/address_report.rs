@@ -28,13 +28,13 @@ pub enum Reach {
 /// The result of a voter's attempts to reach a member at the address that the member now advertises.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AddressReport {
-    /// The member.
+    /// The ID of the member whose address was checked.
     pub server: ServerId,
     /// The member's process. A report says nothing about any other process with the same data directory.
     pub process: BootNonce,
     /// The address that the member advertises.
     pub address: Address,
-    /// What the voter found there.
+    /// What the voter found at that address.
     pub reach: Reach,
     /// Whether the voter is connected to that process through the address in the configuration.
     pub uses_recorded_address: bool,

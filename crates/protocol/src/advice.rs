@@ -1,8 +1,8 @@
-//! Advice for operators that several crates give.
+//! Advice for operators that appears in the messages of several crates.
 //!
-//! A server rarely knows the state of the whole cluster, and operators follow its messages under pressure. Any
-//! message that suggests deleting, emptying, restoring or forcing must therefore first say when that is the wrong
-//! thing to do, and should suggest moving data aside rather than deleting it.
+//! A server rarely knows the state of the whole cluster, and operators follow its messages under pressure.
+//! Any message that suggests deleting, emptying, restoring or forcing must therefore first say when that is
+//! the wrong thing to do, and should suggest moving data aside rather than deleting it.
 
 /// How to bring back a server that can't use its data directory.
 pub const REJOIN: &str = "keep the data directory as it is unless the other servers have a leader and your data \

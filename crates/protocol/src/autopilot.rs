@@ -1,7 +1,9 @@
-//! Messages between servers that start from seeds, and whose leader manages their roles.
+//! Messages between servers with automatic roles, which start from seeds and let the leader choose their
+//! roles.
 //!
-//! They go only to servers with the feature level [`UPGRADES`](crate::handshake::UPGRADES). None of them is
-//! replicated: the leader's decisions are ordinary changes of the configuration, which all releases apply.
+//! These messages are only sent to servers with feature level [`UPGRADES`](crate::handshake::UPGRADES) or
+//! newer. None of them is replicated. The leader carries out its decisions as ordinary membership changes,
+//! which every release can apply.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -13,52 +15,57 @@ use crate::ids::{Address, GroupId, ServerId};
 use crate::kinds::AUTOPILOT;
 use crate::{codec, limits};
 
-/// Maximum length of a zone name in bytes.
+/// The maximum length of a zone name, in bytes.
 pub const ZONE_BYTES: usize = 128;
-/// Maximum number of addresses that a server takes from its seeds, and most that it remembers of other empty servers.
+/// The maximum number of seed addresses that a server uses. An empty server also remembers at most this many
+/// servers that sent it a `Discover` request.
 pub const SEEDS: usize = 256;
 
-/// What a server is about to do.
+/// Whether a server plans to keep running.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Intent {
-    /// It keeps running.
+    /// The server plans to keep running.
     #[default]
     Stay,
-    /// It stops, and may start again.
+    /// The server is shutting down, and may restart later.
     Stop,
-    /// It leaves the cluster for good.
+    /// The server is leaving the cluster permanently.
     Leave,
 }
 
-/// What the leader must know of a server to choose its role.
+/// The information about a server that the leader needs in order to choose that server's role.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Profile {
-    /// The number of voters in its settings.
+    /// The number of voters that the server's settings ask for.
     pub voters: u8,
-    /// Its failure domain. Empty if it has none.
+    /// The server's zone (its failure domain), or an empty string if it has none.
     pub zone: String,
-    /// What it is about to do.
+    /// Whether the server plans to keep running, stop or leave.
     pub intent: Intent,
 }
 
-/// What a server knows of disks. It follows the [`Profile`] in the same frame, where servers before 0.1.5 ignore it.
+/// What a server knows about its own disk and those of the other members.
+///
+/// This data is appended to the [`Profile`] in the same frame. Servers older than 0.1.5 ignore it.
 #[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Disks {
-    /// Whether its own data is lost when it stops.
+    /// Whether the sender loses its data when it stops.
     pub is_ephemeral: bool,
-    /// The other members whose disks last. A member that has stopped can't tell that to a new server.
+    /// The other members that are known to have persistent disks. The sender passes this on because a stopped
+    /// member can't describe its own disk to a new server.
     pub lasting: Vec<ServerId>,
 }
 
 impl Disks {
-    /// Encodes the frame of a [`Message::Profile`] with this addition.
+    /// Encodes a [`Message::Profile`] frame with this disk information appended.
     #[must_use]
     pub fn encode_behind(&self, profile: Profile) -> Bytes {
         codec::frame(AUTOPILOT, GroupId::DEFAULT, &(Message::Profile(profile), self), &[])
     }
 
-    /// Decodes the addition to a profile. `None` if the frame has none, or it exceeds a limit.
+    /// Decodes the disk information that follows a profile. Returns `None` if the frame has none, or if it
+    /// lists too many members.
     #[must_use]
     pub fn decode(frame: &Bytes) -> Option<Self> {
         let ((message, disks), _): ((Message, Disks), _) = codec::later_frame(AUTOPILOT, frame)?;
@@ -66,44 +73,48 @@ impl Disks {
     }
 }
 
-/// What an empty server knows when another one asks.
+/// An empty server's response to a `Discover` request. Empty servers use these responses to decide whether to
+/// form a new cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Discovery {
-    /// The address that it advertises.
+    /// The address that the responding server advertises.
     pub address: Address,
-    /// The number of voters in its settings.
+    /// The number of voters that the responding server's settings ask for.
     pub voters: u8,
-    /// Whether it has met a cluster, or its settings forbid a new one.
+    /// Whether the responding server won't form a new cluster, because it knows of an existing one or its
+    /// settings forbid it.
     pub expects_cluster: bool,
-    /// Its seeds, and the servers that have asked it.
+    /// The responding server's seeds, and the servers that sent it a `Discover` request.
     pub known: Vec<Address>,
 }
 
-/// What a leader knows of a member, and what it will do if nothing else changes.
+/// The leader's view of one member, including the change that the leader plans for that member.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Outlook {
-    /// The member.
+    /// The member's ID.
     pub server: ServerId,
-    /// Its zone. Empty if it has none, or has not reported one.
+    /// The member's zone. Empty if the member has no zone or hasn't reported it.
     pub zone: String,
-    /// Whether the leader chooses its role.
+    /// Whether the leader chooses the member's role automatically.
     pub is_managed: bool,
-    /// Its next change in words, such as `becomes a voter in 12s`. Empty if none is due.
+    /// A description of the next planned change, such as `becomes a voter in 12s`. Empty if none is planned.
     pub next: String,
 }
 
-/// One message.
+/// A message between servers with automatic roles.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Message {
-    /// Comes first on each link that the sender dials. A server that wants to stop repeats it.
+    /// The sender's profile, which is the first frame after the handshake on each connection that the sender
+    /// opens to a member. A server that is shutting down resends it at every heartbeat.
     Profile(Profile),
-    /// The leader's answer to a server that wants to stop: the cluster gains nothing if it waits longer.
+    /// The leader's permission for a departing server to exit, because waiting longer wouldn't help the
+    /// cluster.
     Release,
-    /// An empty server at this address asks another one for its [`Discovery`].
+    /// A request from one empty server for another's [`Discovery`]. Contains the sender's address.
     Discover(Address),
-    /// The answer.
+    /// The response to `Discover`.
     Discovered(Discovery),
-    /// This leader's answer to a join request while the list of members is full.
+    /// The leader's response to a join request while the member list is full. Contains the leader's ID.
     ListIsFull(ServerId),
 }
 
@@ -114,7 +125,8 @@ impl Message {
         codec::frame(AUTOPILOT, GroupId::DEFAULT, self, &[])
     }
 
-    /// Decodes a frame. `None` if it is another one, or exceeds a limit. Later versions may add fields at the end.
+    /// Decodes a frame, or returns `None` if it has a different type or exceeds a limit. Any fields that a
+    /// newer version appends are ignored.
     #[must_use]
     pub fn decode(frame: &Bytes) -> Option<Self> {
         let (message, _): (Message, _) = codec::later_frame(AUTOPILOT, frame)?;

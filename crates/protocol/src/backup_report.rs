@@ -1,4 +1,7 @@
-//! How the cluster learns that a backup is complete. Only the client knows whether its disk has taken it.
+//! The frame with which a client reports a completed backup to the cluster.
+//!
+//! Servers can't tell when a backup is complete, because only the client knows whether the backup reached its
+//! disk.
 
 use bytes::Bytes;
 
@@ -6,14 +9,16 @@ use crate::codec;
 use crate::ids::GroupId;
 use crate::kinds::BACKUP_REPORT;
 
-/// Returns the frame by which a client reports a backup to the leader, which answers with the same frame. It needs
-/// the right `manage` at `/`, and a server from feature level [`UPGRADES`](crate::handshake::UPGRADES) on.
+/// Returns the frame with which a client reports a completed backup. The leader responds with the same frame.
+///
+/// The client needs the `manage` permission at `/`, and the server must have feature level
+/// [`UPGRADES`](crate::handshake::UPGRADES) or newer.
 #[must_use]
 pub fn frame() -> Bytes {
     codec::frame(BACKUP_REPORT, GroupId::DEFAULT, &(), &[])
 }
 
-/// Returns whether a frame is that [`frame`].
+/// Returns `true` if `bytes` is the backup report that [`frame`] creates.
 #[must_use]
 pub fn is_frame(bytes: &[u8]) -> bool {
     bytes.first() == Some(&BACKUP_REPORT) && *bytes == frame()

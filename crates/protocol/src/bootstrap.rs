@@ -1,4 +1,6 @@
-//! Messages that form a cluster of empty servers. All listed servers must take part.
+//! Messages with which empty servers form a cluster from a fixed list of peers, or join an existing cluster.
+//!
+//! Forming a cluster this way requires every listed server to take part (I2).
 
 use serde::{Deserialize, Serialize};
 
@@ -6,34 +8,38 @@ use crate::change::NewMember;
 use crate::ids::{Address, Incarnation};
 use crate::member::Configuration;
 
-/// A message between servers before each of them has a configuration.
+/// A message for forming a cluster or joining one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BootstrapMessage {
-    /// Requests a [`Report`](BootstrapMessage::Report).
+    /// Asks the receiver for a [`Report`](BootstrapMessage::Report).
     Probe {
-        /// Address of the receiver in the sender's list.
+        /// The receiver's address, as it appears in the sender's list of peers.
         address: Address,
     },
-    /// Answer to [`BootstrapMessage::Probe`].
+    /// The response to [`BootstrapMessage::Probe`].
     Report {
-        /// The address in the [`Probe`](BootstrapMessage::Probe), echoed.
+        /// The address from the [`Probe`](BootstrapMessage::Probe).
         address: Address,
-        /// Data directory of the replying server.
+        /// The ID of the responding server's data directory.
         incarnation: Incarnation,
-        /// Configuration of the replying server. `None` if its directory is empty.
+        /// The responding server's cluster configuration, or `None` if its data directory is empty.
         configuration: Option<Configuration>,
     },
-    /// Carries the initial configuration, which is durable at the sender.
+    /// Distributes the initial configuration, which the sender has already stored durably.
     Form {
-        /// The configuration. The receiver adopts it if its own directory is empty and is named in it.
+        /// The initial configuration. The receiver adopts it if the receiver's data directory is empty and is
+        /// listed in the configuration.
         configuration: Configuration,
     },
-    /// Answer to [`BootstrapMessage::Form`]: the configuration is durable at the replying server.
+    /// The response to [`BootstrapMessage::Form`], which confirms that the configuration was stored durably.
     Formed {
-        /// Data directory of the replying server.
+        /// The ID of the responding server's data directory.
         incarnation: Incarnation,
     },
-    /// Requests membership for the sender, which repeats it until it has the requested role. The leader adds
-    /// the server as a learner. It promotes a learner that requested a vote after its log has caught up.
+    /// Asks the leader to add the sender to the cluster, promote it or record its new address. The sender
+    /// repeats the request until it is granted.
+    ///
+    /// A new server that asks to be a voter is first added as a learner, and is promoted once its log has
+    /// caught up.
     Join(NewMember),
 }

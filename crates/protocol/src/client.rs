@@ -1,4 +1,4 @@
-//! Frames between clients and servers after the handshake. Each link carries one session.
+//! The frames that clients and servers exchange after the handshake. Each connection carries one session.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -15,108 +15,113 @@ use crate::member::Configuration;
 use crate::peer::SnapshotMeta;
 use crate::status::Status;
 
-/// A leadership, identified by its no-op. If two histories of a cluster differ, no later leadership is in
-/// both (S12).
+/// One leader's period in office, identified by the no-op entry that started it.
+///
+/// Once two histories of a cluster have diverged, they have no later leadership in common. Clients use this
+/// to detect a cluster that was reset to older data (S12).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Leadership {
-    /// Index of the no-op.
+    /// The log index of the leader's no-op entry.
     pub since: Index,
-    /// Random number that the leader's process drew.
+    /// The random number that identifies the leader's process.
     pub nonce: u64,
 }
 
 /// How much of the cluster's history a client has seen.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Seen {
-    /// Highest index in any reply, answer or event that the client has received.
+    /// The highest log index in any response or event that the client has received.
     pub index: Index,
-    /// Latest leadership that a server has reported to the client.
+    /// The latest leadership that a server reported to the client.
     pub leadership: Option<Leadership>,
 }
 
 /// A frame from a client to a server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ClientRequest {
-    /// States what the client has seen. It precedes [`Open`](ClientRequest::Open) and
-    /// [`Attach`](ClientRequest::Attach). Only servers from feature level
-    /// [`LEADERSHIPS`](crate::handshake::LEADERSHIPS) on understand it.
+    /// Tells the server how much of the cluster's history the client has seen.
+    ///
+    /// The client sends this before [`Open`](ClientRequest::Open) or [`Attach`](ClientRequest::Attach), if
+    /// the server has feature level [`LEADERSHIPS`](crate::handshake::LEADERSHIPS) or newer.
     Seen(Seen),
-    /// Opens a session. The leader logs it. A retry with the same attempt returns the same session.
+    /// Asks the leader to open a session. A retry with the same attempt number returns the same session.
     Open(OpenSession),
-    /// Attaches this link to an open session.
+    /// Attaches an open session to this connection.
     Attach(Attach),
-    /// An encoded [`SessionEntry`](crate::session::SessionEntry) of kind command or skip, as it goes into the
-    /// log.
+    /// A command or a skip, encoded as a [`SessionEntry`](crate::session::SessionEntry) so that the leader
+    /// can append the bytes to its log unchanged.
     Command(Bytes),
     /// A query and its body.
     Query(QueryHeader, Bytes),
     /// Keeps the session alive.
     KeepAlive(KeepAlive),
-    /// Acknowledges events in a frame of its own, for events that must be confirmed at once.
+    /// Acknowledges events without waiting for the next command or keep-alive. The client uses this for
+    /// events that require an immediate acknowledgment.
     Acknowledge {
-        /// The last event acknowledged.
+        /// The index of the last event to acknowledge.
         event: Index,
     },
-    /// Closes the session of this link.
+    /// Closes the session that is attached to this connection.
     Close,
-    /// Requests the server's [`Status`]. Needs no session.
+    /// Requests the server's [`Status`]. This request doesn't need a session.
     Status,
-    /// A request of an operator that only the leader can serve.
+    /// An operator's request, which only the leader can carry out.
     Manage(Manage),
-    /// Requests a part of the server's snapshot for a backup. Needs no session. Earlier servers close the
-    /// link.
+    /// Requests part of the server's snapshot for a backup. This request doesn't need a session. Servers that
+    /// are too old to understand it close the connection.
     Backup(BackupRequest),
-    /// Requests the counters that [`Status`] lacks. Needs no session. Only servers from feature level
-    /// [`ACCESS`](crate::handshake::ACCESS) on understand it.
+    /// Requests the counters that aren't included in [`Status`]. This request doesn't need a session, but the
+    /// server must have feature level [`ACCESS`](crate::handshake::ACCESS) or newer.
     Counters,
 }
 
-/// The part of a backup that a client requests.
+/// One step in downloading a backup from a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BackupRequest {
-    /// Describe a snapshot that ends at this index or later. The client repeats the request until there is
-    /// one.
+    /// Requests the metadata of a snapshot that includes the given log index. The client repeats this request
+    /// until such a snapshot exists.
     Begin(Index),
-    /// Return bytes of that snapshot from this offset on.
+    /// Requests the data at the given offset of a snapshot, which is identified by its last entry.
     Read(EntryId, u64),
 }
 
-/// The answer to a [`BackupRequest`].
+/// The response to a [`BackupRequest`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BackupAnswer {
-    /// No such snapshot exists yet.
+    /// The server can't provide a suitable snapshot yet.
     NotYet,
-    /// Describes the snapshot.
+    /// The metadata of the snapshot that the client should download.
     Begins(SnapshotMeta),
-    /// The bytes after the header begin at this offset.
+    /// The frame contains the snapshot's data, starting at the given offset.
     Part(u64),
-    /// A newer snapshot has replaced it.
+    /// The snapshot is no longer available, because it was replaced by a newer one or is corrupt.
     Gone,
 }
 
-/// Opens a session.
+/// A request to open a session.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OpenSession {
-    /// The client's id.
+    /// The client's ID.
     pub client: ClientId,
-    /// Random number of this attempt. A retry repeats it.
+    /// A random number that identifies this attempt to open a session. Retries use the same number.
     pub attempt: u64,
-    /// Secret of the new session.
+    /// The secret key of the new session.
     pub key: SessionKey,
-    /// Requested session timeout in milliseconds. The server limits it to its own range.
+    /// The requested session timeout, in milliseconds. The server clamps it to the range that it allows.
     pub timeout_ms: u64,
 }
 
-/// Attaches a link to a session.
+/// A request to attach an existing session to a connection.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Attach {
-    /// The session.
+    /// The ID of the session.
     pub session: SessionId,
-    /// Secret of the session.
+    /// The session's secret key.
     pub key: SessionKey,
-    /// Index of the last event that the client has.
+    /// The index of the last event that the client received.
     pub last_event: Index,
-    /// Whether the link is only for queries. Then the server need not be the leader.
+    /// Whether the connection is only used for queries, in which case the server doesn't have to be the
+    /// leader.
     pub read_only: bool,
 }
 
@@ -139,128 +144,139 @@ pub enum Consistency {
     Causal,
 }
 
-/// Header of a query.
+/// The header of a query, which states how recent the result must be (Q1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueryHeader {
-    /// Number chosen by the client, unique on this link.
+    /// A number that matches the response to this query. The client chooses it, and it is unique on the
+    /// connection.
     pub ticket: u64,
-    /// Consistency of the read.
+    /// The consistency level of the read.
     pub consistency: Consistency,
-    /// The server must have applied this index before it answers.
+    /// The log index that the server must have applied before it responds.
     pub after_index: Index,
-    /// The server must have applied this command of the session before it answers.
+    /// The sequence number of the session's command that the server must have applied before it responds.
     pub after_sequence: Sequence,
 }
 
-/// A keep-alive.
+/// A message that keeps a session open, and that acknowledges the events and responses received so far.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeepAlive {
-    /// Ascending number chosen by the client.
+    /// The number of this keep-alive. The client increases it each time, and the leader's confirmation refers
+    /// to it.
     pub contact: u64,
-    /// Index of the last event that the client acknowledges.
+    /// The index of the last event that the client acknowledges.
     pub acknowledged_event: Index,
-    /// Lowest sequence without a reply at the client.
+    /// The lowest sequence number for which the client hasn't received a response.
     pub lowest_unanswered: Sequence,
 }
 
 /// A frame from a server to a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ClientResponse {
-    /// The session is open, and this link is attached to it.
+    /// The session is open, and is attached to this connection.
     Opened(Opened),
-    /// This link is attached to the session.
+    /// The session is now attached to this connection.
     Attached(Attached),
-    /// The reply to a command.
+    /// The response to a command.
     Reply(ReplyHeader, Bytes),
-    /// The server refused a command before it reached the log. The client sends its sequence again as a skip.
+    /// The server rejected a command without adding it to the log. The client must still fill the command's
+    /// sequence number, either by retrying the command or by sending a skip (S4).
     NotLogged {
-        /// Sequence of the command.
+        /// The sequence number of the command.
         sequence: Sequence,
-        /// The reason.
+        /// The reason why the command was rejected.
         reason: NotLogged,
     },
-    /// A command arrived out of sequence, and no sequence was consumed. The client sends its commands again
-    /// from `expected` on.
+    /// A command arrived out of order, and didn't use up its sequence number. The client must resend its
+    /// commands, starting at `expected`.
     Gap {
-        /// The next sequence that the server accepts.
+        /// The next sequence number that the server will accept.
         expected: Sequence,
     },
-    /// The answer to a query.
+    /// The response to a query.
     Answer(AnswerHeader, Bytes),
-    /// The server did not answer a query.
+    /// The server couldn't evaluate a query.
     NotAnswered {
-        /// Ticket of the query.
+        /// The ticket from the query's header.
         ticket: u64,
-        /// The reason.
+        /// The reason why the query wasn't evaluated.
         reason: NotAnswered,
     },
-    /// The leader has confirmed all keep-alives up to this one.
+    /// The leader confirms all keep-alives up to and including the given one (S6).
     Confirmed {
-        /// Number of the last confirmed keep-alive.
+        /// The number of the last confirmed keep-alive.
         contact: u64,
     },
-    /// Events of one index. Their distinct bodies follow the header, one after the other.
+    /// The events that one log entry published to the session. The bytes are the distinct event bodies,
+    /// concatenated.
     Event(EventHeader, Bytes),
     /// This server is not the leader.
     NotLeader {
-        /// Client address of the presumed leader.
+        /// The client address of the server that is believed to be the leader, if known.
         leader: Option<Address>,
-        /// Term of the presumed leader.
+        /// The term of that leader.
         term: Term,
     },
     /// The session has ended.
     Ended {
-        /// The session.
+        /// The ID of the session.
         session: SessionId,
-        /// The reason.
+        /// The reason why the session ended.
         reason: EndReason,
     },
     /// The status of this server.
     Status(Box<Status>),
-    /// The server refuses the request and closes the link.
+    /// The server rejected the request, and is closing the connection.
     Refused {
-        /// The reason in words, for operators.
+        /// A human-readable explanation for operators.
         detail: String,
     },
-    /// Result of a [`Manage`].
+    /// The result of a [`Manage`] request.
     Managed(Managed),
-    /// Current addresses of the cluster. Sent after the handshake, and when they change.
+    /// The current addresses of the cluster's servers. A server sends them after the handshake, and again
+    /// whenever they change.
     Servers(Servers),
-    /// Current state of the cluster's history. Sent only to clients that have sent [`Seen`].
+    /// Identifies the history of the server's log. A server only sends this to clients that sent [`Seen`].
     History(History),
-    /// A part of the server's snapshot.
+    /// The response to a backup request, followed by any snapshot data.
     Backup(BackupAnswer, Bytes),
-    /// Names and values of counters.
+    /// The name and value of each counter.
     Counters(Vec<(String, u64)>),
-    /// The server does not serve this client, and closes the link. It can take the place of the server's
-    /// handshake. Sent only to clients from feature level [`ACCESS`](crate::handshake::ACCESS) on.
+    /// The server won't serve this client, and is closing the connection.
+    ///
+    /// A server may send this instead of its handshake. Only clients with feature level
+    /// [`ACCESS`](crate::handshake::ACCESS) or newer receive it.
     Denied(Denial),
 }
 
-/// State of the cluster's history as one server knows it.
+/// What a server tells its clients about the history of its log, so that they can cope with a restored
+/// cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct History {
-    /// Latest leadership that the server has applied. The server sends it before any answer that shows
-    /// entries of that leadership.
+    /// The latest leadership that the server has applied. The server reports a leadership before it sends any
+    /// response that depends on that leader's entries.
     pub leadership: Option<Leadership>,
-    /// Remaining milliseconds in which clients may still rely on sessions that a restored backup has undone.
-    /// Zero if there are none (S13).
+    /// For how many more milliseconds other clients may still rely on sessions that were lost in a restore,
+    /// or zero if there are no such sessions. Newly granted locks aren't valid until then (S13).
     pub settled_in_ms: u64,
 }
 
-/// Client addresses of the members that know the leader.
+/// The addresses at which a client can look for the leader. Reserve members are omitted, because they may not
+/// know the leader.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Servers {
-    /// Index of the committed configuration that has these addresses. The greatest index is the latest.
+    /// The index of the committed configuration that the addresses come from. A higher index means a more
+    /// recent list.
     pub configuration: Index,
-    /// The addresses, voters first. A client keeps the first [`MEMBERS`](crate::limits::MEMBERS).
+    /// The client addresses of the voters, followed by those of the standbys. A client keeps only the first
+    /// [`MEMBERS`](crate::limits::MEMBERS) addresses.
     pub addresses: Vec<Address>,
 }
 
-/// A request of an operator to the leader. Needs no session.
+/// An operator's request to the leader. The request doesn't need a session.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Manage {
-    /// Number that identifies the request on its link.
+    /// A number that identifies the request on its connection.
     pub ticket: u64,
     /// The requested action.
     pub action: ManageAction,
@@ -278,12 +294,12 @@ pub enum ManageAction {
     Transfer(Option<ServerId>),
 }
 
-/// Result of a [`Manage`].
+/// The response to a [`Manage`] request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Managed {
     /// The ticket of the request.
     pub ticket: u64,
-    /// The result.
+    /// The result of the requested action.
     pub outcome: ManageOutcome,
 }
 
@@ -305,132 +321,142 @@ pub enum ManageOutcome {
     Unknown,
 }
 
-/// Reports an open session.
+/// The response to a request to open a session.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Opened {
-    /// The attempt of the request.
+    /// The attempt number from the request.
     pub attempt: u64,
-    /// The session.
+    /// The ID of the session.
     pub session: SessionId,
-    /// Session timeout as committed, in milliseconds (τ).
+    /// The session timeout that the client may rely on, in milliseconds.
+    ///
+    /// This is the committed timeout, unless the leader lowered it because the session has a resource open
+    /// that it can only read (A5).
     pub timeout_ms: u64,
 }
 
-/// Reports an attached link.
+/// The response to a request to attach a session to a connection.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Attached {
-    /// The session.
+    /// The ID of the session.
     pub session: SessionId,
-    /// Session timeout as committed, in milliseconds (τ).
+    /// The session timeout that the client may rely on, in milliseconds.
+    ///
+    /// This is the committed timeout, unless the leader lowered it because the session has a resource open
+    /// that it can only read (A5).
     pub timeout_ms: u64,
-    /// Last sequence applied at this server. The client sends its commands again from the next one on.
+    /// The sequence number of the session's last command that this server has applied.
+    ///
+    /// The client uses this to tell whether a command's response could be what keeps breaking its connections
+    /// (S4).
     pub last_sequence: Sequence,
 }
 
-/// Header of a reply.
+/// The header of the response to a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplyHeader {
-    /// Sequence of the command.
+    /// The sequence number of the command.
     pub sequence: Sequence,
-    /// Index at which the command took effect.
+    /// The log index at which the command took effect.
     pub index: Index,
-    /// Index of the session's last event at or before `index`. The client delivers that event before the
-    /// reply.
+    /// The index of the session's last event at or before `index`. The client must deliver that event before
+    /// it delivers the response.
     pub event_index: Index,
-    /// Result of the command.
+    /// Whether the command was applied.
     pub outcome: ReplyOutcome,
 }
 
-/// Result of a command that reached the log.
+/// The outcome of a command that reached the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReplyOutcome {
-    /// The command was applied. The body is the state machine's reply.
+    /// The command was applied, and the body is the state machine's response.
     Applied,
-    /// The command was applied before, and its reply is no longer kept.
+    /// The command was applied earlier, but its response has been discarded.
     ReplyGone,
-    /// A skip has consumed the sequence: the command was not applied and never will be.
+    /// A skip used up the command's sequence number, so the command wasn't applied and never will be.
     Skipped,
 }
 
-/// Why a server refused a command before it reached the log.
+/// The reason why a server rejected a command without adding it to the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NotLogged {
     /// The server has reached a limit. The client may retry later.
     Busy,
     /// The command is larger than [`COMMAND_BYTES`](crate::limits::COMMAND_BYTES).
     TooLarge,
-    /// The client's principal may not do this.
+    /// The client doesn't have permission to run the command.
     Forbidden,
-    /// The command does not decode.
+    /// The command can't be decoded.
     Malformed,
-    /// The command would create a resource of a kind that not all servers are known to support. The client
-    /// may retry later.
+    /// The command opens a resource whose type isn't enabled yet, or it needs something that a majority of
+    /// the servers doesn't support. The client may retry later.
     Level,
-    /// The leader's disk has only its reserve left, and no other server could take over. The client may retry
-    /// later.
+    /// The leader's disk is full except for its reserved space, and no other server could take over. The
+    /// client may retry later.
     Full,
-    /// The client has reached this limit. Earlier clients get [`NotLogged::Busy`].
+    /// The client reached the given limit. Older clients receive [`NotLogged::Busy`] instead.
     Limit(Limit),
 }
 
-/// Header of an answer.
+/// The header of the response to a query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AnswerHeader {
-    /// Ticket of the query.
+    /// The ticket from the query's header.
     pub ticket: u64,
-    /// Index of the state that was read.
+    /// The log index of the state that the query read.
     pub index: Index,
-    /// Index of the session's last event at or before `index`. The client delivers that event before the
-    /// answer.
+    /// The index of the session's last event at or before `index`. The client must deliver that event before
+    /// it delivers the response.
     pub event_index: Index,
 }
 
-/// Why a server did not answer a query. The client repeats the query, elsewhere or later, unless it is
-/// forbidden.
+/// The reason why a server didn't evaluate a query. Unless the query is forbidden, the client retries it
+/// later or on another server.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NotAnswered {
-    /// This server can't serve the requested consistency now. The address, if any, is that of a server that
-    /// may.
+    /// This server can't provide the requested consistency right now. Contains the address of a server that
+    /// might be able to, if one is known.
     Redirect(Option<Address>),
     /// The server did not apply the required index or command in time.
     TimedOut,
     /// The server has reached a limit.
     Busy,
-    /// No rule allows the query. Earlier clients get [`NotAnswered::Busy`].
+    /// No ACL rule allows the query. Older clients receive [`NotAnswered::Busy`] instead.
     Forbidden,
 }
 
-/// Header of the events of one index.
+/// The header of a frame that carries the events that one log entry published to a session.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EventHeader {
-    /// Index at which the events were published.
+    /// The log index at which the events were published.
     pub index: Index,
-    /// Index of this session's previous events; zero if there are none. A client finds gaps by it.
+    /// The log index of the session's previous events, or zero if there are none. The client uses this to
+    /// detect missing events.
     pub previous: Index,
-    /// Whether a command or query waits for the acknowledgement. The client then acknowledges at once, in a
-    /// frame of its own.
+    /// Whether a command or query is waiting for these events to be acknowledged. If so, the client
+    /// acknowledges them immediately in a separate frame.
     pub atomic: bool,
-    /// Length of each body.
+    /// The length of each body, in bytes.
     pub bodies: Vec<u32>,
-    /// The events in order: the instance and the position of its body in `bodies`. Several events may share a
-    /// body.
+    /// The events in order, each as a resource instance and the position of its body in `bodies`. Several
+    /// events may share a body.
     pub parts: Vec<(InstanceId, u32)>,
 }
 
 /// Why a session ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum EndReason {
-    /// The leader received no keep-alive for the session timeout.
+    /// The leader didn't hear from the client within the session timeout.
     Expired,
-    /// The client closed it.
+    /// The client closed the session.
     Closed,
     /// The cluster has no such session.
     Unknown,
-    /// A later session with the same client id took over.
+    /// The session was replaced by a newer session with the same client ID.
     TakenOver,
     /// The client presented a wrong key.
     WrongKey,
-    /// The client has seen more of the history than the cluster has: all servers were restored from an older
-    /// copy.
+    /// The client has seen history that the cluster doesn't have, because all servers were restored from
+    /// older copies of their data.
     Restored,
 }

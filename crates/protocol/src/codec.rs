@@ -1,10 +1,11 @@
-//! Frame layout and encoding.
+//! The layout and encoding of frames.
 //!
-//! A frame is the unit that a transport delivers: `kind u8 | group u32 LE | header length u32 LE | header |
-//! tail`. The header is encoded by postcard. The tail holds opaque bytes, such as payloads, and is never
-//! copied when a frame is decoded.
+//! A *frame* is one message that a transport delivers. Its layout is
+//! `kind u8 | group u32 LE | header length u32 LE | header | tail`. The header is encoded with postcard. The
+//! tail holds opaque bytes, such as payloads, which the decoder slices instead of copying.
 //!
-//! Decoders accept any input: they check lengths before they allocate, and reject left-over bytes.
+//! The decoders are safe to call on untrusted input. They check lengths before they allocate, and they reject
+//! leftover bytes, except in frames to which newer versions may append fields.
 
 use alloc::vec::Vec;
 
@@ -19,17 +20,17 @@ pub use crate::frame::{Frame, is_call};
 pub use crate::frame_buffer::{FrameBuffer, Head};
 pub use crate::parts::{put_part, take_part};
 
-/// Why bytes from outside were rejected.
+/// The reason why received or stored bytes couldn't be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum DecodeError {
     /// The input is shorter than its layout requires.
     #[error("the input is truncated")]
     Truncated,
-    /// This version does not know the kind.
+    /// This version of Atomix doesn't know the given type of frame, entry or request.
     #[error("this version does not know kind {0}")]
     UnknownKind(u8),
-    /// A header does not decode, or bytes are left over.
+    /// A header couldn't be decoded, or there are leftover bytes.
     #[error("the input is malformed")]
     Malformed,
     /// The frame belongs to another Raft group.
@@ -39,16 +40,16 @@ pub enum DecodeError {
 
 static ZEROS: [u8; 4] = [0; 4];
 
-/// Encodes a value by postcard.
+/// Encodes a value with postcard.
 ///
 /// # Panics
-/// Never for the types of this crate: encoding into memory can't fail.
+/// Panics if the value fails to serialize, which never happens for the types in this crate.
 #[must_use]
 pub fn to_bytes<T: Serialize + ?Sized>(value: &T) -> Bytes {
-    // Most values are small. They get one allocation of their exact length, where a growing vector needs
-    // several.
+    // Most values are small. Encoding them on the stack first takes a single allocation of the exact length,
+    // whereas a growing vector would need several.
     if let Ok(small) = postcard::to_slice(value, &mut [0; 1_024]) {
-        // Replies such as `Ok(())`, `None` and `false` need no allocation.
+        // Responses such as `Ok(())`, `None` and `false` encode to a few zeros, and need no allocation.
         return match ZEROS.get(..small.len()) {
             Some(zeros) if small.iter().all(|byte| *byte == 0) => Bytes::from_static(zeros),
             _ => Bytes::copy_from_slice(small),
@@ -57,10 +58,10 @@ pub fn to_bytes<T: Serialize + ?Sized>(value: &T) -> Bytes {
     Bytes::from(postcard::to_allocvec(value).expect("encoding into memory can't fail"))
 }
 
-/// Decodes a value that must fill `bytes`.
+/// Decodes a value that must take up all of `bytes`.
 ///
 /// # Errors
-/// If the bytes are not exactly one such value.
+/// Returns an error if the bytes aren't exactly one value of type `T`.
 pub fn from_bytes<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
     match postcard::take_from_bytes(bytes) {
         Ok((value, [])) => Ok(value),
@@ -68,15 +69,16 @@ pub fn from_bytes<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
     }
 }
 
-/// Decodes a value from the front and returns it with the remaining bytes, which share `bytes`.
+/// Decodes a value from the start of `bytes`, and returns it along with the remaining bytes, which aren't
+/// copied.
 ///
 /// # Errors
-/// If `bytes` does not begin with such a value.
+/// Returns an error if `bytes` doesn't start with a value of type `T`.
 pub fn take_from_bytes<T: DeserializeOwned>(bytes: &Bytes) -> Result<(T, Bytes), DecodeError> {
     take_after_prefix(0, bytes)
 }
 
-/// As [`take_from_bytes`], but skips the first bytes.
+/// Like [`take_from_bytes`], but ignores the first `skipped` bytes.
 #[inline]
 pub(crate) fn take_after_prefix<T: DeserializeOwned>(
     skipped: usize,
@@ -97,10 +99,10 @@ pub fn tagged<T: Serialize + ?Sized>(tag: u8, header: &T, tail: &[u8]) -> Bytes 
     Bytes::from(out)
 }
 
-/// Splits the tag from the bytes after it.
+/// Splits `bytes` into its first byte, which is the tag, and the rest.
 ///
 /// # Errors
-/// If `bytes` is empty.
+/// Returns an error if `bytes` is empty.
 pub fn split_tag(bytes: &Bytes) -> Result<(u8, Bytes), DecodeError> {
     match bytes.first() {
         Some(tag) => Ok((*tag, bytes.slice(1..))),

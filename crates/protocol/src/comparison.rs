@@ -1,6 +1,6 @@
-//! Frames with which a leader compares the members' copies of all resources, in the background (M14).
+//! The frames with which the leader compares the members' copies of all resources in the background (M14).
 //!
-//! Only servers from feature level [`UPGRADES`](crate::handshake::UPGRADES) on understand them.
+//! Only servers with feature level [`UPGRADES`](crate::handshake::UPGRADES) or newer understand these frames.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -13,64 +13,70 @@ use crate::codec;
 use crate::ids::{GroupId, Index, ResourceId, ServerId};
 use crate::kinds::{CHECKSUM_REPORT, CHECKSUM_REQUEST};
 
-/// Asks a member for one [`Page`] of its state.
+/// The leader's request for one [`Page`] of a member's checksums.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChecksumRequest {
-    /// The state is the one right after this entry.
+    /// The member must hash its state as of right after this log entry.
     pub index: Index,
-    /// The page begins at this resource, or at the next one that exists.
+    /// The page starts with this resource or, if it doesn't exist, with the next one that does.
     pub first: ResourceId,
-    /// The leader's version of Atomix. Another version may encode equal states in another way.
+    /// The leader's version of Atomix. Members with a different version don't take part, because they may
+    /// encode equal states differently.
     pub version: String,
 }
 
 /// The checksum of one resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Checksum {
-    /// The resource.
+    /// The ID of the resource.
     pub resource: ResourceId,
-    /// CRC-32C of its path, its kind, and its state as a snapshot would have it.
+    /// The CRC-32C of the resource's path, type and snapshot encoding. The lowest bit is flipped if the
+    /// resource is stopped.
     pub value: u32,
-    /// Whether its code is the program's own. Then only equal executables must have equal values.
+    /// Whether this is a custom resource, whose checksums only have to match between servers that run the
+    /// same executable.
     pub is_own: bool,
 }
 
 /// The checksums of consecutive resources.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Page {
-    /// In the order of their resources.
+    /// The checksums, sorted by resource ID.
     pub checksums: Vec<Checksum>,
-    /// Whether resources follow the last one.
+    /// Whether there are more resources after this page.
     pub has_more: bool,
 }
 
-/// Answer to a [`ChecksumRequest`].
+/// The response to a [`ChecksumRequest`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChecksumReport {
-    /// As in the request.
+    /// The log index from the request.
     pub index: Index,
-    /// As in the request.
+    /// The first resource ID from the request.
     pub first: ResourceId,
-    /// Hash of the member's executable.
+    /// A hash of the member's executable.
     pub program: u64,
-    /// Index of the snapshot from which the member has built its state.
+    /// The index of the snapshot from which the member built its state.
     pub since: Index,
-    /// `None` if the member has another version, is beyond the entry, or still works on an earlier request.
+    /// The checksums. `None` if the member runs a different version, has already applied later entries, or is
+    /// still working on an earlier request.
     pub page: Option<Page>,
 }
 
-/// A copy that has differed from the others, for operators.
+/// A report for operators about one member's copy of a resource that differed from the other copies.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Difference {
-    /// The member with the copy.
+    /// The member that has the differing copy.
     pub member: ServerId,
-    /// Path of the resource.
+    /// The path of the resource.
     pub path: String,
-    /// Time since a comparison has last found the difference.
+    /// The time since a comparison last found the difference.
     pub age: Duration,
-    /// Whether a majority of the voters agrees on another copy. Otherwise this one differs from the leader's.
+    /// Whether a majority of the voters agrees on a different copy. If not, the member is reported because
+    /// its copy differs from the leader's.
     pub has_majority: bool,
-    /// Whether the server that reports this still leads, and has not seen equal copies since.
+    /// Whether the difference is believed to still exist. This is `false` once the reporting server has seen
+    /// the copies match, or has stopped being the leader.
     pub is_current: bool,
 }
 
@@ -81,7 +87,7 @@ impl ChecksumRequest {
         codec::frame(CHECKSUM_REQUEST, GroupId::DEFAULT, self, &[])
     }
 
-    /// Decodes a frame. `None` if it is another one.
+    /// Decodes a frame, or returns `None` if it is malformed or has a different type.
     #[must_use]
     pub fn decode(frame: &Bytes) -> Option<Self> {
         codec::later_frame(CHECKSUM_REQUEST, frame).map(|(request, _)| request)
@@ -95,7 +101,7 @@ impl ChecksumReport {
         codec::frame(CHECKSUM_REPORT, GroupId::DEFAULT, self, &[])
     }
 
-    /// Decodes a frame. `None` if it is another one.
+    /// Decodes a frame, or returns `None` if it is malformed or has a different type.
     #[must_use]
     pub fn decode(frame: &Bytes) -> Option<Self> {
         codec::later_frame(CHECKSUM_REPORT, frame).map(|(report, _)| report)

@@ -1,4 +1,4 @@
-//! Digests: hashes by which servers find a divergence in a resource whose code comes from the user's program.
+//! Digests, which are the hashes that servers compare to detect divergence in custom resources (M6).
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -7,64 +7,66 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::{Index, ResourceId, Term};
 
-/// Pseudo kind by which a server announces that it can compare copies. It is sent among the names of its
-/// resource kinds.
+/// The feature name with which a server announces that it can compare digests. Features are announced in the
+/// same list as resource types.
 pub const DIGESTS: &str = crate::feature::Feature::Digests.name();
 
-/// Identifies what was hashed. Two servers compare only hashes with equal keys.
+/// Identifies what a digest covers. Servers only compare digests that have the same key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct DigestKey {
-    /// The entry that used the resource.
+    /// The index of the log entry that used the resource.
     pub index: Index,
-    /// The resource.
+    /// The ID of the resource.
     pub resource: ResourceId,
-    /// What was hashed.
+    /// Whether the digest covers the entry's effects or the resulting state.
     pub part: Part,
 }
 
 /// The part of a resource that was hashed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Part {
-    /// Effects of the entry: the reply, published events and timers.
+    /// The effects of the entry, which are its response, the events that it published and its timer changes.
     Effects,
-    /// The state after the entry.
+    /// The resource's state after the entry.
     State,
 }
 
-/// The hash of one part.
+/// A hash, together with the key that identifies what was hashed.
 pub type Digest = (DigestKey, u32);
 
-/// Report of a follower to its leader about its state machine.
+/// A follower's report of its latest digests to the leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DigestReport {
-    /// Hash of the server's executable. Only equal executables must have equal states.
+    /// A hash of the follower's executable. States only have to match between servers that run the same
+    /// executable.
     pub program: u64,
-    /// Index of the snapshot from which the server built its state.
+    /// The index of the snapshot from which the follower built its state.
     pub since: Index,
-    /// Index of the last entry applied.
+    /// The index of the last entry that the follower applied.
     pub through: Index,
-    /// Whether the server has stopped applying entries after `through`, until the leader's snapshot replaces
-    /// its state. Only servers before 0.1.4 do that.
+    /// Whether the follower stopped applying entries after `through`, and is waiting for the leader's
+    /// snapshot to replace its state. Only servers older than 0.1.4 do this.
     pub waits: bool,
-    /// Whether the server has found by itself that its state is wrong, because its replay went past a
-    /// [`Stop`] without the panic. Only servers before 0.1.4 set this, to request the leader's state.
+    /// Whether the follower knows that its state is wrong, because it replayed the log up to a [`Stop`]
+    /// without panicking. Only servers older than 0.1.4 set this, in order to request the leader's state.
     pub wrong: bool,
-    /// Hashes since the last report.
+    /// The digests that were computed since the previous report.
     pub traces: Vec<Digest>,
 }
 
-/// Log entry that stops a resource.
+/// A log entry that stops a resource.
 ///
-/// If the resource's code has panicked, every server has stopped it already. The entry is for a later version
-/// of the program, which may not panic when it applies the same entries again.
+/// If the resource's code panicked, every server has already stopped the resource. The entry is still needed
+/// because a newer build of the application may not panic when it replays the same entries (M5).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stop {
-    /// The resource.
+    /// The ID of the resource.
     pub resource: ResourceId,
-    /// Index of the entry at which the code panicked. `None` if the servers' copies of the resource differ.
+    /// The index of the entry at which the resource's code panicked, or `None` if the resource is being
+    /// stopped because its copies diverged.
     pub since: Option<Index>,
-    /// The reason that clients get.
+    /// The reason that is reported to clients.
     pub reason: String,
-    /// Term in which the leader decided this.
+    /// The term in which the leader made this decision. The entry has no effect in any other term.
     pub decided_in: Term,
 }

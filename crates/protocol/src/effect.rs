@@ -1,4 +1,4 @@
-//! What a call that returned an error has changed: the vocabulary that all error types share.
+//! The common interface through which every error type reports whether the failed call changed anything.
 
 use crate::access::Denial;
 use crate::change::{ChangeRefused, TransferRefused};

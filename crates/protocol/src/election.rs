@@ -1,4 +1,4 @@
-//! Why a term began, and the frame in which a leader tells the other members why it gives up.
+//! The causes of elections, and the frame in which a leader tells the other members why it is stepping down.
 
 use bytes::Bytes;
 
@@ -6,32 +6,33 @@ use crate::codec;
 use crate::ids::{GroupId, Term};
 use crate::kinds::RESIGNATION;
 
-/// Why a term began. The numbers are part of the wire format.
+/// The reason why a new term started. The numeric values are part of the wire format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ElectionCause {
-    /// A cause that only a later version knows.
+    /// The cause is unknown, for example because it was added in a newer version.
     Other = 0,
-    /// The leader handed over without a fault: for an operator, a shutdown or a higher priority.
+    /// The leader transferred leadership without any failure: at an operator's request, to shut down, or to a
+    /// voter with a higher priority.
     Planned = 1,
     /// The leader stopped, or its messages did not arrive in time.
     LeaderSilent = 2,
-    /// The leader stepped down because no quorum answered.
+    /// The leader stepped down because a quorum didn't respond.
     QuorumLost = 3,
-    /// The leader's disk was slow or hung, or a slow disk delayed the election before.
+    /// The leader's disk was slow or hung, or a slow disk delayed the previous election.
     SlowDisk = 4,
     /// The leader's disk was full.
     FullDisk = 5,
     /// The leader's disk failed.
     FailedDisk = 6,
-    /// The election before had no winner.
+    /// The previous election had no winner.
     NoWinner = 7,
-    /// The code of a resource did not return at the leader.
+    /// A call into a resource's code hung on the leader.
     HungResource = 8,
 }
 
 impl ElectionCause {
-    /// The causes that show a fault, each with its name in gauges.
+    /// The causes that indicate a failure, each with the name that it has in metrics.
     pub const FAULTS: &[(ElectionCause, &str)] = &[
         (ElectionCause::LeaderSilent, "leader_silent"),
         (ElectionCause::QuorumLost, "quorum_lost"),
@@ -48,20 +49,21 @@ impl ElectionCause {
     }
 }
 
-/// A leader hands over or steps down. Members only count the cause: no decision depends on this frame.
+/// A leader's announcement that it is transferring leadership or stepping down.
 ///
-/// It is sent only to servers with the feature level [`OPERATORS`](crate::handshake::OPERATORS).
+/// Members only use the cause for their metrics, and no decision depends on it. The frame is only sent to
+/// servers with feature level [`OPERATORS`](crate::handshake::OPERATORS) or newer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Resignation {
-    /// The term in which the sender leads.
+    /// The term in which the sender is the leader.
     pub term: Term,
-    /// Why it gives up.
+    /// The reason why the sender is giving up leadership.
     pub cause: ElectionCause,
 }
 
 impl Resignation {
-    /// Returns the resignation of the leader of `term`.
+    /// Creates the announcement for the leader of `term`.
     #[must_use]
     pub const fn new(term: Term, cause: ElectionCause) -> Self {
         Resignation { term, cause }
@@ -73,14 +75,14 @@ impl Resignation {
         encode(self.term, self.cause as u8)
     }
 
-    /// Decodes a frame. `None` if it is another frame, or malformed.
+    /// Decodes a frame, or returns `None` if it is malformed or has a different type.
     #[must_use]
     pub fn decode(bytes: &Bytes) -> Option<Self> {
         if bytes.first() != Some(&RESIGNATION) {
             return None;
         }
         let (term, cause) = codec::from_bytes(bytes.get(codec::FIXED..)?).ok()?;
-        // The comparison checks the group and the length of the header.
+        // Encoding the values again and comparing the bytes also validates the group and the header length.
         (encode(term, cause) == bytes).then(|| Resignation::new(term, ElectionCause::from_number(cause)))
     }
 }

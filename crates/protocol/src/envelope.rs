@@ -1,5 +1,6 @@
-//! How a command or query names its resource. Only the `resource` crate and the layers above it interpret the
-//! bodies (M1).
+//! The envelope around each command and query, which identifies the resource that the request is for.
+//!
+//! Only the `resource` crate and the layers above it interpret the body of an operation (M1).
 
 use alloc::string::String;
 
@@ -13,50 +14,54 @@ use crate::tags::{DELETE, EXISTS, OPEN, OPERATION};
 /// The body of a session's command or query.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Envelope {
-    /// Opens the resource at a path, and creates it if there is none. The reply is an [`OpenReply`].
+    /// A command that opens the resource at a path, creating it if necessary. The response is an
+    /// [`OpenReply`].
     Open(OpenResource),
-    /// An operation of an open resource.
+    /// An operation on an open resource, followed by the operation's body.
     Operation(Operation, Bytes),
-    /// Deletes the resource at a path. A command; the reply is a [`DeleteReply`].
+    /// A command that deletes the resource at a path. The response is a [`DeleteReply`].
     Delete(DeleteResource),
-    /// Asks for the kind of the resource at a path. A query; the answer is an `Option<String>`.
+    /// A query for the type of the resource at a path. The response is an `Option<String>`.
     Exists(String),
 }
 
-/// Opens a resource.
+/// A command that opens a resource.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OpenResource {
-    /// Path of the resource: `/` and names, at most [`limits::PATH_BYTES`](crate::limits::PATH_BYTES).
+    /// The path of the resource, which starts with `/` and is at most
+    /// [`limits::PATH_BYTES`](crate::limits::PATH_BYTES) long.
     pub path: String,
-    /// Name under which the resource's state machine is registered.
+    /// The resource type, which is the name under which the resource's state machine is registered.
     pub kind: String,
-    /// Configuration of the kind; empty for its defaults. Only the command that creates the resource uses it.
+    /// The encoded configuration, or empty to use the defaults of the resource type. The configuration is
+    /// only used if this command creates the resource.
     pub configuration: Bytes,
-    /// Which instance the client wants.
+    /// Whether to reuse the session's existing instance of the resource.
     pub sharing: Sharing,
 }
 
-/// Deletes a resource.
+/// A command that deletes a resource.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeleteResource {
-    /// Path of the resource.
+    /// The path of the resource.
     pub path: String,
-    /// Whether to delete the resource also while it is in use. Then its grants are revoked first.
+    /// Whether to delete the resource even if it is in use. Anything that sessions hold there, such as a
+    /// lock, is revoked first.
     pub force: bool,
 }
 
-/// The reply to [`DeleteResource`].
+/// The response to a [`DeleteResource`] command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DeleteReply {
-    /// The resource is deleted. Clients that have it open get [`OperationStatus::Deleted`] from their next
+    /// The resource was deleted. Clients that have it open get [`OperationStatus::Deleted`] from their next
     /// operation.
     Deleted,
     /// No resource exists at the path.
     NotThere,
     /// The resource is in use, and `force` was not set.
     InUse,
-    /// The grants of the resource are being revoked. It is deleted when the holder has released it, or the
-    /// holder's session has ended.
+    /// The resource's locks or other grants are being revoked. The resource will be deleted once each holder
+    /// has released its grant or lost its session.
     Revoking,
 }
 
@@ -90,12 +95,12 @@ pub enum OpenReply {
     BadConfiguration,
 }
 
-/// Identifies an operation.
+/// The header of an operation, which identifies the resource instance and the operation to run on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Operation {
-    /// Id of the instance.
+    /// The ID of the resource instance.
     pub instance: InstanceId,
-    /// Number of the operation within its kind.
+    /// The number of the operation within its resource type.
     pub number: u16,
 }
 
@@ -136,7 +141,8 @@ impl Envelope {
         }
     }
 
-    /// Encodes an [`Envelope::Operation`] together with its body. `None` if the body's `Serialize` fails.
+    /// Encodes an [`Envelope::Operation`], serializing `body` directly into it. Returns `None` if the body
+    /// fails to serialize.
     #[must_use]
     pub fn encode_operation<T: Serialize + ?Sized>(operation: &Operation, body: &T) -> Option<Bytes> {
         let out = alloc::vec![OPERATION];
@@ -144,10 +150,10 @@ impl Envelope {
         postcard::to_extend(body, out).ok().map(Bytes::from)
     }
 
-    /// Decodes an envelope. An operation's body shares `bytes`.
+    /// Decodes an envelope. An operation's body is a slice of `bytes` rather than a copy.
     ///
     /// # Errors
-    /// If the bytes are not an envelope.
+    /// Returns an error if the bytes aren't a valid envelope.
     #[inline]
     pub fn decode(bytes: &Bytes) -> Result<Self, DecodeError> {
         let (tag, rest) = bytes.split_first().ok_or(DecodeError::Truncated)?;
@@ -163,7 +169,8 @@ impl Envelope {
         }
     }
 
-    /// Returns the instance of an encoded operation. `None` if the envelope is not an operation.
+    /// Returns the resource instance that an encoded envelope is for, or `None` if the envelope isn't an
+    /// operation.
     #[must_use]
     pub fn instance(bytes: &Bytes) -> Option<InstanceId> {
         let (operation, _): (Operation, _) =

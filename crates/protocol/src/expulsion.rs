@@ -1,7 +1,7 @@
-//! What a client learns when the cluster expels its session.
+//! What a client is told when the cluster *expels* its session, which means ending the session by force.
 //!
-//! The leader confirms no contact of an expelled session. So the session expires after its timeout, and keeps
-//! what it holds until then.
+//! The leader stops confirming an expelled session's keep-alives. The session therefore expires after its
+//! timeout, and keeps its locks and anything else that it holds until then.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -10,27 +10,29 @@ use crate::codec;
 use crate::ids::{GroupId, SessionId};
 use crate::kinds::EXPELLED;
 
-/// Pseudo kind by which servers announce that they can revoke grants and expel sessions.
+/// The feature name with which a server announces that it can revoke locks and other grants, and expel
+/// sessions.
 pub const REVOCATIONS: &str = crate::feature::Feature::Revocations.name();
 
 /// Why a session was expelled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Expulsion {
-    /// An operator has ended the session.
+    /// An operator ended the session.
     Ordered,
-    /// The session has kept a revoked grant beyond the grace period.
+    /// The session didn't release a revoked lock or other grant within the grace period.
     RevocationIgnored,
 }
 
-/// Frame from the leader to the client of an expelled session. Only clients from
-/// [`OPERATORS`](crate::handshake::OPERATORS) on understand it.
+/// The frame in which the leader tells a client that its session was expelled.
+///
+/// Only clients with feature level [`OPERATORS`](crate::handshake::OPERATORS) or newer understand this frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Expelled {
-    /// The session.
+    /// The ID of the session.
     pub session: SessionId,
-    /// The reason.
+    /// The reason why the session was expelled.
     pub reason: Expulsion,
 }
 
@@ -47,7 +49,8 @@ impl Expelled {
         codec::frame(EXPELLED, GroupId::DEFAULT, self, &[])
     }
 
-    /// Decodes a frame. `None` if it is another frame. A later version may add a tail.
+    /// Decodes a frame, or returns `None` if it is malformed or has a different type. Any tail that a newer
+    /// version adds is ignored.
     #[must_use]
     pub fn decode(frame: &Bytes) -> Option<Self> {
         let rest = frame.strip_prefix(&[EXPELLED])?.strip_prefix(&GroupId::DEFAULT.0.to_le_bytes())?;

@@ -1,19 +1,20 @@
-//! The table of replicated features, and the names of all levels that are no kinds of resources.
+//! The list of replicated features, and the other names in the table of levels that aren't resource types.
 //!
-//! A feature changes what replicas do with an entry, or what a snapshot holds. It has a level like a kind: the
-//! leader logs level 1 once all members offer it, and replicas use the feature from that entry on (M3). A
-//! binary stops at a committed feature that this table lacks (M2).
+//! A *level* is a named version number that is committed in the log. Each resource type has one, and so does
+//! each *feature*, which is a change to how servers apply entries or to what snapshots contain. The leader
+//! logs level 1 for a feature once all members offer it, and servers use the feature from that entry on (M3).
+//! A server stops if the cluster enables a feature that isn't listed here (M2).
 
 use alloc::string::String;
 
 use crate::handshake;
 
-/// A version of Atomix that has added features.
+/// A version of Atomix that added features.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Release {
-    /// Its number.
+    /// The version number, such as `0.1.3`.
     pub version: &'static str,
-    /// Its level in the handshake, by which a server recognises peers that are older.
+    /// The feature level that this version sends in its handshake, which lets a server recognize older peers.
     pub handshake_level: u32,
 }
 
@@ -24,16 +25,18 @@ const V0_1_4: Release = Release { version: "0.1.4", handshake_level: handshake::
 const V0_1_5: Release = Release { version: "0.1.5", handshake_level: handshake::LAST_ATTEMPTS };
 const V0_1_6: Release = Release { version: "0.1.6", handshake_level: handshake::BOUNDED_WAITS };
 
-/// Which programs offer a feature. The others can apply it, but have no use for it.
+/// The condition under which a server offers a feature to the cluster. Other servers can still apply the
+/// feature, but have no use for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Offer {
-    /// Each state machine with kinds, because the session table implements the feature.
+    /// Offered by any state machine that has resource types, because the session table implements the
+    /// feature.
     Sessions,
-    /// Each registry with kinds.
+    /// Offered by any resource registry that has resource types.
     Registry,
-    /// A registry with kinds of the program's own.
+    /// Offered by a resource registry that has custom resource types.
     OwnKinds,
-    /// A registry with kinds whose unwritten resources are removed.
+    /// Offered by a resource registry with a type whose resources are removed if they were never written.
     UnwrittenKinds,
 }
 
@@ -46,10 +49,11 @@ macro_rules! features {
         }
 
         impl Feature {
-            /// All features. If a program has too many kinds to announce all, the last ones stay off.
+            /// All features, in order of priority. If an application has so many resource types that a server
+            /// can't announce every feature as well, the last features remain disabled.
             pub const ALL: &[Feature] = &[$(Feature::$feature),*];
 
-            /// Returns the name of its level.
+            /// Returns the name under which the feature's level is announced and logged.
             #[must_use]
             pub const fn name(self) -> &'static str {
                 match self {
@@ -57,7 +61,7 @@ macro_rules! features {
                 }
             }
 
-            /// Returns the feature whose level has this name.
+            /// Returns the feature with the given name, or `None` if this version doesn't know it.
             #[must_use]
             pub fn named(name: &str) -> Option<Self> {
                 match name {
@@ -66,7 +70,7 @@ macro_rules! features {
                 }
             }
 
-            /// Returns the first release that has it.
+            /// Returns the release that introduced the feature.
             #[must_use]
             pub const fn since(self) -> Release {
                 match self {
@@ -74,7 +78,7 @@ macro_rules! features {
                 }
             }
 
-            /// Returns which programs offer it.
+            /// Returns the condition under which a server offers the feature.
             #[must_use]
             pub const fn offer(self) -> Offer {
                 match self {
@@ -85,53 +89,60 @@ macro_rules! features {
     };
 }
 
-// The name of a new feature begins with its version, as in `(0.1.4 example)`. An earlier binary prints the
-// name when it stops, and the operator learns which version to start.
+// Start the name of a new feature with its version, as in `(0.1.4 example)`. An older binary prints the name
+// when it stops, which tells the operator which version to run instead.
 features! {
-    /// Storages, snapshots and servers refuse versions before 0.1.3: see [`mark`](crate::mark).
+    /// Locks versions older than 0.1.3 out of the data directories, the snapshots and the cluster. See
+    /// [`mark`](crate::mark).
     Mark: "(0.1.3 mark)", V0_1_3, Registry;
-    /// Fenced commands ask the lock.
+    /// Servers check the token of a fenced command against the lock itself.
     Fencing: "(fencing)", V0_1_2, Registry;
-    /// A resource that was never written goes with its last instance.
+    /// A resource that was never written is removed when its last instance is closed.
     Unwritten: "(unwritten)", V0_1_2, UnwrittenKinds;
-    /// A snapshot names the releases of a program's own kinds.
+    /// Snapshots record the code revisions and versions of custom resource types.
     Releases: "(releases)", V0_1_2, OwnKinds;
-    /// Servers compare their copies of a program's own resources.
+    /// Servers compare their copies of custom resources.
     Digests: "(agreement)", V0_1_1, OwnKinds;
-    /// An event that fits no frame ends only its stream.
+    /// An event that is too large for a frame closes only its stream, rather than ending the session.
     Oversize: "(oversize)", V0_1_2, OwnKinds;
-    /// Sessions have more room for events.
+    /// Sessions can buffer more events, and larger ones.
     EventRoom: "(event room)", V0_1_2, Registry;
-    /// Operators revoke grants and end sessions.
+    /// Operators can revoke locks and other grants, and end sessions.
     Revocations: "(revocations)", V0_1_2, Registry;
-    /// Replicas keep descriptions of clients, and the times of entries.
+    /// Servers store descriptions of clients and the times of log entries.
     Clients: "(clients)", V0_1_2, Registry;
-    /// Transactions.
+    /// Clients can run transactions.
     Transactions: "(transactions)", V0_1_2, Registry;
-    /// Replicas keep the list of recent leaderships.
+    /// Servers store a list of the most recent Raft leaderships.
     Leaderships: "(leaderships)", V0_1_1, Sessions;
-    /// Commands with an idempotency key.
+    /// Commands can have an idempotency key.
     Receipts: "(receipts)", V0_1_2, Registry;
-    /// Each client has a share of the room for receipts.
+    /// Each client gets a share of the space for idempotency records.
     ReceiptShares: "(0.1.3 receipt shares)", V0_1_3, Registry;
-    /// Task queues slow failing workers down, and keep configured settings. A transaction that completes a task
-    /// can use its key and its place.
+    /// Task queues slow down failing workers, and keep explicitly configured settings. A transaction that
+    /// completes a task can reuse that task's deduplication key and its share of the queue's capacity.
     TaskQueues: "(0.1.3 task queues)", V0_1_3, Registry;
-    /// The cluster keeps the sessions of a gateway's callers, and any gateway serves them.
+    /// The cluster keeps the sessions of a gateway's callers, so that any gateway can serve them.
     Delegation: "(0.1.3 delegated sessions)", V0_1_3, Registry;
-    /// Resources learn of each new leader in its first entry.
+    /// Resources are notified at each new leader's first entry.
     LeaderChanges: "(0.1.3 leader changes)", V0_1_3, Registry;
-    /// A grant passes over a gateway's caller that has stopped waiting, and a silent holder is protected once.
-    /// A delegated session belongs to its client's name, if it has one, and a transaction can complete its task.
+    /// Locks and other grants skip a gateway's caller that is no longer waiting, and repeated leader changes
+    /// don't keep extending an unresponsive holder's deadline.
+    ///
+    /// In addition, a delegated session belongs to its client's name, if the client has one, and a
+    /// transaction can complete a task that such a session holds.
     AbsentCallers: "(0.1.4 absent callers)", V0_1_4, Registry;
-    /// A worker or a shard's owner counts as faulty only if the same work has succeeded elsewhere.
-    /// A rerun replaces the value of a waiting task, and an interruption uses up a task's single attempt.
+    /// A worker or shard owner only counts as faulty if the same work succeeded elsewhere.
+    ///
+    /// In addition, a rerun replaces the value of a waiting task, and an interruption uses up the attempt of
+    /// a task that only has one.
     Evidence: "(0.1.4 evidence)", V0_1_4, Registry;
-    /// A transaction of etcd's API may have more than 128 steps in a branch.
+    /// An etcd transaction can have more than 128 steps in a branch.
     EtcdSteps: "(0.1.4 etcd steps)", V0_1_4, Registry;
-    /// The last attempt of a task that has failed only at one worker waits for another worker.
+    /// If a task has only failed on one worker, its last attempt waits for a different worker.
     LastAttempts: "(0.1.5 last attempts)", V0_1_5, Registry;
-    /// An instance that keeps failing holds at most one share of the shards, under all its names together.
+    /// An application instance that keeps failing holds at most one share of the shards, even if it joins
+    /// under several names.
     OneShare: "(0.1.5 one share)", V0_1_5, Registry;
     /// Tokens above 2^53 are odd, so a token that a JSON parser has rounded never equals another token.
     OddTokens: "(0.1.5 odd tokens)", V0_1_5, Registry;
@@ -142,27 +153,30 @@ features! {
     EvenShares: "(0.1.6 even shares)", V0_1_6, Registry;
 }
 
-/// Returns the earliest release that has all features for which `is_on` holds. `None` without such features.
+/// Returns the oldest release that supports every feature for which `is_on` returns `true`, or `None` if
+/// there are no such features.
 pub fn needed_release(is_on: impl Fn(&str) -> bool) -> Option<Release> {
     let used = Feature::ALL.iter().filter(|feature| is_on(feature.name()));
     used.map(|feature| feature.since()).max_by_key(|release| release.handshake_level)
 }
 
-/// Returns whether a level is that of a feature, known or not.
+/// Returns `true` if `name` has the form of a feature name, even if this version doesn't know the feature.
 #[must_use]
 pub fn is_feature(name: &str) -> bool {
     name.starts_with('(') && name.find(')') == Some(name.len() - 1)
 }
 
-/// Facts that servers keep among the levels, because all releases store these without reading them. The name
-/// of such a level is a prefix and a text. No binary needs to know them.
+/// A fact that servers store in the table of levels, where every release keeps it without interpreting it.
+///
+/// The name of such a level consists of a prefix for the type of record, followed by the record's text.
+/// Unlike an unknown feature, an unknown record doesn't stop a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Record {
-    /// An address that has left the cluster.
+    /// The address of a former member (A6).
     Retired,
-    /// A hold of an upgrade.
+    /// An upgrade hold (M12).
     Hold,
-    /// A data directory whose member an operator has removed.
+    /// A data directory whose member was removed by an operator.
     Removed,
     /// The time of the last backup.
     Backup,
@@ -179,28 +193,31 @@ impl Record {
         }
     }
 
-    /// Returns the name of the level with this text.
+    /// Returns the name of the level that stores a record of this type with the given text.
     #[must_use]
     pub fn name(self, text: &str) -> String {
         [self.prefix(), text].concat()
     }
 
-    /// Returns the text of a level, if it is such a record.
+    /// Returns the text that is stored in a level's name, or `None` if the level isn't a record of this type.
     #[must_use]
     pub fn text_of(self, name: &str) -> Option<&str> {
         name.strip_prefix(self.prefix())
     }
 }
 
-/// Returns whether a level is a [`Record`], known or not.
+/// Returns `true` if `name` has the form of a [`Record`], even if this version doesn't know that type of
+/// record.
 #[must_use]
 pub fn is_record(name: &str) -> bool {
     name.starts_with('(') && name.contains(") ")
 }
 
-/// Name under which a server announces 16 bits of the hash of its executable. It is never logged.
+/// The name under which a server announces 16 bits of its executable's hash to its peers. This level is never
+/// logged.
 pub const PROGRAM: &str = "(program)";
-/// Name under which a server announces that it has met another program since its start. It is never logged.
+/// The name under which a server announces that it has seen a peer with a different executable since it
+/// started. This level is never logged.
 pub const UPGRADE: &str = "(upgrade)";
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Encodes and decodes each kind of frame. [`codec`](crate::codec) describes the layout.
+//! Encoding and decoding of the `Frame` type. [`codec`](crate::codec) describes the layout.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -19,28 +19,28 @@ use crate::kinds::*;
 use crate::peer::{AppendEntries, InstallSnapshot, PeerMessage, SnapshotMeta};
 use crate::time::ClusterTime;
 
-/// Any frame.
+/// A message on a connection. Some newer frames have their own types instead of a variant here.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Frame {
-    /// The first frame in each direction.
+    /// The handshake, which each side of a connection sends first.
     Hello(Hello),
     /// Sent instead of a [`Hello`] to reject the connection.
     Refusal(Refusal),
-    /// Asks for a [`Pong`](Frame::Pong) with the same number, to see whether the other end is alive.
+    /// Checks whether the other side is alive, by asking for a [`Pong`](Frame::Pong) with the same number.
     Ping(u64),
-    /// Answer to [`Ping`](Frame::Ping).
+    /// The response to [`Ping`](Frame::Ping).
     Pong(u64),
-    /// Forms a cluster, or requests membership.
+    /// A message for forming or joining a cluster.
     Bootstrap(BootstrapMessage),
-    /// Resource kinds that the sender's binary supports, each with its highest operation. The first frame
-    /// after the handshake between servers.
+    /// The resource types and features that the sender's binary supports, each with its highest version. A
+    /// server sends this to its peers soon after the handshake.
     Kinds(Vec<(String, u16)>),
-    /// Hashes of a follower's state machine, for its leader.
+    /// A follower's digests, which the leader compares with its own.
     Traces(DigestReport),
-    /// From a leader before 0.1.4: the receiver's state differs from that of most servers, and a snapshot will
-    /// replace it. Later servers ignore it.
+    /// Tells the receiver that its state differs from that of most servers, and will be replaced by a
+    /// snapshot. Only leaders older than 0.1.4 send this, and newer servers ignore it.
     Replace,
-    /// Names the sender. It precedes the [`Hello`] of the end that has dialled.
+    /// The access token of the side that opened the connection, which it sends before its [`Hello`].
     Token(AccessToken),
     /// A message between servers.
     Peer(PeerMessage),
@@ -64,7 +64,8 @@ struct AppendEntriesHeader {
     entries: Vec<EntryHeader>,
 }
 
-/// The entry's index follows from its position in the list.
+/// The header of one entry in an `AppendEntries` frame. The entry's index is implied by its position in the
+/// list.
 #[derive(Serialize, Deserialize)]
 struct EntryHeader {
     term: Term,
@@ -107,11 +108,11 @@ impl Frame {
         }
     }
 
-    /// Decodes the first frame of a link, which must be a token, a handshake or its refusal. The bytes of any
-    /// other frame are not parsed.
+    /// Decodes the first frame of a connection, which must be an access token, a handshake or the rejection
+    /// of a handshake. Any other frame is rejected without being parsed.
     ///
     /// # Errors
-    /// If the bytes are not exactly one such frame in the default group.
+    /// Returns an error if the bytes aren't exactly one such frame for the default group.
     pub fn decode_first(bytes: &Bytes) -> Result<Frame, DecodeError> {
         match bytes.first() {
             Some(&(HELLO | REFUSAL | TOKEN)) => Frame::decode(bytes),
@@ -120,10 +121,10 @@ impl Frame {
         }
     }
 
-    /// Decodes a frame. Payloads share `bytes`.
+    /// Decodes a frame. Payloads are slices of `bytes` rather than copies.
     ///
     /// # Errors
-    /// If the bytes are not exactly one frame of a kind that this version knows, in the default group.
+    /// Returns an error if the bytes aren't exactly one frame of a known type for the default group.
     pub fn decode(bytes: &Bytes) -> Result<Frame, DecodeError> {
         let raw = Raw::new(bytes.clone())?;
         match raw.kind {
@@ -144,7 +145,7 @@ impl Frame {
     }
 }
 
-/// Returns whether a frame carries a command or a query.
+/// Returns `true` if an encoded frame carries a command or a query.
 #[doc(hidden)]
 #[inline]
 #[must_use]
@@ -153,18 +154,18 @@ pub fn is_call(frame: &[u8]) -> bool {
 }
 
 impl ClientRequest {
-    /// As [`Frame::decode`], for a frame that must be a request.
+    /// Like [`Frame::decode`], but only accepts a client's request.
     #[doc(hidden)]
     pub fn decode(frame: Bytes) -> Result<Self, DecodeError> {
         decode_request(Raw::new(frame)?)
     }
 }
 
-/// A frame whose fixed part is valid.
+/// A frame whose group and header length have been validated, but whose header isn't decoded yet.
 struct Raw {
     kind: u8,
     frame: Bytes,
-    /// Where the header ends, and the tail begins.
+    /// The offset at which the header ends and the tail starts.
     end: usize,
 }
 
@@ -198,7 +199,10 @@ impl Raw {
     }
 }
 
-/// Decodes a frame of this kind, for which [`Frame`] has no variant. Later versions may add fields at its end.
+/// Decodes a frame of type `kind` that has no variant in [`Frame`], and returns the value and any remaining
+/// bytes.
+///
+/// Newer versions can append fields to such a frame, because leftover bytes aren't an error.
 pub(crate) fn later_frame<T: DeserializeOwned>(kind: u8, frame: &Bytes) -> Option<(T, Bytes)> {
     if frame.first() != Some(&kind) || frame.len() < FIXED {
         return None;

@@ -1,4 +1,4 @@
-//! Memory for encoded frames. Consecutive frames of one link share an allocation.
+//! A buffer for encoding frames, which lets consecutive frames for the same connection share an allocation.
 
 use core::mem;
 use core::ops::Deref;
@@ -12,26 +12,27 @@ use crate::ids::{GroupId, LinkId};
 use crate::kinds::COMMAND;
 use crate::session::CommandHeader;
 
-/// Maximum size of an allocation for several frames.
+/// The maximum size of an allocation that several frames share, in bytes.
 const SHARED_BYTES: usize = 32 << 10;
-/// Room for the header of each frequent frame.
+/// The stack space for encoding a header, in bytes. The headers of all frequent frames fit in this space.
 const SHORT_BYTES: usize = 64;
 
-/// Encodes the frames of one turn.
+/// Encodes the frames of one event loop iteration with few allocations.
 ///
-/// A frame keeps its whole allocation alive. So frames of two links never share one, and an allocation is no
-/// larger than the frames before it. A stalled link then holds at most twice the bytes that it counts.
+/// A frame keeps its whole allocation alive. Frames for different connections therefore never share one, and
+/// a shared allocation is no larger than the connection's preceding frames combined. As a result, a stalled
+/// connection holds at most twice as much memory as the size of its frames.
 #[derive(Debug, Default)]
 pub struct FrameBuffer {
     link: LinkId,
-    /// Bytes of the frames since the link has changed.
+    /// The total size of the frames that were encoded since `link` last changed.
     written: usize,
-    /// Invariant: empty. Its capacity is the unused part of the last allocation.
+    /// The unused capacity of the last allocation. Its length is always zero.
     spare: BytesMut,
 }
 
 impl FrameBuffer {
-    /// Encodes a frame for a link.
+    /// Encodes a frame for the given connection.
     pub fn encode(&mut self, link: LinkId, frame: &Frame) -> Bytes {
         frame.encode_in(self.of(link), GroupId::DEFAULT)
     }
@@ -41,7 +42,7 @@ impl FrameBuffer {
         encode_response(self.of(link), GroupId::DEFAULT, response)
     }
 
-    /// Encodes the frame of a command, or of a skip if there is no body. It copies the body only once.
+    /// Encodes a command frame, or a skip if `body` is `None`. The body is copied only once.
     pub fn command(&mut self, link: LinkId, header: &CommandHeader, body: Option<&[u8]>) -> Bytes {
         let tail = [&header.head(body.is_some())[..], body.unwrap_or_default()];
         self.of(link).frame(COMMAND, GroupId::DEFAULT, &(), &tail)
@@ -70,7 +71,8 @@ impl FrameBuffer {
         self.lay_out(kind, group, &mut long.expect("encoding into memory can't fail"), tail)
     }
 
-    /// `start` has room for the fixed part, and then the header.
+    /// Assembles a frame from `start` and `tail`. `start` must consist of `FIXED` bytes, which this method
+    /// fills in, followed by the encoded header.
     fn lay_out(&mut self, kind: u8, group: GroupId, start: &mut [u8], tail: &[&[u8]]) -> Bytes {
         let header_length = u32::try_from(start.len() - FIXED).expect("headers are far below 4 GiB");
         start[0] = kind;
@@ -85,13 +87,14 @@ impl FrameBuffer {
         for part in tail {
             self.spare.extend_from_slice(part);
         }
-        // Sharing an allocation costs a second one, for the count of references.
+        // Splitting a buffer allocates a reference count, so hand over the whole buffer if this frame fills
+        // it.
         let is_full = self.spare.capacity() == length;
         if is_full { mem::take(&mut self.spare) } else { self.spare.split() }.freeze()
     }
 }
 
-/// A tag and a header of a few numbers, on the stack.
+/// A tag and a small header of a few numbers, encoded without a heap allocation.
 #[derive(Clone, Copy, Debug)]
 pub struct Head {
     bytes: [u8; 48],

@@ -1,5 +1,7 @@
-//! The first frame in each direction on every connection. A receiver parses nothing else before it has
-//! accepted the handshake.
+//! The handshake, which is the first frame that each side of a connection sends (I5).
+//!
+//! A server parses no requests or Raft messages until it has accepted the handshake. The handshake includes
+//! the sender's *feature level*, a number that tells the receiver which frames the sender understands.
 
 use alloc::string::String;
 
@@ -7,13 +9,15 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::{BootNonce, ClusterId, GroupId, Incarnation, ServerId};
 
-/// Begins every handshake, so that the receiver recognises other protocols at once.
+/// The number at the start of every handshake, which lets the receiver immediately detect a different
+/// protocol.
 pub const MAGIC: u32 = 0x4154_4d58;
 
 /// The oldest and the newest protocol version that this code supports.
 pub const VERSIONS: (u16, u16) = (1, 1);
 
-/// Set of frames that this code understands. Each level includes the lower ones.
+/// The feature level of this version of Atomix, which identifies the frames that it understands. Each level
+/// includes all lower ones.
 pub const FEATURE_LEVEL: u32 = BOUNDED_WAITS;
 
 /// The first feature level at which a task queue limits how long a task's last attempt waits for a worker.
@@ -23,80 +27,83 @@ pub(crate) const BOUNDED_WAITS: u32 = 9;
 #[doc(hidden)]
 pub const ADDRESS_CHECKS: u32 = 9;
 
-/// The first feature level at which a task queue keeps a task's last attempt for another worker.
+/// The first feature level at which a task queue saves a task's last attempt for another worker.
 #[doc(hidden)]
 pub const LAST_ATTEMPTS: u32 = 8;
 
-/// The first feature level at which the clients of a crowd keep spare connections.
+/// The first feature level at which the clients of a large cluster keep spare connections.
 #[doc(hidden)]
 pub const SPARES: u32 = 8;
 
-/// The first feature level at which a server can pass over the absent callers of a gateway.
+/// The first feature level at which a server can skip a gateway's callers that are no longer waiting.
 pub const ABSENT_CALLERS: u32 = 7;
 
-/// The first feature level at which a server tells the name of its cluster.
+/// The first feature level at which a server reports the name of its cluster.
 #[doc(hidden)]
 pub const NAMES: u32 = 7;
 
-/// The first feature level at which a leader holds upgrades and compares all copies, a joining server reports
-/// its kinds, a server stops at a feature that it lacks, and a follower answers linearizable reads.
+/// The first feature level that supports upgrade holds, background comparison of resources, and linearizable
+/// reads on followers.
+///
+/// From this level on, a joining server also reports its resource types, and a server stops if the cluster
+/// enables a feature that the server doesn't know.
 pub const UPGRADES: u32 = 6;
 
-/// The first feature level at which clients have names, servers relay for clients, and servers report their
-/// versions and settings.
+/// The first feature level at which clients describe themselves, servers act as relays, and servers report
+/// their versions and settings.
 pub const OPERATORS: u32 = 5;
 
-/// The first feature level with [`Denial::NotAMember`](crate::access::Denial::NotAMember).
+/// The first feature level that supports [`Denial::NotAMember`](crate::access::Denial::NotAMember).
 pub const NON_MEMBERS: u32 = 4;
 
 /// The first feature level at which a server sends [`ReplyTooLarge`](crate::oversize::ReplyTooLarge).
 pub const OVERSIZE_REPLIES: u32 = 4;
 
-/// The first feature level with tokens, denials, named limits and named counters.
+/// The first feature level that supports access tokens, denials, named limits and named counters.
 pub const ACCESS: u32 = 3;
 
 /// The first feature level at which clients and servers compare which part of the cluster's history the
 /// client has seen (S12).
 pub const LEADERSHIPS: u32 = 2;
 
-/// Role of the sender on a connection.
+/// The role that the sender of a handshake has on the connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Role {
-    /// A server that connects to a server.
+    /// A server that is talking to another server.
     Peer,
     /// A client.
     Client,
-    /// A server that accepted a client.
+    /// A server that accepted a client's connection.
     Server,
 }
 
 /// The handshake frame.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
-    /// [`MAGIC`].
+    /// Always [`MAGIC`].
     pub magic: u32,
-    /// Oldest and newest version that the sender supports.
+    /// The oldest and newest protocol versions that the sender supports.
     pub versions: (u16, u16),
-    /// Role of the sender.
+    /// The sender's role on this connection.
     pub role: Role,
-    /// The sender's cluster. `None` before bootstrap, or for a client that has not connected to a cluster
-    /// yet.
+    /// The ID of the sender's cluster. `None` for a server that has no cluster yet, or for a client that
+    /// hasn't connected to one yet.
     pub cluster: Option<ClusterId>,
-    /// The Raft group.
+    /// The ID of the Raft group.
     pub group: GroupId,
-    /// Id of the sender, if it is a server that has one.
+    /// The sender's server ID, if the sender is a server and has been assigned one.
     pub server: Option<ServerId>,
-    /// Data directory of the sender; zero for a client.
+    /// The ID of the sender's data directory, or zero for a client.
     pub incarnation: Incarnation,
-    /// Random number that the sender drew when its process started.
+    /// The random number that identifies the sender's process.
     pub boot_nonce: BootNonce,
-    /// [`FEATURE_LEVEL`] of the sender.
+    /// The sender's [`FEATURE_LEVEL`].
     pub feature_level: u32,
 }
 
 impl Hello {
-    /// Returns the handshake of a client. `cluster` is the one that it expects, if it has connected to one
-    /// before.
+    /// Creates a client's handshake. If the client has connected before, `cluster` is the cluster that it
+    /// expects to find.
     #[must_use]
     pub const fn of_client(cluster: Option<ClusterId>, boot_nonce: BootNonce) -> Self {
         Hello {
@@ -112,11 +119,11 @@ impl Hello {
         }
     }
 
-    /// Returns the frame that asks whether a server serves without TLS. It precedes a token on a connection
-    /// without TLS.
+    /// Creates the probe that checks whether the other side is an Atomix server without TLS. A client sends
+    /// this before it reveals its access token on an unencrypted connection.
     ///
-    /// Such a server answers with a `Pong`, and still waits for the handshake. If it has an earlier version,
-    /// it refuses with [`RefusalReason::WrongRole`] instead. A listener with TLS refuses with
+    /// Such a server responds with a `Pong` and keeps waiting for the real handshake. An older server rejects
+    /// the probe with [`RefusalReason::WrongRole`] instead, and a server that uses TLS rejects it with
     /// [`RefusalReason::Version`].
     #[must_use]
     // Implements A7 of protocol/access.md.
@@ -131,29 +138,30 @@ impl Hello {
     }
 }
 
-/// Rejects a handshake. The receiver sends it in place of a [`Hello`] and then closes the link.
+/// The rejection of a handshake. The receiver sends this instead of its own [`Hello`], and then closes the
+/// connection.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Refusal {
-    /// The reason.
+    /// The reason why the handshake was rejected.
     pub reason: RefusalReason,
-    /// The reason in words, for operators.
+    /// A human-readable explanation for operators.
     pub detail: String,
 }
 
-/// Why a handshake was refused.
+/// The reason why a handshake was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RefusalReason {
-    /// The protocol is another one, or there is no common version.
+    /// The sender uses a different protocol, or the two sides have no protocol version in common.
     Version,
     /// The two ends belong to different clusters.
     ForeignCluster,
-    /// The receiver does not have this group.
+    /// The receiver doesn't have the sender's Raft group.
     UnknownGroup,
-    /// The server id is not in the configuration, or belongs to another data directory.
+    /// The sender's server ID isn't in the configuration, or belongs to a different data directory.
     NotAMember,
-    /// Another running process uses this server id.
+    /// Another running process is using the sender's server ID.
     DuplicateIdentity,
-    /// The sender's role does not fit this connection.
+    /// The sender's role isn't allowed on this connection.
     WrongRole,
     /// The receiver has too many connections.
     Busy,

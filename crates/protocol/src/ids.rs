@@ -132,8 +132,8 @@ number! {
     LinkId(u64)
 }
 number! {
-    /// Random number drawn at each start of a server process. Two running processes with the same server id
-    /// differ in it.
+    /// A random number that a process chooses when it starts, which distinguishes two processes that have the
+    /// same server ID.
     BootNonce(u64)
 }
 token! {

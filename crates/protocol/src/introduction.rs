@@ -14,14 +14,15 @@ use serde::{Deserialize, Serialize};
 use crate::ids::{GroupId, SessionId};
 use crate::{codec, kinds};
 
-/// Tag of a [`Description`]. Lower values belong to [`SessionEntry`](crate::session::SessionEntry).
+/// The tag of a [`Description`] entry. Lower tags are used by [`SessionEntry`](crate::session::SessionEntry).
 const DESCRIPTION: u8 = 11;
 
 /// The maximum length of each string in an [`Introduction`], in bytes. Clients and servers truncate longer
 /// strings.
 pub const TEXT_BYTES: usize = 200;
 
-/// Room for the fields of later versions, which this version skips. Postcard has no optional fields.
+/// Opaque bytes in which newer versions can add fields that this version ignores. This is needed because
+/// postcard has no optional fields.
 pub(crate) type Extension = Bytes;
 
 /// The information that a client reports about itself, so that operators can identify it.
@@ -106,7 +107,7 @@ impl fmt::Display for Introduction {
     }
 }
 
-/// Returns the beginning of a text: as many characters as fit into [`TEXT_BYTES`].
+/// Truncates a string to at most [`TEXT_BYTES`] bytes, without splitting a character.
 #[must_use]
 pub fn cut(text: &str) -> &str {
     &text[..text.floor_char_boundary(TEXT_BYTES)]
@@ -129,20 +130,21 @@ pub fn quoted(text: &str) -> impl fmt::Display + '_ {
     fmt::from_fn(move |f| if is_simple { f.write_str(text) } else { write!(f, "{text:?}") })
 }
 
-/// Log entry that describes the client of a session. Only the first one of a session has an effect.
+/// A log entry that describes a session's client. Only the first description of each session takes effect.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Description {
-    /// The session.
+    /// The ID of the session.
     pub session: SessionId,
-    /// The client's address without its port, as the leader saw it. Empty if the transport names none.
+    /// The client's address as the leader saw it, without the port. Empty if the transport doesn't provide
+    /// one.
     pub address: String,
-    /// What the client has reported. `None` for a client of an earlier version.
+    /// What the client reported about itself, or `None` if the client is too old to report anything.
     pub reported: Option<Introduction>,
 }
 
 impl Description {
-    /// Creates a description with bounded texts.
+    /// Creates a description, truncating any strings that are too long.
     #[must_use]
     pub fn new(session: SessionId, address: &str, reported: Option<&Introduction>) -> Self {
         Description { session, address: cut(address).into(), reported: reported.map(Introduction::bounded) }
@@ -154,20 +156,21 @@ impl Description {
         codec::tagged(DESCRIPTION, self, &[])
     }
 
-    /// Decodes the payload of an entry. `None` if it is another entry.
+    /// Decodes the payload of a log entry, or returns `None` if the entry isn't a description.
     #[must_use]
     pub fn decode(payload: &Bytes) -> Option<Self> {
         codec::from_bytes(payload.strip_prefix(&[DESCRIPTION])?).ok()
     }
 }
 
-/// Frame by which a follower reports queries that it has taken, so that the leader knows the session's rate.
+/// The frame in which a follower reports how many queries it received from a session, so that the leader can
+/// calculate the session's request rate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct QueryCount {
-    /// The session.
+    /// The ID of the session.
     pub session: SessionId,
-    /// Number of its queries since the last report.
+    /// The number of queries from the session since the previous report.
     pub queries: u64,
 }
 
@@ -178,20 +181,21 @@ impl QueryCount {
         QueryCount { session, queries }
     }
 
-    /// Encodes the frame. Only a server with the level [`OPERATORS`](crate::handshake::OPERATORS) reads it.
+    /// Encodes the frame. Only servers with feature level [`OPERATORS`](crate::handshake::OPERATORS) or newer
+    /// understand it.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         codec::frame(kinds::QUERY_COUNT, GroupId::DEFAULT, self, &[])
     }
 
-    /// Decodes a frame. `None` if it is another frame, or malformed.
+    /// Decodes a frame, or returns `None` if it is malformed or has a different type.
     #[must_use]
     pub fn decode(frame: &Bytes) -> Option<Self> {
         header_of(kinds::QUERY_COUNT, frame)
     }
 }
 
-/// Decodes the header of a frame that has this kind, and no tail.
+/// Decodes the header of a frame, or returns `None` unless the frame has type `kind` and no tail.
 fn header_of<T: DeserializeOwned>(kind: u8, frame: &[u8]) -> Option<T> {
     let rest = frame.strip_prefix(&[kind])?.strip_prefix(&GroupId::DEFAULT.0.to_le_bytes())?;
     let (length, header) = rest.split_first_chunk()?;

@@ -1,4 +1,5 @@
-//! The first byte of each frame. These numbers are part of the wire format, and are never reused.
+//! The frame types, which are stored in the first byte of each frame. These numbers are part of the wire
+//! format, and must never be reused.
 
 pub(crate) const HELLO: u8 = 1;
 pub(crate) const REFUSAL: u8 = 2;

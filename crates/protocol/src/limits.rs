@@ -172,15 +172,17 @@ pub const READ_WAIT: Duration = Duration::from_secs(5);
 /// How long a call into a resource's code can run before the server considers it hung.
 pub const RESOURCE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Returns the size of the longest command that a server accepts with this setting: 8 KiB more for each MiB. An
-/// import needs them, because it sends a value with its history, such as the errors of a task.
+/// Returns the size of the largest command that a server accepts, given its configured command limit.
+///
+/// The server allows an extra 8 KiB per MiB. Imports need this headroom because they send each value along
+/// with its history, such as a task's errors.
 #[doc(hidden)]
 #[must_use]
 pub const fn with_headroom(command_bytes: usize) -> usize {
     command_bytes.saturating_add(command_bytes / 128)
 }
 
-/// Returns the setting for a result of [`with_headroom`].
+/// Returns the configured command limit that corresponds to a result of [`with_headroom`].
 #[doc(hidden)]
 #[must_use]
 pub const fn without_headroom(accepted_bytes: usize) -> usize {

@@ -1,4 +1,4 @@
-//! Which clients and resources cause a server's requests.
+//! Request rates by client and by resource, which show operators where a server's load comes from.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -30,19 +30,20 @@ pub struct BusyResource {
     pub requests_per_second: u64,
 }
 
-/// The busiest clients and resources, the busiest first.
+/// The clients and resources with the highest request rates.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Load {
-    /// The clients.
+    /// The busiest clients, in descending order of their request rates.
     pub clients: Vec<BusyClient>,
-    /// The resources.
+    /// The busiest resources, in descending order of their request rates.
     pub resources: Vec<BusyResource>,
 }
 
-/// What the sessions of one client have in common: name, address, program, reported host and label.
+/// The values that identify a client across its sessions: its name, address, program, reported host and
+/// label.
 pub type ClientKey = [String; 5];
 
-/// Returns the key under which the requests of a client add up.
+/// Returns the key under which a client's requests are counted.
 #[must_use]
 pub fn key_of(client: &ClientInfo) -> ClientKey {
     let reported = client.reported.as_ref();
@@ -57,7 +58,7 @@ pub fn key_of(client: &ClientInfo) -> ClientKey {
 }
 
 impl Load {
-    /// Adds requests of a client.
+    /// Adds to a client's request rate, keeping the list sorted.
     pub fn add_client(&mut self, client: &ClientInfo, requests_per_second: u64) {
         let key = key_of(client);
         match self.clients.iter_mut().find(|busy| key_of(&busy.client) == key) {
@@ -67,7 +68,7 @@ impl Load {
         self.clients.sort_by_key(|busy| core::cmp::Reverse(busy.requests_per_second));
     }
 
-    /// Adds requests at a resource.
+    /// Adds to a resource's request rate, keeping the list sorted.
     pub fn add_resource(&mut self, path: &str, requests_per_second: u64) {
         match self.resources.iter_mut().find(|busy| busy.path == path) {
             Some(busy) => busy.requests_per_second += requests_per_second,

@@ -1,25 +1,26 @@
-//! The mark that keeps versions before 0.1.3 away from a state (M13).
+//! The version mark, which prevents servers older than 0.1.3 from using an upgraded cluster's data (M13).
 //!
-//! These versions accept each committed feature, known or not, and would then apply entries in the old way.
-//! So the first entry that finishes an upgrade from them is the feature [`Feature::Mark`]. Each later snapshot
-//! has a form that they refuse. The built-in storages look for both, and first store something that these
-//! versions refuse too.
+//! Those versions accept a committed feature even if they don't know it, and would then keep applying entries
+//! in the old way. An upgrade from them therefore enables [`Feature::Mark`] first, and all later snapshots
+//! use a format that those versions reject. The built-in storage backends watch for both the entry and such a
+//! snapshot. Before writing either one, they store a marker that makes those versions reject the data
+//! directory.
 
 use crate::durable::WriteBatch;
 use crate::entry::{Entry, EntryKind};
 use crate::feature::Feature;
 use crate::session::{RAISE_LEVEL, SessionEntry};
 
-/// The first bytes of a snapshot that has the mark: the name and the version of its first part.
+/// The bytes at the start of a snapshot that has the mark, which are the name and version of its first part.
 pub const SNAPSHOT_HEAD: &[u8; 11] = b"\x08sessions\x03\x00";
 
-/// Returns whether a batch has the entry of the mark.
+/// Returns `true` if a batch contains the log entry that enables the mark.
 #[must_use]
 pub fn is_in_batch(batch: &WriteBatch) -> bool {
     batch.entries.iter().any(is_entry)
 }
 
-/// Returns whether this is the entry of the mark.
+/// Returns `true` if `entry` is the log entry that enables the mark.
 #[must_use]
 pub fn is_entry(entry: &Entry) -> bool {
     entry.kind == EntryKind::Session
@@ -27,7 +28,7 @@ pub fn is_entry(entry: &Entry) -> bool {
         && matches!(SessionEntry::decode(&entry.payload), Ok(SessionEntry::RaiseLevel(raise)) if raise.kind == Feature::Mark.name())
 }
 
-/// Returns whether the snapshot that begins with these bytes has the mark.
+/// Returns `true` if the snapshot that starts with `head` has the mark.
 #[must_use]
 pub fn is_in_snapshot(head: &[u8]) -> bool {
     head.starts_with(SNAPSHOT_HEAD)

@@ -1,11 +1,12 @@
-//! The name of a cluster, and the frame in which a process shows it (U6).
+//! Cluster names, and the *nameplate* frame in which a process reports the name of its cluster (U6).
 //!
-//! The handshake can't get a field, so the name has a frame of its own. It has two uses:
+//! The name needs a separate frame because no fields can be added to the handshake. The frame has two uses:
 //!
-//! - As the first frame of a link, it asks for the server's nameplate. The server then still waits for a
-//!   handshake. A server before 0.1.4 closes the link instead.
-//! - A server with a name answers another server's handshake with its nameplate, from the feature level
-//!   [`NAMES`](crate::handshake::NAMES) on. It acts on that handshake only after it has the other's nameplate.
+//! - As the first frame on a connection, it asks for the server's nameplate. The server responds and keeps
+//!   waiting for a handshake. A server older than 0.1.4 closes the connection instead.
+//! - A server that has a cluster name responds to another server's handshake with its nameplate, if that
+//!   server has feature level [`NAMES`](crate::handshake::NAMES) or newer. It doesn't act on the handshake
+//!   until it has received the other server's nameplate.
 
 use alloc::format;
 use alloc::string::String;
@@ -17,13 +18,14 @@ use crate::codec;
 use crate::ids::{BootNonce, ClusterId, GroupId};
 use crate::kinds::NAMEPLATE;
 
-/// Maximum length of a cluster's name.
+/// The maximum length of a cluster name, in bytes.
 const NAME_BYTES: usize = 128;
 
-/// Reads the name of a cluster as a person has written it. Case and surrounding spaces make no other name.
+/// Validates a cluster name that a user entered, and normalizes it by trimming whitespace and converting it
+/// to lowercase.
 ///
 /// # Errors
-/// Cause and remedy, if the text is no name.
+/// If the name is invalid, returns a message that explains the problem and how to fix it.
 pub fn parse_name(text: &str) -> Result<String, String> {
     let name = text.trim();
     let is_allowed = |character: char| character.is_ascii_alphanumeric() || "-_.:/".contains(character);
@@ -39,16 +41,16 @@ pub fn parse_name(text: &str) -> Result<String, String> {
     ))
 }
 
-/// The cluster of the sender. A client sends the default.
+/// A frame that identifies the sender's process and cluster. A client sends the default value.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Nameplate {
-    /// The name in its settings.
+    /// The cluster name in the sender's settings, if any.
     pub name: Option<String>,
-    /// The cluster of its data directory.
+    /// The ID of the cluster that the sender's data directory belongs to, if any.
     pub cluster: Option<ClusterId>,
-    /// Its process, so that a server with two addresses counts once.
+    /// Identifies the sender's process, so that a server with two addresses is only counted once.
     pub process: Option<BootNonce>,
-    /// The other cluster that has most of its seeds.
+    /// The ID of a different cluster that most of the sender's seeds belong to, if there is one (U7).
     pub outnumbered_by: Option<ClusterId>,
 }
 
@@ -59,7 +61,8 @@ impl Nameplate {
         codec::frame(NAMEPLATE, GroupId::DEFAULT, self, &[])
     }
 
-    /// Decodes a frame. `None` if it is another one, or has no valid name. Later versions may add fields at the end.
+    /// Decodes a frame, or returns `None` if it has a different type or contains an invalid name. Any fields
+    /// that a newer version appends are ignored.
     #[must_use]
     pub fn decode(frame: &Bytes) -> Option<Self> {
         let (plate, _): (Nameplate, _) = codec::later_frame(NAMEPLATE, frame)?;

@@ -1,38 +1,44 @@
-//! What a client gets in place of a reply, an answer or an event that fits no frame.
+//! What a client receives in place of a response or event that is too large for a frame.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::codec;
 
-/// First byte. Lower values belong to [`OperationStatus`](crate::envelope::OperationStatus) and to stopped
-/// resources. So a client of an earlier version reports that the operation was done, and that its reply does
-/// not decode.
+/// The first byte of an encoded `ReplyTooLarge`.
+///
+/// Lower values are used by [`OperationStatus`](crate::envelope::OperationStatus) and by stopped resources.
+/// An older client doesn't know this value, so it reports that the operation was done but that the response
+/// couldn't be decoded.
 const TOO_LARGE: u8 = 6;
 
-/// Maximum bytes of a frame beside the body of its reply or answer.
+/// The maximum number of bytes that a response frame needs in addition to its body.
 pub const HEADER_BYTES: usize = 40;
 
-/// Name of the level from which a large or deep result of a program's own resource fails alone. Below that
-/// level, an event that fits no frame ends its session, and a self-describing reply or event of more than 128
-/// levels stops the resource.
+/// The name of the feature that limits the damage when a custom resource's response or event is too large or
+/// too deeply nested.
+///
+/// Without this feature, an event that is too large for a frame ends its session. A self-describing response
+/// or event that is nested more than 128 levels deep also stops the resource.
 pub const OVERSIZE: &str = crate::feature::Feature::Oversize.name();
 
-/// The command was applied, or the query was evaluated, but the result is too large to send.
+/// The substitute for a response that is too large to send. The command was still applied, or the query was
+/// still evaluated.
 ///
-/// Only the sent copy is replaced. The session table keeps the whole reply, so that servers of all versions
-/// have the same state.
+/// Only the copy that is sent to the client is replaced. The session table stores the full response, so that
+/// servers of all versions have the same state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplyTooLarge {
-    /// Length of the reply.
+    /// The size of the original response, in bytes.
     pub bytes: u64,
-    /// Maximum size of a reply that the server can send.
+    /// The size of the largest response that the server can send, in bytes.
     #[doc(alias = "maximum")]
     pub most: u64,
 }
 
 impl ReplyTooLarge {
-    /// Returns the body that a server sends: `reply` itself, unless it has more than `most` bytes.
+    /// Returns the body to send for a response, which is either `reply` itself or, if that is longer than
+    /// `most` bytes, the encoded substitute.
     #[must_use]
     pub fn limit(reply: Bytes, most: usize) -> Bytes {
         if reply.len() <= most {
@@ -41,7 +47,7 @@ impl ReplyTooLarge {
         codec::tagged(TOO_LARGE, &ReplyTooLarge { bytes: reply.len() as u64, most: most as u64 }, &[])
     }
 
-    /// Decodes a body. `None` if it is another reply.
+    /// Decodes the body of a response, or returns `None` if it isn't this substitute.
     #[must_use]
     pub fn decode(body: &Bytes) -> Option<Self> {
         let (_, rest) = codec::split_tag(body).ok().filter(|(tag, _)| *tag == TOO_LARGE)?;

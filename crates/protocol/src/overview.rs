@@ -18,7 +18,7 @@ use crate::ids::{Index, ResourceId, SessionId};
 use crate::introduction::{Extension, Introduction, quoted};
 use crate::tags::{LIST_PARTICIPANTS, LIST_SESSIONS};
 
-/// Maximum number of participants that [`Selection::Awaited`] lists before the caller's own request.
+/// The maximum number of participants that [`Selection::Awaited`] lists ahead of the caller's own request.
 #[doc(alias = "MAX_AWAITED")]
 pub const MOST_AWAITED: usize = 10;
 
@@ -164,19 +164,19 @@ pub struct Participant {
     extension: Extension,
 }
 
-/// Query for the sessions that the caller may see, in the order of their ids. The answer is a [`Page`] of
+/// A query for the sessions that the caller is allowed to see, sorted by ID. The response is a [`Page`] of
 /// [`SessionSummary`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct ListSessions {
-    /// The lowest id.
+    /// The lowest session ID to include.
     pub first: SessionId,
-    /// The highest id.
+    /// The highest session ID to include.
     pub last: SessionId,
 }
 
 impl ListSessions {
-    /// Asks for the sessions from `first` through `last`.
+    /// Creates a query for the sessions from `first` through `last`.
     #[must_use]
     pub fn new(first: SessionId, last: SessionId) -> Self {
         ListSessions { first, last }
@@ -188,32 +188,33 @@ impl ListSessions {
         codec::tagged(LIST_SESSIONS, self, &[])
     }
 
-    /// Decodes the body of a query. `None` if it is another query.
+    /// Decodes the body of a query, or returns `None` if it is a different query.
     #[must_use]
     pub fn decode(query: &Bytes) -> Option<Self> {
         codec::from_bytes(query.strip_prefix(&[LIST_SESSIONS])?).ok()
     }
 }
 
-/// Which participants a query wants.
+/// Selects the participants that a query returns.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Selection {
-    /// Holders and waiters at a path and below it. `/` stands for all resources.
+    /// The holders and waiters of all resources at or below a path. The path `/` selects every resource.
     Below(String),
-    /// Holders and waiters of one resource.
+    /// The holders and waiters of the resource at a path.
     At(String),
-    /// The first [`MOST_AWAITED`] other sessions before the caller's waiting request at a resource, and then
-    /// that request. Nothing if the caller does not wait there.
+    /// What the caller is waiting behind at a resource: up to [`MOST_AWAITED`] participants from other
+    /// sessions, followed by the caller's own request. Empty if the caller isn't waiting there.
     Awaited(String),
-    /// All that one session holds, waits for and watches.
+    /// Everything that one session holds, waits for or watches.
     Session(SessionId),
-    /// The first [`MOST_AWAITED`] watchers of one resource that are late with the acknowledgement of an event.
+    /// Up to [`MOST_AWAITED`] watchers of a resource that are late in acknowledging an event.
     LateWatchers(String),
 }
 
 impl Selection {
-    /// Returns the path that the caller must be allowed to read.
+    /// Returns the path that the caller needs permission to read, or `None` if the selection is for a
+    /// session.
     #[must_use]
     pub fn path(&self) -> Option<&str> {
         match self {
@@ -226,15 +227,15 @@ impl Selection {
     }
 }
 
-/// Where a page of participants begins. The default is the beginning of the list.
+/// The position at which a page of participants starts. The default is the start of the list.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Position {
-    /// Path of the first resource, in a list that is ordered by path.
+    /// The path of the first resource on the page, for lists that are sorted by path.
     pub path: String,
-    /// Id of that resource. The list of a session is ordered by it.
+    /// The ID of the first resource on the page. The list for a single session is sorted by this ID.
     pub resource: ResourceId,
-    /// Number of its participants that earlier pages have.
+    /// The number of that resource's participants that were already returned on earlier pages.
     pub skipped: u64,
 }
 
@@ -246,18 +247,18 @@ impl Position {
     }
 }
 
-/// Query for participants. The answer is a [`Page`] of [`Participant`].
+/// A query for holders, waiters or watchers. The response is a [`Page`] of [`Participant`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct ListParticipants {
-    /// The participants that the caller wants.
+    /// Which participants to return.
     pub selection: Selection,
-    /// Where the page begins.
+    /// The position at which the page starts.
     pub from: Position,
 }
 
 impl ListParticipants {
-    /// Asks for one page.
+    /// Creates a query for one page.
     #[must_use]
     pub fn new(selection: Selection, from: Position) -> Self {
         ListParticipants { selection, from }
@@ -269,23 +270,23 @@ impl ListParticipants {
         codec::tagged(LIST_PARTICIPANTS, self, &[])
     }
 
-    /// Decodes the body of a query. `None` if it is another query.
+    /// Decodes the body of a query, or returns `None` if it is a different query.
     #[must_use]
     pub fn decode(query: &Bytes) -> Option<Self> {
         codec::from_bytes(query.strip_prefix(&[LIST_PARTICIPANTS])?).ok()
     }
 }
 
-/// A part of a list of `T`. `P` is a position in the list.
+/// One page of a list, with rows of type `T`. `P` is the type of a position in the list.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Page<T, P> {
-    /// The rows. There may be none although a further page follows.
+    /// The rows on this page. A page may be empty even though more pages follow.
     pub rows: Vec<T>,
-    /// Where the next page begins. `None` on the last page.
+    /// The position at which the next page starts, or `None` if this is the last page.
     pub next: Option<P>,
-    /// Whether the list leaves out what the caller has no right to see. It does not tell that there is such a
-    /// row.
+    /// Whether the list only includes what the caller has permission to see. This doesn't reveal whether any
+    /// rows were actually omitted.
     pub is_filtered: bool,
 }
 
@@ -296,13 +297,15 @@ impl<T, P> Default for Page<T, P> {
 }
 
 impl<T: Serialize + DeserializeOwned, P: Serialize + DeserializeOwned> Page<T, P> {
-    /// Encodes the answer. Servers of earlier versions answer [`OperationStatus::Malformed`].
+    /// Encodes the page as a response. Servers that are too old to know the query respond with
+    /// [`OperationStatus::Malformed`] instead.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         codec::to_bytes(&(OperationStatus::Ok, self))
     }
 
-    /// Decodes an answer, and skips what later versions append. `None` if it is no page.
+    /// Decodes a response, or returns `None` if it isn't a page. Any fields that a newer version appends are
+    /// ignored.
     #[must_use]
     pub fn decode(answer: &Bytes) -> Option<Self> {
         match codec::take_from_bytes(answer) {

@@ -1,4 +1,4 @@
-//! Length-prefixed parts. A snapshot is a list of them.
+//! Reading and writing of length-prefixed byte strings, which make up the parts of a snapshot.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -10,10 +10,10 @@ pub fn put_part(out: &mut BytesMut, part: &[u8]) {
     out.put_slice(part);
 }
 
-/// Takes a length-prefixed part from the front.
+/// Removes a length-prefixed part from the start of `bytes` and returns it.
 ///
 /// # Errors
-/// If `bytes` is shorter than the prefix requires.
+/// Returns an error if `bytes` ends before the end of the part.
 pub fn take_part(bytes: &mut Bytes) -> Result<Bytes, DecodeError> {
     let length = *bytes.first_chunk().ok_or(DecodeError::Truncated)?;
     let length = usize::try_from(u64::from_le_bytes(length)).map_err(|_| DecodeError::Truncated)?;

@@ -1,4 +1,7 @@
-//! Messages between servers after the handshake. A receiver knows the sender from the link.
+//! The Raft messages that servers exchange after the handshake.
+//!
+//! The messages don't identify their sender, because the receiver knows it from the connection. Section and
+//! figure numbers refer to Diego Ongaro's dissertation on Raft.
 
 use alloc::vec::Vec;
 
@@ -10,50 +13,53 @@ use crate::ids::{Index, Round, Term};
 use crate::member::Configuration;
 use crate::time::ClusterTime;
 
-/// A message between servers.
+/// A Raft message between servers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PeerMessage {
-    /// Asks whether a campaign could win (§9.6).
+    /// Asks whether the sender could win an election (§9.6).
     PreVote(PreVote),
-    /// Answer to [`PreVote`].
+    /// The response to [`PreVote`].
     PreVoteReply(PreVoteReply),
     /// Requests a vote (§3.4).
     RequestVote(RequestVote),
-    /// Answer to [`RequestVote`].
+    /// The response to [`RequestVote`].
     RequestVoteReply(RequestVoteReply),
-    /// Carries entries, or is a heartbeat (§3.5).
+    /// Replicates log entries, or serves as a heartbeat (§3.5).
     AppendEntries(AppendEntries),
-    /// Answer to [`AppendEntries`].
+    /// The response to [`AppendEntries`].
     AppendEntriesReply(AppendEntriesReply),
     /// A chunk of a snapshot (Figure 5.3).
     InstallSnapshot(InstallSnapshot),
-    /// Answer to [`InstallSnapshot`].
+    /// The response to [`InstallSnapshot`].
     InstallSnapshotReply(InstallSnapshotReply),
-    /// Requests that the receiver campaigns at once (§3.10).
+    /// Asks the receiver to start an election immediately (§3.10).
     TimeoutNow(TimeoutNow),
-    /// Carries the configuration to a reserve member.
+    /// Sends the configuration to a reserve member.
     Configure(Configure),
 }
 
-/// Asks whether a campaign in `term` could win. The receiver's state does not change.
+/// Asks whether the sender could win an election in `term`. The request doesn't change the receiver's term or
+/// vote.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PreVote {
-    /// Term that the campaign would have: the sender's current term plus one.
+    /// The term that the election would have, which is the sender's current term plus one.
     pub term: Term,
     /// The last entry of the sender's log.
     pub last: EntryId,
 }
 
-/// Answer to [`PreVote`].
+/// The response to [`PreVote`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PreVoteReply {
-    /// Term of the [`PreVote`], echoed so that a late reply is recognised.
+    /// The term from the [`PreVote`], which lets the sender recognize a late response.
     pub asked: Term,
-    /// Whether the replying server would vote for the sender.
+    /// Whether the responding server would vote for the sender.
     pub granted: bool,
-    /// Current term of the replying server. After a refusal, the candidate adopts it if it is higher.
+    /// The responding server's current term. If the pre-vote was rejected and this term is higher than its
+    /// own, the candidate adopts it.
     pub current: Term,
-    /// Whether the only reason for the refusal is that the replying server still hears from a leader.
+    /// Whether the candidate's term and log were acceptable, but the responding server isn't ready for an
+    /// election. This typically means that it still hears from a leader, or promised not to vote.
     pub sticky: bool,
 }
 
@@ -64,23 +70,23 @@ pub struct RequestVote {
     pub term: Term,
     /// The last entry of the candidate's log.
     pub last: EntryId,
-    /// The round named by the [`TimeoutNow`] that caused this campaign, if one did. A voter then votes
-    /// although it still hears from the leader.
+    /// If this election is part of a leadership transfer, the round from the [`TimeoutNow`] that started it.
+    /// A voter may then vote even though it still hears from the leader.
     pub transfer: Option<Round>,
 }
 
-/// Answer to [`RequestVote`]. Term and vote are durable before it is sent.
+/// The response to [`RequestVote`]. A server only sends this after it has stored its term and vote durably.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RequestVoteReply {
-    /// Current term of the replying server.
+    /// The responding server's current term.
     pub term: Term,
-    /// Term of the [`RequestVote`], echoed.
+    /// The term from the [`RequestVote`].
     pub asked: Term,
-    /// Whether the vote was given.
+    /// Whether the responding server voted for the candidate.
     pub granted: bool,
 }
 
-/// Entries for a follower. Without entries it is a heartbeat.
+/// Log entries for a follower. A message without any entries is a heartbeat.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AppendEntries {
     /// The leader's term.
@@ -89,56 +95,60 @@ pub struct AppendEntries {
     pub prev: EntryId,
     /// The leader's commit index.
     pub leader_commit: Index,
-    /// Index of the last entry in the leader's log. A follower that lost acknowledged entries gives no votes
-    /// until its log has reached it (D4).
+    /// The index of the last entry in the leader's log. A follower that lost entries that it had acknowledged
+    /// doesn't vote until its log reaches this index (D4).
     pub last_index: Index,
     /// The leader's current cluster time.
     pub time: ClusterTime,
-    /// Milliseconds in which a follower that acknowledges this message grants no vote (R3). Zero unless lease
-    /// reads are on.
+    /// For how many milliseconds a follower that acknowledges this message promises not to vote (R3). Zero
+    /// unless lease reads are enabled.
     pub promise_ms: u32,
-    /// The latest quorum round that the leader had begun when it sent this message.
+    /// The latest quorum round that the leader had started when it sent this message.
     pub round: Round,
-    /// Consecutive entries from `prev.index + 1` on.
+    /// Consecutive entries, starting at `prev.index + 1`.
     pub entries: Vec<Entry>,
 }
 
-/// Answer to [`AppendEntries`]. The term in it is durable. The answer to a heartbeat does not wait for
-/// entries that are still being written.
+/// The response to [`AppendEntries`].
+///
+/// A follower only sends this after it has stored the term durably. The response to a heartbeat doesn't wait
+/// for entries that are still being written.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AppendEntriesReply {
-    /// Current term of the replying server.
+    /// The responding server's current term.
     pub term: Term,
-    /// Greatest round of `term` that the replying server has received. With [`AppendOutcome::Durable`], only
-    /// rounds count whose promise it has made.
+    /// The highest quorum round of `term` that the responding server has received. With
+    /// [`AppendOutcome::Durable`], this only counts rounds for which the server made the requested promise
+    /// not to vote.
     pub round: Round,
-    /// Whether the replying server's disk has more space than its reserve. A leader whose own disk is full
-    /// transfers leadership to such a server.
+    /// Whether the responding server's disk has free space beyond its reserve. A leader whose own disk is
+    /// full transfers leadership to such a server.
     pub room: bool,
-    /// Whether the replying server has lost entries that it once acknowledged. Until it has them again it
-    /// gives no votes, and can't become leader.
+    /// Whether the responding server lost entries that it had acknowledged. Until it has them again, it
+    /// doesn't vote and can't become the leader.
     pub abstains: bool,
-    /// Result for the entries.
+    /// Whether the entries were accepted.
     pub outcome: AppendOutcome,
 }
 
-/// Result of an [`AppendEntries`].
+/// The result of an [`AppendEntries`] request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AppendOutcome {
-    /// The logs agree through this index, and the follower has made it durable.
+    /// The follower's log matches the leader's up to and including this index, and is durable up to that
+    /// point.
     Durable(Index),
     /// The follower's log does not contain `prev`.
     Mismatch {
-        /// The refused `prev`, echoed so that a late answer is recognised.
+        /// The `prev` from the rejected request, which lets the leader recognize a late response.
         prev: EntryId,
-        /// The greatest entry in the follower's log that could match. The leader continues from there or
-        /// below.
+        /// The last entry in the follower's log that could match the leader's. The leader retries from this
+        /// entry or an earlier one.
         hint: EntryId,
     },
-    /// The replying server is in a later term.
+    /// The responding server is in a later term than the sender.
     StaleTerm,
-    /// The follower received the round but declines its promise, because it is too long. The result for the
-    /// entries follows in another answer.
+    /// The follower received the round, but won't make the requested promise not to vote because the period
+    /// is too long. The result for the entries follows in a separate response.
     Unpromised,
 }
 
@@ -147,17 +157,17 @@ pub enum AppendOutcome {
 pub struct InstallSnapshot {
     /// The leader's term.
     pub term: Term,
-    /// Description of the snapshot, the same in every chunk.
+    /// The snapshot's metadata, which is the same in every chunk.
     pub meta: SnapshotMeta,
-    /// Offset of `data` in the snapshot.
+    /// The offset of `data` within the snapshot.
     pub offset: u64,
-    /// Bytes of the snapshot.
+    /// The contents of this chunk.
     pub data: Bytes,
     /// Whether the snapshot ends with this chunk.
     pub done: bool,
     /// The leader's current cluster time.
     pub time: ClusterTime,
-    /// The latest quorum round that the leader had begun when it sent this message.
+    /// The latest quorum round that the leader had started when it sent this message.
     pub round: Round,
 }
 
@@ -179,48 +189,49 @@ pub struct SnapshotMeta {
     pub checksum: u32,
 }
 
-/// Answer to [`InstallSnapshot`].
+/// The response to [`InstallSnapshot`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InstallSnapshotReply {
-    /// Current term of the replying server.
+    /// The responding server's current term.
     pub term: Term,
-    /// Greatest round of `term` that the replying server has received.
+    /// The highest quorum round of `term` that the responding server has received.
     pub round: Round,
-    /// Last entry of the snapshot.
+    /// The last entry that the snapshot includes, which identifies the snapshot.
     pub last: EntryId,
-    /// Result for the chunk.
+    /// What the follower did with the chunk.
     pub outcome: InstallOutcome,
 }
 
-/// Result of an [`InstallSnapshot`].
+/// The result of an [`InstallSnapshot`] request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum InstallOutcome {
-    /// The leader sends the chunk at this offset next.
+    /// The follower expects the next chunk to start at this offset.
     Next(u64),
     /// The snapshot is complete, verified, durable and in use.
     Installed,
-    /// The checksum did not match, or the transfer was interrupted. The leader begins again at offset zero.
+    /// The checksum didn't match, or the transfer was interrupted. The leader must start again at offset
+    /// zero.
     Restart,
-    /// The replying server is in a later term.
+    /// The responding server is in a later term than the sender.
     StaleTerm,
 }
 
-/// Requests that a follower campaigns at once (§3.10).
+/// Asks a follower to start an election immediately, in order to transfer leadership to it (§3.10).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TimeoutNow {
     /// The leader's term.
     pub term: Term,
-    /// The leader's last quorum round. The follower's campaign may override only promises of rounds up to it
-    /// (R3).
+    /// The leader's last quorum round. The resulting election only overrides promises not to vote that were
+    /// made for this round or earlier ones (R3).
     pub round: Round,
 }
 
-/// Carries the latest committed configuration to a reserve member, which holds no log. The leader repeats it
-/// periodically and gets no answer.
+/// Sends the latest committed configuration to a reserve member, which has no log. The leader repeats this
+/// message periodically, and doesn't expect a response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Configure {
     /// The leader's term.
     pub term: Term,
-    /// The configuration.
+    /// The latest committed configuration.
     pub configuration: Configuration,
 }

@@ -1,4 +1,4 @@
-//! Queries that no resource answers, but the session layer or the registry of resources.
+//! Queries that the session layer or the resource registry answers, rather than an individual resource.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -11,11 +11,13 @@ use crate::envelope::OperationStatus;
 use crate::ids::Index;
 use crate::tags::{DELIVERED, FIND_KIND, LIST};
 
-/// Query that waits until the events of an index have arrived. It is answered when each live session that was
-/// sent these events has acknowledged them or has ended.
+/// A query that waits until the events of a log entry have been delivered.
+///
+/// The leader responds once every session that was sent those events has either acknowledged them or ended
+/// (E6).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Delivered {
-    /// Index of the command that published the events.
+    /// The log index of the command that published the events.
     pub index: Index,
 }
 
@@ -26,27 +28,29 @@ impl Delivered {
         codec::tagged(DELIVERED, self, &[])
     }
 
-    /// Decodes the body of a query. `None` if it is another query.
+    /// Decodes the body of a query, or returns `None` if it is a different query.
     #[must_use]
     pub fn decode(bytes: &Bytes) -> Option<Self> {
         let (_, rest) = codec::split_tag(bytes).ok().filter(|(tag, _)| *tag == DELIVERED)?;
         codec::from_bytes(&rest).ok()
     }
 
-    /// Encodes the answer. Servers of earlier versions answer [`OperationStatus::Malformed`].
+    /// Encodes the response. Servers that are too old to know the query respond with
+    /// [`OperationStatus::Malformed`] instead.
     #[must_use]
     pub fn answer() -> Bytes {
         codec::to_bytes(&OperationStatus::Ok)
     }
 }
 
-/// Query for the resources at a path and below it, in the order of their paths. An answer has as many as fit
-/// into one frame. It is empty when none is left.
+/// A query for the resources at or below a path, sorted by path.
+///
+/// Each response contains as many resources as fit in one frame. An empty response marks the end of the list.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct List {
-    /// The path, or `/` for all resources.
+    /// The path to list, or `/` for all resources.
     pub under: String,
-    /// The last path that the client has received.
+    /// The last path that the client received. The response continues after this path.
     pub after: String,
 }
 
@@ -66,20 +70,21 @@ impl List {
         codec::tagged(LIST, self, &[])
     }
 
-    /// Decodes the body of a query. `None` if it is another query.
+    /// Decodes the body of a query, or returns `None` if it is a different query.
     #[must_use]
     pub fn decode(bytes: &Bytes) -> Option<Self> {
         let (_, rest) = codec::split_tag(bytes).ok().filter(|(tag, _)| *tag == LIST)?;
         codec::from_bytes(&rest).ok()
     }
 
-    /// Encodes the answer. Servers of earlier versions answer [`OperationStatus::Malformed`].
+    /// Encodes the response. Servers that are too old to know the query respond with
+    /// [`OperationStatus::Malformed`] instead.
     #[must_use]
     pub fn answer(found: &[Listed]) -> Bytes {
         codec::to_bytes(&(OperationStatus::Ok, found))
     }
 
-    /// Decodes the answer. `None` if it is malformed.
+    /// Decodes the response, or returns `None` if it is malformed.
     #[must_use]
     pub fn read_answer(answer: &Bytes) -> Option<Vec<Listed>> {
         let answer: (OperationStatus, Vec<Listed>) = codec::from_bytes(answer).ok()?;
@@ -87,23 +92,23 @@ impl List {
     }
 }
 
-/// Query whether a kind of resource is switched on, or about to be.
+/// A query that asks whether a resource type is enabled, or will be once an upgrade finishes (M15).
 #[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FindKind {
-    /// Name of the kind.
+    /// The name of the resource type.
     pub kind: String,
 }
 
-/// Answer to [`FindKind`].
+/// The response to [`FindKind`].
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum KindState {
-    /// No connected server has the kind.
+    /// No connected server supports the resource type.
     Missing,
-    /// Some server has it, but the upgrade is not finished.
+    /// At least one server supports the resource type, but the upgrade hasn't finished yet.
     Pending,
-    /// Clients can open resources of the kind.
+    /// The resource type is enabled, so clients can open resources of that type.
     On,
 }
 
@@ -114,20 +119,20 @@ impl FindKind {
         codec::tagged(FIND_KIND, self, &[])
     }
 
-    /// Decodes the body of a query. `None` if it is another query.
+    /// Decodes the body of a query, or returns `None` if it is a different query.
     #[must_use]
     pub fn decode(bytes: &Bytes) -> Option<Self> {
         let (_, rest) = codec::split_tag(bytes).ok().filter(|(tag, _)| *tag == FIND_KIND)?;
         codec::from_bytes(&rest).ok()
     }
 
-    /// Encodes the answer. Servers before 0.1.3 answer [`OperationStatus::Malformed`].
+    /// Encodes the response. Servers older than 0.1.3 respond with [`OperationStatus::Malformed`] instead.
     #[must_use]
     pub fn answer(state: KindState) -> Bytes {
         codec::to_bytes(&(OperationStatus::Ok, state))
     }
 
-    /// Decodes the answer. `None` if it is malformed.
+    /// Decodes the response, or returns `None` if it is malformed.
     #[must_use]
     pub fn read_answer(answer: &Bytes) -> Option<KindState> {
         codec::from_bytes(answer).ok().map(|(_, state): (OperationStatus, _)| state)

@@ -1,6 +1,7 @@
-//! Frames with which a follower gets the index that its linearizable reads must see (§6.4, Q6).
+//! The frames with which a follower asks the leader for a *read index*, which is the log index that the
+//! follower must apply before it serves a linearizable read (§6.4, Q6).
 //!
-//! Only servers from feature level [`UPGRADES`](crate::handshake::UPGRADES) on understand them.
+//! Only servers with feature level [`UPGRADES`](crate::handshake::UPGRADES) or newer understand these frames.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -9,21 +10,22 @@ use crate::codec;
 use crate::ids::{GroupId, Index};
 use crate::kinds::{READ_INDEX_REPLY, READ_INDEX_REQUEST};
 
-/// Asks the leader for a read index. A follower never repeats a request.
+/// A follower's request for a read index. A follower never resends a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReadIndexRequest {
-    /// Unique on its link.
+    /// A number that identifies the request on its connection.
     pub number: u64,
     /// The follower's commit index.
     pub commit: Index,
 }
 
-/// Answer to a [`ReadIndexRequest`], on the same link.
+/// The response to a [`ReadIndexRequest`], which is sent on the same connection as the request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReadIndexReply {
-    /// As in the request.
+    /// The number from the request.
     pub number: u64,
-    /// Covers each entry that was committed when the request arrived. `None` if the sender does not lead.
+    /// The read index, which covers every entry that was committed when the request arrived. `None` if the
+    /// responding server isn't the leader.
     pub index: Option<Index>,
 }
 
@@ -34,7 +36,7 @@ impl ReadIndexRequest {
         codec::frame(READ_INDEX_REQUEST, GroupId::DEFAULT, self, &[])
     }
 
-    /// Decodes a frame. `None` if it is another frame, or malformed.
+    /// Decodes a frame, or returns `None` if it is malformed or has a different type.
     #[must_use]
     pub fn decode(frame: &Bytes) -> Option<Self> {
         codec::later_frame(READ_INDEX_REQUEST, frame).map(|(request, _)| request)
@@ -48,7 +50,7 @@ impl ReadIndexReply {
         codec::frame(READ_INDEX_REPLY, GroupId::DEFAULT, self, &[])
     }
 
-    /// Decodes a frame. `None` if it is another frame, or malformed.
+    /// Decodes a frame, or returns `None` if it is malformed or has a different type.
     #[must_use]
     pub fn decode(frame: &Bytes) -> Option<Self> {
         codec::later_frame(READ_INDEX_REPLY, frame).map(|(reply, _)| reply)

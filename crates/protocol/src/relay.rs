@@ -1,4 +1,4 @@
-//! Frames with which a server relays a client to a member that the client can't reach (A8).
+//! The frames with which a server relays a client's connection to a member that the client can't reach (A8).
 //!
 //! ```text
 //! client                relay                 member
@@ -10,9 +10,9 @@
 //!                        Client       ───────►
 //! ```
 //!
-//! From then on the relay passes all frames on unchanged, beginning with the client's handshake for the
-//! member. A relay that can't do so sends a [`Refusal`](crate::handshake::Refusal), and closes the
-//! connection.
+//! After this exchange, the relay forwards all frames unchanged, starting with the client's handshake for the
+//! member. If the server can't relay the connection, it sends a [`Refusal`](crate::handshake::Refusal) and
+//! closes the connection.
 
 use alloc::string::String;
 
@@ -25,22 +25,27 @@ use crate::handshake::{Hello, OPERATORS, Role};
 use crate::ids::{Address, GroupId};
 use crate::kinds::{RELAY_GRANTED, RELAY_HELLO, RELAY_REQUEST, RELAYED_CLIENT};
 
-/// Maximum number of relays between a client and its server. A reserve member does not know the leader, so a second relay
-/// follows it.
+/// The maximum number of relays between a client and its destination.
+///
+/// Two may be needed because a reserve member doesn't know the leader, so it relays to a voter that relays
+/// again.
 #[doc(alias = "MAX_RELAYS")]
 pub const MOST_RELAYS: u8 = 2;
 
-/// A frame that sets up a relay. Only programs with the feature level [`OPERATORS`] get one.
+/// A frame that sets up a relayed connection. These frames are only sent to clients and servers with feature
+/// level [`OPERATORS`] or newer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RelayFrame {
-    /// From a client without a session on this connection: asks for a relay.
+    /// A client's request for the server to act as its relay. The connection must not have a session
+    /// attached.
     Request(Destination),
-    /// To that client: its next frame reaches the destination.
+    /// The relay's confirmation that the client's next frame will reach the destination.
     Granted,
-    /// The first frame in each direction between relay and member. It has the role [`Role::Peer`].
+    /// The handshake that the relay and the destination send to each other, both with the role
+    /// [`Role::Peer`].
     Hello(Hello),
-    /// From the relay: the connection stands for this client from now on.
+    /// The relay's notice to the destination that, from now on, the connection belongs to the given client.
     Client(RelayedClient),
 }
 
@@ -48,12 +53,12 @@ pub enum RelayFrame {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Destination {
-    /// The leader that the relay knows. A reserve member chooses any voter.
+    /// The server that the relay believes to be the leader. A reserve member picks any voter instead.
     Leader,
     /// The member with this address.
     Member(Address),
-    /// The server that an operator wants to add: a member, or a server without a cluster. It needs the right
-    /// `manage` at `/`.
+    /// A server that an operator wants to add, which may be a member already or have no cluster yet. The
+    /// client needs the `manage` permission at `/`.
     Newcomer(Address),
 }
 
@@ -61,13 +66,13 @@ pub enum Destination {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct RelayedClient {
-    /// Name that the transport has authenticated.
+    /// The client's name as authenticated by the transport, if any.
     pub peer: Option<String>,
-    /// Address from which the client has connected.
+    /// The address that the client connected from.
     pub remote: String,
-    /// Token that the client has shown.
+    /// The access token that the client presented, if any.
     pub token: Option<AccessToken>,
-    /// Number of relays before the sender.
+    /// The number of relays between the client and the sender of this frame.
     pub earlier_relays: u8,
 }
 
@@ -84,7 +89,7 @@ impl RelayFrame {
         }
     }
 
-    /// Decodes a frame. `None` if it has another kind, or is malformed.
+    /// Decodes a frame, or returns `None` if it is malformed or has a different type.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let (kind, rest) = bytes.split_first()?;
@@ -104,8 +109,8 @@ impl RelayFrame {
         frame.ok()
     }
 
-    /// Decodes the first frame of a link, if it is a [`RelayFrame::Hello`]. The bytes of any other frame are
-    /// not parsed.
+    /// Decodes the first frame of a connection if it is a [`RelayFrame::Hello`]. Returns `None` for any other
+    /// frame, without parsing it.
     #[must_use]
     pub fn decode_first(bytes: &[u8]) -> Option<Hello> {
         match bytes.first() {
@@ -115,8 +120,7 @@ impl RelayFrame {
     }
 }
 
-/// Returns whether the server that has answered a client with this handshake understands
-/// [`RelayFrame::Request`].
+/// Returns `true` if the server that sent this handshake to a client understands [`RelayFrame::Request`].
 #[must_use]
 pub fn is_offered(hello: &Hello) -> bool {
     hello.role == Role::Server && hello.server.is_some() && hello.feature_level >= OPERATORS

@@ -1,7 +1,8 @@
-//! Log entries of the session layer.
+//! The log entries of the session layer.
 //!
-//! A [`SessionEntry`] is encoded once: commands by the client, all others by the leader. The same bytes are
-//! the tail of the client's frame, the payload of the log entry, and the input of every replica.
+//! Each [`SessionEntry`] is encoded only once. Clients encode commands and skips, and the leader encodes all
+//! other entries. A command's bytes pass unchanged from the client's frame into the log, and from there to
+//! every server that applies them.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -18,100 +19,110 @@ use crate::ids::{ClientId, Index, Sequence, SessionId, SessionKey, Term};
 pub enum SessionEntry {
     /// Opens a session.
     Open(Open),
-    /// A command of a session.
+    /// A session's command, followed by its body.
     Command(CommandHeader, Bytes),
-    /// Replaces a command that a server refused before logging it. Consumes its sequence and has no other
-    /// effect.
+    /// Takes the place of a command that never reached the log. A skip uses up the command's sequence number
+    /// without running anything (S4).
     Skip(CommandHeader),
     /// Closes a session at its client's request.
     Close(Close),
-    /// Ends a session whose client has been silent for the session timeout.
+    /// Ends a session because the leader didn't hear from its client within the session timeout.
     Expire(Expire),
-    /// Advances cluster time, so that timers fire and the clean-up of ended sessions continues.
+    /// Advances cluster time, so that timers can fire and the cleanup after ended sessions can continue.
     Time,
-    /// Removes events and replies that clients have acknowledged outside the log.
+    /// Discards the stored events and responses that clients acknowledged in messages that aren't logged,
+    /// such as keep-alives (E2).
     Acknowledge(Vec<Acknowledged>),
-    /// Raises the level of a resource kind, that is, its highest usable operation number.
+    /// Raises the enabled version of a resource type or feature (M3).
     RaiseLevel(RaiseLevel),
-    /// Marks a session whose client has too many unacknowledged events. Its events are dropped, it gets no
-    /// more, and it expires like one with a silent client.
+    /// Abandons a session that has too many unacknowledged events, or whose read-only client is too slow to
+    /// acknowledge one (E3, A5).
+    ///
+    /// The session's events are discarded and it receives no new ones. It then expires as if its client were
+    /// unresponsive.
     Overflow(Overflow),
-    /// Stops a resource. A leader logs it only after all members are known to support it.
+    /// Stops a resource. The leader only logs this entry once all members are known to support it.
     Stop(Stop),
 }
 
-/// Opens a session. The index of the entry is its id.
+/// A log entry that opens a session. The entry's index becomes the session's ID.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Open {
-    /// The client.
+    /// The client's ID.
     pub client: ClientId,
-    /// Random number of this attempt. A retry repeats it and returns the same session.
+    /// A random number that identifies this attempt to open a session. A retry uses the same number, and gets
+    /// the same session.
     pub attempt: u64,
-    /// Secret of the session.
+    /// The session's secret key.
     pub key: SessionKey,
-    /// Name under which the client was authenticated. If it was not: empty, or `@` and its host.
+    /// The name that the client authenticated as. For an anonymous client, this is either empty or `@`
+    /// followed by the client's host.
     pub principal: String,
-    /// Session timeout in milliseconds (τ). The leader ends the session after this much silence.
+    /// The session timeout, in milliseconds. The session expires if the leader doesn't hear from the client
+    /// for this long.
     pub timeout_ms: u64,
 }
 
-/// Header of a command.
+/// The header of a command, which also acknowledges the responses and events that the client has received.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CommandHeader {
-    /// The session.
+    /// The ID of the session.
     pub session: SessionId,
-    /// Sequence of the command in its session.
+    /// The sequence number of the command within its session.
     pub sequence: Sequence,
-    /// Lowest sequence without a reply at the client. Replicas may drop replies below it.
+    /// The lowest sequence number for which the client hasn't received a response. Servers may discard the
+    /// responses to all earlier commands.
     pub lowest_unanswered: Sequence,
-    /// Index of the last event that the client has acknowledged.
+    /// The index of the last event that the client acknowledges.
     pub acknowledged_event: Index,
 }
 
-/// Closes a session at its client's request.
+/// A log entry that closes a session at its client's request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Close {
-    /// The session.
+    /// The ID of the session.
     pub session: SessionId,
 }
 
-/// Ends a session with a silent client.
+/// A log entry that ends a session whose timeout passed without contact from its client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Expire {
-    /// The session.
+    /// The ID of the session.
     pub session: SessionId,
-    /// Term in which the leader decided this. In a later term the entry must not be proposed.
+    /// The term in which the leader made this decision. The entry must not be proposed in any other term, and
+    /// has no effect there (R8).
     pub decided_in: Term,
 }
 
-/// Marks a session whose outbox is full.
+/// A log entry that abandons a session because its client isn't keeping up with its events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Overflow {
-    /// The session.
+    /// The ID of the session.
     pub session: SessionId,
-    /// Term in which the leader decided this.
+    /// The term in which the leader made this decision. The entry has no effect in any other term.
     pub decided_in: Term,
 }
 
-/// What a client has acknowledged.
+/// The events and responses that one session's client has acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Acknowledged {
-    /// The session.
+    /// The ID of the session.
     pub session: SessionId,
-    /// Index of the last event acknowledged.
+    /// The index of the last acknowledged event.
     pub event: Index,
-    /// Lowest sequence without a reply at the client.
+    /// The lowest sequence number for which the client hasn't received a response.
     pub lowest_unanswered: Sequence,
 }
 
-/// Raises the level of a resource kind.
+/// A log entry that raises the enabled version of a resource type or feature.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RaiseLevel {
-    /// Name of the kind.
+    /// The name of the resource type or feature.
     pub kind: String,
-    /// Highest operation number that may be used from this entry on.
+    /// The version that is enabled from this entry on. For a resource type, this is the highest operation
+    /// number that may be used.
     pub level: u16,
-    /// Term in which the leader decided this.
+    /// The term in which the leader made this decision. The entry has no effect in any other term.
     pub decided_in: Term,
 }
 
@@ -127,14 +138,15 @@ const OVERFLOW: u8 = 9;
 const STOP: u8 = 10;
 
 impl CommandHeader {
-    /// Returns the bytes that precede the body in the entry of a command. Without a body, the entry is a skip.
+    /// Returns the bytes that precede a command's body in its log entry, or the whole entry for a skip if
+    /// `has_body` is `false`.
     pub(crate) fn head(&self, has_body: bool) -> codec::Head {
         codec::Head::new(if has_body { COMMAND } else { SKIP }, self)
     }
 }
 
 impl SessionEntry {
-    /// Returns the bytes for the client's frame and the log.
+    /// Encodes the entry in the form that is used both in a client's frame and in the log.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         match self {
@@ -151,10 +163,10 @@ impl SessionEntry {
         }
     }
 
-    /// Decodes an entry. A command's body shares `bytes`.
+    /// Decodes an entry. A command's body is a slice of `bytes` rather than a copy.
     ///
     /// # Errors
-    /// If the bytes are not exactly one session entry of a kind that this version knows.
+    /// Returns an error if the bytes aren't exactly one session entry of a known type.
     #[inline]
     pub fn decode(bytes: &Bytes) -> Result<Self, DecodeError> {
         let (tag, rest) = bytes.split_first().ok_or(DecodeError::Truncated)?;

@@ -27,15 +27,17 @@ pub struct Setup {
     pub levels: BTreeMap<String, u16>,
     /// The settings that should be the same on all servers, keyed by their command-line names.
     pub settings: BTreeMap<String, String>,
-    /// The differences between copies that the server has found as a leader. Servers before 0.1.3 send none.
+    /// The diverged copies of resources that the server found while it was the leader. Servers older than
+    /// 0.1.3 send none.
     #[doc(hidden)]
     #[serde(skip)]
     pub differences: Vec<Difference>,
-    /// The slowest recent calls of resources. Servers before 0.1.3 send none.
+    /// The slowest recent calls into resources' code. Servers older than 0.1.3 send none.
     #[doc(hidden)]
     #[serde(skip)]
     pub slow_calls: Vec<SlowCall>,
-    /// The members, if the server leads and chooses their roles.
+    /// The leader's plans for each member. Empty unless the server is the leader of a cluster with automatic
+    /// roles.
     #[doc(hidden)]
     #[serde(skip)]
     pub outlooks: Vec<Outlook>,
@@ -43,12 +45,13 @@ pub struct Setup {
     #[doc(hidden)]
     #[serde(skip)]
     pub load: Load,
-    /// For each path in `differences`, the groups of members with equal copies. Servers before 0.1.4 send none.
+    /// For each path in `differences`, the groups of members whose copies match each other. Servers older
+    /// than 0.1.4 send none.
     #[doc(hidden)]
     #[serde(skip)]
     pub sides: BTreeMap<String, Vec<Vec<ServerId>>>,
-    /// The stopped voters whose votes the leader will only give to a member with a persistent disk, while it has no
-    /// such member. Servers before 0.1.6 send none.
+    /// The stopped voters that can only be replaced by a member with a persistent disk, while no such member
+    /// is available. Servers older than 0.1.6 send none.
     #[doc(hidden)]
     #[serde(skip)]
     pub held_votes: Vec<ServerId>,

@@ -10,13 +10,13 @@ use crate::codec;
 use crate::envelope::OperationStatus;
 use crate::tags::LIST_SIZES;
 
-/// Query for the sizes of the resources at a path and below it, in the order of their paths.
+/// A query for the sizes of the resources at or below a path, sorted by path.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct ListSizes {
-    /// The path, or `/` for all resources.
+    /// The path to list, or `/` for all resources.
     pub under: String,
-    /// The last path that the client has received. Empty for the first page.
+    /// The last path that the client received, or an empty string for the first page.
     pub after: String,
 }
 
@@ -39,13 +39,13 @@ pub struct ResourceSize {
     pub is_stopped: bool,
 }
 
-/// The answer to a [`ListSizes`].
+/// The response to a [`ListSizes`] query.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct SizesPage {
-    /// The next resources.
+    /// The resources on this page.
     pub resources: Vec<ResourceSize>,
-    /// Whether further resources follow.
+    /// Whether there are more resources after this page.
     pub has_more: bool,
 }
 
@@ -81,7 +81,7 @@ impl ListSizes {
         codec::tagged(LIST_SIZES, self, &[])
     }
 
-    /// Decodes the body of a query. `None` if it is another query.
+    /// Decodes the body of a query, or returns `None` if it is a different query.
     #[must_use]
     pub fn decode(bytes: &Bytes) -> Option<Self> {
         let (_, rest) = codec::split_tag(bytes).ok().filter(|(tag, _)| *tag == LIST_SIZES)?;
@@ -90,13 +90,15 @@ impl ListSizes {
 }
 
 impl SizesPage {
-    /// Encodes the answer. Servers of earlier versions answer [`OperationStatus::Malformed`].
+    /// Encodes the response. Servers that are too old to know the query respond with
+    /// [`OperationStatus::Malformed`] instead.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         codec::to_bytes(&(OperationStatus::Ok, self))
     }
 
-    /// Decodes the answer. `None` if it is malformed. Later versions may append bytes, which are ignored.
+    /// Decodes the response, or returns `None` if it is malformed. Any fields that a newer version appends
+    /// are ignored.
     #[must_use]
     pub fn decode(answer: &Bytes) -> Option<Self> {
         let ((status, page), _) = codec::take_from_bytes::<(OperationStatus, Self)>(answer).ok()?;

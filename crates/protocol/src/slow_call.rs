@@ -1,4 +1,4 @@
-//! Calls of resources that have kept a server busy, for operators.
+//! Reports for operators about slow calls into a resource's code.
 
 use alloc::string::String;
 use core::time::Duration;
@@ -7,19 +7,19 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::SessionId;
 
-/// A command, a query or a notification of a resource that has taken long.
+/// A command, query or notification that a resource took a long time to handle.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SlowCall {
-    /// Path of the resource. Empty if the call concerns no single resource.
+    /// The path of the resource, or an empty string if the call can't be attributed to a single resource.
     pub path: String,
-    /// The operation, in words.
+    /// A human-readable description of the operation.
     pub operation: String,
-    /// The session that has sent the request. `None` for timers and clean-ups.
+    /// The session that sent the request, or `None` for timers and session cleanups.
     pub session: Option<SessionId>,
-    /// The client of that session. Empty if the server does not know it.
+    /// A description of that session's client, or an empty string if the client is unknown.
     pub client: String,
-    /// How long the call has taken, or has been running.
+    /// How long the call took, or how long it has been running so far.
     pub duration: Duration,
-    /// Time since the call has returned. `None` while it runs.
+    /// The time since the call returned, or `None` if it is still running.
     pub age: Option<Duration>,
 }

@@ -1,5 +1,7 @@
-//! The frames of spare connections, which the clients of a crowd keep to all voters (S18). They need the feature
-//! level [`SPARES`](crate::handshake::SPARES).
+//! The frames for *spare connections*, which are idle connections that the clients of a large cluster keep to
+//! the other voters so that they can fail over without a new handshake (S18).
+//!
+//! Both sides must have feature level [`SPARES`](crate::handshake::SPARES) or newer.
 
 use alloc::vec::Vec;
 
@@ -12,14 +14,15 @@ use crate::codec;
 use crate::ids::{GroupId, ServerId, Term};
 use crate::kinds::{LEADER_ANNOUNCEMENT, SPARE, SPARE_INVITATION};
 
-/// From the leader to a client: the servers to which the client should keep a connection.
+/// The frame in which the leader tells a client which servers to keep connections to.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Invitation {
-    /// Term of the leader.
+    /// The leader's term.
     pub term: Term,
-    /// Number of sessions, which all return after a failover.
+    /// The number of sessions in the cluster, which tells the client how many others will reconnect after a
+    /// failover.
     pub sessions: u32,
-    /// The leader, and the voters that it reaches. Empty if the clients no longer need spares.
+    /// The leader and the voters that it can reach. Empty if clients no longer need spare connections.
     pub voters: Vec<(ServerId, Address)>,
 }
 
@@ -30,17 +33,19 @@ impl Invitation {
         codec::frame(SPARE_INVITATION, GroupId::DEFAULT, self, &[])
     }
 
-    /// Decodes a frame. `None` if it is another frame. A later version may add a tail.
+    /// Decodes a frame, or returns `None` if it is malformed or has a different type. Any tail that a newer
+    /// version adds is ignored.
     #[must_use]
     pub fn decode(frame: &Bytes) -> Option<Self> {
         decode(SPARE_INVITATION, frame)
     }
 }
 
-/// From a new leader to a client, on its spare: the client can attach its session there.
+/// The frame that a new leader sends on each spare connection, to tell the client to attach its session
+/// there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Announcement {
-    /// Term of the leader.
+    /// The new leader's term.
     pub term: Term,
 }
 
@@ -51,7 +56,8 @@ impl Announcement {
         codec::frame(LEADER_ANNOUNCEMENT, GroupId::DEFAULT, self, &[])
     }
 
-    /// Decodes a frame. `None` if it is another frame. A later version may add a tail.
+    /// Decodes a frame, or returns `None` if it is malformed or has a different type. Any tail that a newer
+    /// version adds is ignored.
     #[must_use]
     pub fn decode(frame: &Bytes) -> Option<Self> {
         decode(LEADER_ANNOUNCEMENT, frame)
@@ -64,14 +70,16 @@ fn decode<T: DeserializeOwned>(kind: u8, frame: &[u8]) -> Option<T> {
     codec::from_bytes(rest.get(..u32::from_le_bytes(*length) as usize)?).ok()
 }
 
-/// Returns the frame by which a client marks its connection as a spare. The server answers with an
-/// [`Announcement`] once it leads, and may close the connection whenever it needs the room.
+/// Returns the frame with which a client marks a connection as a spare.
+///
+/// The server sends an [`Announcement`] on that connection if it becomes the leader. It may close the
+/// connection at any time to free up capacity.
 #[must_use]
 pub fn mark() -> Bytes {
     codec::frame(SPARE, GroupId::DEFAULT, &(), &[])
 }
 
-/// Returns whether a frame is that [`mark`].
+/// Returns `true` if `bytes` is the frame that [`mark`] creates.
 #[must_use]
 pub fn is_mark(bytes: &[u8]) -> bool {
     bytes.first() == Some(&SPARE) && *bytes == mark()

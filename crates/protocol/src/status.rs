@@ -96,7 +96,8 @@ impl Status {
     #[doc(alias = "FILES_CORRUPT")]
     // Other versions match on this text, so never reword it.
     pub const FILES_DAMAGED: &str = "files are corrupt";
-    /// The part of [`Status::notice`] that reports a server with seeds that has kept up until the current election.
+    /// The message in [`Status::notice`] that says that a server with automatic roles is only waiting for the
+    /// next leader to be elected, having kept up with the previous one.
     #[doc(hidden)]
     // Other versions match on this text, so never reword it.
     pub const LEADER_CHANGES: &str = "the leader changes";
@@ -104,8 +105,8 @@ impl Status {
     /// returned.
     // Other versions match on this text, so never reword it.
     pub const RESOURCE_HANGS: &str = "a resource hangs";
-    /// First words of the part of [`Status::notice`] that reports a server that is not ready, because its seeds
-    /// name mostly servers of another cluster.
+    /// The prefix of the message in [`Status::notice`] that says that the server isn't ready because most of
+    /// its seeds belong to another cluster.
     #[doc(hidden)]
     // Other versions match on this text, so never reword it.
     pub const OUTNUMBERED: &str = "most seeds belong to another cluster";
@@ -138,7 +139,8 @@ impl Status {
             && !self.reports(Self::OUTNUMBERED)
     }
 
-    /// Returns whether the server is [ready](Status::is_ready), apart from a brief change of the leader.
+    /// Returns `true` if the server is [ready](Status::is_ready), or would be if it weren't for an election
+    /// in progress. This keeps readiness probes from failing on all servers during a leader change.
     #[doc(hidden)]
     #[must_use]
     pub fn passes_probe(&self) -> bool {
@@ -192,7 +194,10 @@ impl Status {
         self.reports(Self::FILES_DAMAGED)
     }
 
-    /// The notice carries these facts, because earlier programs would refuse a status with a new field.
+    /// Returns `true` if one of the messages in the notice starts with `words`.
+    ///
+    /// These conditions are reported as text because older versions would reject a status with additional
+    /// fields.
     fn reports(&self, words: &str) -> bool {
         self.notice.split("; ").any(|part| part.starts_with(words))
     }

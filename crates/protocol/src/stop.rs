@@ -1,4 +1,4 @@
-//! Commands and replies for a resource that has stopped because its code panicked.
+//! The commands and responses for a resource that was stopped, for example because its code panicked.
 
 use alloc::string::String;
 
@@ -8,41 +8,42 @@ use serde::{Deserialize, Serialize};
 use crate::codec;
 use crate::tags::RESUME;
 
-/// First byte of the reply to any operation of a stopped resource. Lower values belong to
+/// The first byte of the response to any operation on a stopped resource. Lower values are used by
 /// [`OperationStatus`](crate::envelope::OperationStatus).
 const STOPPED: u8 = 5;
 
-/// Encodes the reply to an operation of a stopped resource.
+/// Encodes the response to an operation on a stopped resource.
 #[must_use]
 pub fn stopped_reply(reason: &str) -> Bytes {
     codec::tagged(STOPPED, &reason, &[])
 }
 
-/// Returns the reason from the reply of a stopped resource. `None` if the reply comes from a running one.
+/// Returns the reason why a resource was stopped, or `None` if the response isn't from a stopped resource.
 #[must_use]
 pub fn stop_reason(reply: &Bytes) -> Option<String> {
     let (_, reason) = codec::split_tag(reply).ok().filter(|(tag, _)| *tag == STOPPED)?;
     codec::from_bytes(&reason).ok()
 }
 
-/// Command that resumes a stopped resource. The reply is a [`ResumeReply`].
+/// A command that resumes a stopped resource. The response is a [`ResumeReply`].
 ///
-/// If no resource has stopped at the path, the command is answered as malformed. Servers of earlier versions
-/// answer so, and all replicas must answer alike.
+/// If there is no stopped resource at the path, the command is rejected as malformed. That is how older
+/// servers respond, and all servers must produce the same response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Resume {
-    /// Path of the resource.
+    /// The path of the resource.
     pub path: String,
 }
 
-/// The reply to [`Resume`].
+/// The response to a [`Resume`] command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ResumeReply {
     /// The resource is running again.
     Resumed,
-    /// At least one server does not have later code of the kind than when the resource stopped.
+    /// The resource wasn't resumed, because the cluster hasn't enabled a newer code revision of its type
+    /// since it stopped. Every server must run the newer code first.
     SameCode,
-    /// The resource has stopped again. The reply to its next operation has the reason.
+    /// The resource stopped again. The response to its next operation contains the reason.
     StoppedAgain,
 }
 
@@ -53,7 +54,7 @@ impl Resume {
         codec::tagged(RESUME, self, &[])
     }
 
-    /// Decodes the body of a command. `None` if it is another command.
+    /// Decodes the body of a command, or returns `None` if it is a different command.
     #[must_use]
     pub fn decode(bytes: &Bytes) -> Option<Self> {
         let (_, rest) = codec::split_tag(bytes).ok().filter(|(tag, _)| *tag == RESUME)?;
@@ -61,8 +62,8 @@ impl Resume {
     }
 }
 
-/// Returns the pseudo kind under which servers announce their code revision of a kind. It is sent among the
-/// names of kinds.
+/// Returns the name under which a server announces its code revision of a resource type. Revisions are
+/// announced in the same list as resource types.
 #[must_use]
 pub fn revision_of(kind: &str) -> String {
     [kind, " (revision)"].concat()

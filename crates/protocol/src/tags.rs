@@ -1,5 +1,7 @@
-//! The first byte of each command and query. These numbers are part of the wire format, and are never reused.
-//! The answer to some queries begins with the same byte.
+//! The tags that identify each type of command and query, and that are stored in its first byte.
+//!
+//! These numbers are part of the wire format, and must never be reused. The responses to some queries start
+//! with the same tag as the query.
 
 pub const OPEN: u8 = 1;
 pub const OPERATION: u8 = 2;

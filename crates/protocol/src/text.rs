@@ -1,16 +1,18 @@
-//! Text from outside, as errors, logs and lists show it.
+//! Formatting of untrusted strings for use in errors, logs and lists.
 
 use alloc::collections::VecDeque;
 use alloc::string::String;
 use core::fmt::{self, Display, Write};
 
-/// Characters that [`brief`] keeps of the beginning of a long text.
+/// The number of characters that [`brief`] keeps from the start of a long string.
 const HEAD: usize = 500;
-/// Characters that [`brief`] keeps of its end. Many messages state the reason there.
+/// The number of characters that [`brief`] keeps from the end of a long string, where many messages state
+/// their cause.
 const TAIL: usize = 200;
 
-/// Returns a text for an error or a log: one line without control characters. The middle of a long text is
-/// left out, and is never held in memory.
+/// Formats a value as a single line for an error or log message, escaping any control characters.
+///
+/// If the result would be long, its middle is omitted without ever being buffered.
 ///
 /// ```
 /// use atomix_protocol::text::brief;
@@ -22,7 +24,7 @@ pub fn brief(text: impl Display) -> String {
     shortened(text, HEAD, TAIL)
 }
 
-/// As [`brief`], with these numbers of characters from the beginning and the end.
+/// Like [`brief`], but keeps `head` characters from the start and `tail` characters from the end.
 pub fn shortened(text: impl Display, head: usize, tail: usize) -> String {
     let mut ends = HeadAndTail {
         head: String::new(),
@@ -31,7 +33,7 @@ pub fn shortened(text: impl Display, head: usize, tail: usize) -> String {
         max_tail: tail,
         left_out: 0,
     };
-    // `HeadAndTail` never fails. If `Display` does, the text so far is the best there is.
+    // Writing to `HeadAndTail` never fails. If the `Display` implementation fails, use what it wrote so far.
     let _ = write!(ends, "{text}");
     let HeadAndTail { mut head, tail, left_out, .. } = ends;
     if left_out > 0 {
@@ -41,8 +43,10 @@ pub fn shortened(text: impl Display, head: usize, tail: usize) -> String {
     escape_controls(&head, &[])
 }
 
-/// Escapes control characters (C0, DEL and C1) but those in `kept`: as `\t`, `\n` and `\r`, and others as in
-/// JSON, such as `\u001b`.
+/// Escapes all control characters (C0, DEL and C1) except those in `kept`.
+///
+/// Tabs, newlines and carriage returns become `\t`, `\n` and `\r`. Other characters are escaped as in JSON,
+/// such as `\u001b`.
 ///
 /// ```
 /// assert_eq!(atomix_protocol::text::escape_controls("a\tb\n\x1b", &['\n']), "a\\tb\n\\u001b");
@@ -62,7 +66,8 @@ pub fn escape_controls(text: &str, kept: &[char]) -> String {
     out
 }
 
-/// Returns a text as one word of a shell, for a command that a message proposes.
+/// Quotes a string if necessary so that a shell treats it as one word. Use this when a message suggests a
+/// command to run.
 ///
 /// ```
 /// use atomix_protocol::text::shell_word;
@@ -75,7 +80,7 @@ pub fn shell_word(text: &str) -> String {
     if is_plain { text.into() } else { alloc::format!("'{}'", text.replace('\'', r"'\''")) }
 }
 
-/// Keeps the beginning and the end of what is written.
+/// A writer that keeps only the first and last characters of its input, and counts the rest.
 struct HeadAndTail {
     head: String,
     head_left: usize,

@@ -10,11 +10,12 @@ use crate::codec;
 use crate::envelope::OperationStatus;
 use crate::tags::FIND_TROUBLES;
 
-/// Query for the resources that have stopped, or that have failed items. It needs the right `read` at `/`.
+/// A query for the resources that are stopped or have dead tasks. The caller needs the `read` permission at
+/// `/`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct FindTroubles {
-    /// The last path that the server has looked at. Empty in the first query.
+    /// The last path that the server examined for the previous page, or an empty string for the first page.
     pub after: String,
 }
 
@@ -30,18 +31,18 @@ pub struct Trouble {
     pub dead_tasks: u64,
 }
 
-/// The answer to a [`FindTroubles`].
+/// The response to a [`FindTroubles`] query.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct TroublePage {
-    /// The resources, in the order of their paths.
+    /// The resources that need attention, sorted by path.
     pub troubles: Vec<Trouble>,
-    /// The query for the next page, unless the server has looked at all resources.
+    /// The query for the next page, or `None` if the server has examined all resources.
     pub next: Option<FindTroubles>,
 }
 
 impl FindTroubles {
-    /// Returns the query for the resources after a path.
+    /// Creates a query that continues after `path`.
     #[must_use]
     pub fn after(path: &str) -> Self {
         FindTroubles { after: path.into() }
@@ -53,7 +54,7 @@ impl FindTroubles {
         codec::tagged(FIND_TROUBLES, self, &[])
     }
 
-    /// Decodes the body of a query. `None` if it is another query.
+    /// Decodes the body of a query, or returns `None` if it is a different query.
     #[must_use]
     pub fn decode(bytes: &Bytes) -> Option<Self> {
         let (_, rest) = codec::split_tag(bytes).ok().filter(|(tag, _)| *tag == FIND_TROUBLES)?;
@@ -62,13 +63,15 @@ impl FindTroubles {
 }
 
 impl TroublePage {
-    /// Encodes the answer. Servers of earlier versions answer [`OperationStatus::Malformed`].
+    /// Encodes the response. Servers that are too old to know the query respond with
+    /// [`OperationStatus::Malformed`] instead.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         codec::to_bytes(&(OperationStatus::Ok, self))
     }
 
-    /// Decodes the answer. `None` if it is malformed. Later versions may add fields at the end.
+    /// Decodes the response, or returns `None` if it is malformed. Any fields that a newer version appends
+    /// are ignored.
     #[must_use]
     pub fn decode(answer: &Bytes) -> Option<Self> {
         let ((_, page), _): ((OperationStatus, Self), _) = codec::take_from_bytes(answer).ok()?;

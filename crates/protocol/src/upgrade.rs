@@ -75,7 +75,7 @@ pub struct HoldStatus {
 }
 
 impl UpgradeAction {
-    /// Encodes the frame. Only servers from feature level [`UPGRADES`](crate::handshake::UPGRADES) on
+    /// Encodes the frame. Only servers with feature level [`UPGRADES`](crate::handshake::UPGRADES) or newer
     /// understand it.
     #[doc(hidden)]
     #[must_use]
@@ -83,7 +83,7 @@ impl UpgradeAction {
         codec::frame(UPGRADE_REQUEST, GroupId::DEFAULT, self, &[])
     }
 
-    /// Decodes a frame. `None` if it is another one.
+    /// Decodes a frame, or returns `None` if it is malformed or has a different type.
     #[doc(hidden)]
     #[must_use]
     pub fn decode(frame: &Bytes) -> Option<Self> {
@@ -99,7 +99,7 @@ impl UpgradeStatus {
         codec::frame(UPGRADE_STATUS, GroupId::DEFAULT, self, &[])
     }
 
-    /// Decodes a frame. `None` if it is another one.
+    /// Decodes a frame, or returns `None` if it is malformed or has a different type.
     #[doc(hidden)]
     #[must_use]
     pub fn decode(frame: &Bytes) -> Option<Self> {
