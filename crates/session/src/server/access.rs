@@ -1,4 +1,4 @@
-//! The part of a state machine that knows what clients may do.
+//! The interface through which a state machine tells the server what each client is allowed to do.
 
 use atomix_protocol::access::AccessToken;
 use atomix_protocol::missing_right::MissingRight;

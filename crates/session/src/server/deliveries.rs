@@ -11,60 +11,71 @@ use bytes::Bytes;
 
 use crate::server::table::{Backlog, SessionInfo, StoredEvent, Table};
 
-/// Maximum number of indexes with unacknowledged events on one link. Then the link waits. One is always allowed.
+/// The number of unacknowledged event frames on a connection at which further frames wait, unless a response
+/// depends on them.
 const EVENTS_IN_FLIGHT: u64 = 256;
-/// Maximum bytes of unacknowledged events on one link.
+/// The size of the unacknowledged events on a connection at which further frames wait, in bytes.
 const BYTES_IN_FLIGHT: u64 = 1 << 20;
-/// Large events get room for this many of them instead, up to [`LARGE_BYTES_IN_FLIGHT`]. One at a time, they
-/// would fall behind a writer that has several large values in flight.
+/// For large events, the byte limit grows to allow this many frames, up to [`LARGE_BYTES_IN_FLIGHT`].
+///
+/// If large events were sent one at a time, a watcher would fall behind a writer that has several large
+/// values in flight.
 const LARGE_EVENTS_IN_FLIGHT: u64 = 16;
 const LARGE_BYTES_IN_FLIGHT: u64 = 16 << 20;
-/// Acknowledgements are logged when they exceed this part of a session's bound.
+/// A session's unlogged acknowledgments are written to the log once they cover more than `1 / FOLD_PART` of
+/// its limit on unacknowledged events.
 const FOLD_PART: u64 = 4;
-/// They are also logged when those of all sessions together exceed this many events. Otherwise a thousand
-/// watchers would keep millions of acknowledged events on each server.
+/// Acknowledgments are also logged once those of all sessions together cover more than this many events.
+///
+/// Otherwise, a thousand watchers could keep millions of acknowledged events in memory on every server.
 const FOLD_EVENTS: u64 = 32_768;
-/// Maximum number of sessions in one Acknowledge entry.
+/// The maximum number of sessions in one `Acknowledge` entry.
 const FOLDED: usize = 4_096;
 
 /// Tracks the events that are in flight to clients, and the acknowledgments that aren't in the log yet.
 ///
-/// The events themselves are stored in the [`Table`], whose current state you pass to the methods. Except for
-/// [`Deliveries::fold`], every method takes time that is only logarithmic in the number of sessions.
+/// The events themselves are stored in the [`Table`], whose current state you pass to the methods. The
+/// methods that deal with a single session take time that is only logarithmic in the number of sessions. In
+/// contrast, [`Deliveries::fold`] and the methods that look for missing acknowledgments may visit many
+/// sessions.
 #[derive(Debug)]
 pub struct Deliveries {
-    /// Maximum number of unacknowledged events of a session. A session with more is given up.
+    /// The limit on each session's unacknowledged events. The leader abandons a session that exceeds it.
     max: Backlog,
-    /// The sessions that were in contact in this term.
+    /// The sessions that contacted this leader during the current term.
     sessions: BTreeMap<SessionId, Delivery>,
-    /// Sessions that may have acknowledged events or replies that the log has not trimmed. All sessions with
-    /// such acknowledgements are in it.
+    /// The sessions that have acknowledged events or responses that are still stored in the table. The set
+    /// may also contain sessions that no longer have any.
     untrimmed: BTreeSet<SessionId>,
-    /// Those among them that may have acknowledged enough for a log entry.
+    /// The sessions in `untrimmed` that may have acknowledged enough events to justify a log entry.
     worth_logging: BTreeSet<SessionId>,
-    /// Events of all sessions that were acknowledged outside the log, since the last entry for them.
+    /// The approximate number of events that all sessions have acknowledged since the last `Acknowledge`
+    /// entry.
     unfolded: u64,
-    /// The last session of the last entry. The next entry goes on there, so that each session gets its turn.
+    /// The last session in the previous `Acknowledge` entry, if that entry was full. The next entry continues
+    /// from here, so that no session is starved.
     last_folded: SessionId,
 }
 
-/// Record of one session.
+/// The leader's delivery state for one session.
 #[derive(Debug, Default)]
 struct Delivery {
-    /// Index of the last event acknowledged. The session has had an event at this index.
+    /// The index of the last acknowledged event. Never beyond the session's last event.
     acknowledged: Index,
-    /// Lowest sequence without a reply, as reported by the client. At most one above the last sequence
-    /// applied.
+    /// The lowest sequence number for which the client hasn't received a response. This is at most one more
+    /// than the last applied sequence number.
     lowest_unanswered: Sequence,
     link: Option<LinkCursor>,
 }
 
-/// Events sent on the link of a session.
+/// How far the leader has gotten in sending events on a session's current connection.
 #[derive(Clone, Copy, Debug)]
 struct LinkCursor {
-    /// The last event sent, or the last one that the client had when it attached.
+    /// The index of the last event that was sent, or initially the last event that the client had when it
+    /// attached.
     sent: Index,
-    /// Index applied when the link was attached. Earlier events may have been sent on another link before.
+    /// The applied index when the connection was attached. Events up to this index may already have been sent
+    /// on a previous connection.
     since: Index,
 }
 
@@ -113,8 +124,8 @@ impl Deliveries {
         };
         let acknowledges_more = self.acknowledged(table, session, last_event, None);
         let delivery = self.sessions.entry(session).or_default();
-        // A client can't have an event that was never published. It then gets all events that it has not
-        // acknowledged.
+        // Don't trust a client that claims to have an event that was never published. Send it everything that
+        // it hasn't acknowledged instead.
         let sent = if last_event <= info.event_index { last_event } else { delivery.acknowledged };
         delivery.link = Some(LinkCursor { sent, since: table.applied().0 });
         acknowledges_more
@@ -195,7 +206,7 @@ impl Deliveries {
         };
         let left = outbox.backlog(delivery.acknowledged);
         let unsent = outbox.backlog(link.sent);
-        // Events in flight are those that are sent, and not acknowledged.
+        // The events in flight are those that were sent but not acknowledged.
         let mut in_flight = Backlog {
             events: left.events.saturating_sub(unsent.events),
             bytes: left.bytes.saturating_sub(unsent.bytes),
@@ -223,8 +234,8 @@ impl Deliveries {
     pub fn overflowing(&self, table: &Table, session: SessionId) -> bool {
         let (backlog, max) = match self.sessions.get(&session) {
             Some(delivery) => (table.backlog(session, delivery.acknowledged), self.max),
-            // The client may have sent acknowledgements to an earlier leader that did not log them. So the
-            // bound is half as large again.
+            // The session hasn't contacted this leader yet, and may have sent acknowledgments that the
+            // previous leader never logged. Allow 50% more to account for those.
             None => {
                 let Backlog { events, bytes } = self.max;
                 let max = Backlog { events: events + events / 2, bytes: bytes + bytes / 2 };
@@ -251,7 +262,8 @@ impl Deliveries {
 
     /// Returns the acknowledgments to write to the log in an `Acknowledge` entry.
     ///
-    /// The result covers a limited number of sessions, starting with those that have acknowledged the most.
+    /// The result covers a limited number of sessions. Sessions that have acknowledged enough to justify an
+    /// entry come first, and the others take turns.
     pub fn fold(&mut self, table: &Table) -> Vec<Acknowledged> {
         let mut list = Vec::new();
         let mut done = Vec::new();
@@ -271,8 +283,8 @@ impl Deliveries {
             self.untrimmed.remove(&session);
             self.worth_logging.remove(&session);
         }
-        // A full entry leaves sessions for the next one. But busy sessions can fill every entry, so the count
-        // must fall too.
+        // If the entry is full, some sessions have to wait for the next one, so don't reset the count. Halve
+        // it instead, because busy sessions can fill every entry and the count would otherwise never fall.
         (self.unfolded, self.last_folded) = match list.get(FOLDED - 1) {
             Some(last) => (self.unfolded / 2, last.session),
             None => (0, SessionId(0)),
@@ -304,9 +316,9 @@ impl Deliveries {
 }
 
 impl Delivery {
-    /// Returns whether the table keeps replies that the client already has.
+    /// Returns `true` if the table still stores responses that the client has already received.
     fn has_replies(&self, info: &SessionInfo) -> bool {
-        // The kept replies are those of the latest sequences.
+        // The stored responses are always those of the most recent commands.
         let kept_from = info.last_sequence.next().since(Sequence(info.replies as u64));
         info.replies > 0 && self.lowest_unanswered.0 > kept_from
     }
@@ -331,7 +343,7 @@ impl EventFrame {
             parts: event.content.parts().to_vec(),
         };
         let bodies = match event.content.bodies() {
-            // A single body needs no copy.
+            // Avoid a copy if there is only one body.
             [body] => body.clone(),
             bodies => bodies.concat().into(),
         };
@@ -339,7 +351,7 @@ impl EventFrame {
     }
 }
 
-/// Returns the events in a session's outbox that are acknowledged but not trimmed.
+/// Returns the number and size of a session's events that were acknowledged, but are still in its outbox.
 fn untrimmed(table: &Table, session: SessionId, acknowledged: Index) -> Backlog {
     let Some(outbox) = table.outbox(session) else { return Backlog::default() };
     let all = outbox.backlog(Index::ZERO);
@@ -348,8 +360,8 @@ fn untrimmed(table: &Table, session: SessionId, acknowledged: Index) -> Backlog 
 }
 
 fn is_worth_logging(untrimmed: Backlog, max: Backlog) -> bool {
-    // The room for events that clients may miss does not grow with the bound, and untrimmed events take from
-    // it.
+    // Cap the threshold at the default limits. Acknowledged events count against the capacity for optional
+    // events until they are trimmed, and that capacity doesn't grow with `max`.
     untrimmed.events > max.events.min(limits::OUTBOX_EVENTS) / FOLD_PART
         || untrimmed.bytes > max.bytes.min(limits::OUTBOX_BYTES) / FOLD_PART
 }

@@ -1,4 +1,5 @@
-//! The part of a state machine that makes digests. Servers compare them to find a divergence.
+//! The interface through which a state machine provides the digests that servers compare to detect
+//! divergence.
 
 use atomix_protocol::comparison::Page;
 use atomix_protocol::digest::{Digest, Stop};
@@ -37,15 +38,18 @@ pub trait Traced {
     /// stopped.
     fn is_wrong(&self) -> bool;
 
-    /// Returns whether a resource exists, and has not been stopped at any time since an entry. Otherwise its
-    /// hashes of that entry are no reason to stop it.
+    /// Returns `true` if a resource exists and has been running continuously since the entry at `index`. If
+    /// it hasn't, mismatched digests from that entry don't justify stopping it.
     #[doc(hidden)]
     fn has_run_since(&self, _resource: ResourceId, _index: Index) -> bool {
         true
     }
 
-    /// Returns the work that computes the checksums of some resources of any kind, from `first` on. It has a
-    /// copy of their current states, and can run on any thread. `None` if the servers can't be compared.
+    /// Returns a job that computes one page of checksums, starting at the resource `first`, or `None` if this
+    /// state machine doesn't support checksums.
+    ///
+    /// The job covers resources of all types. It has its own copy of their current states, so it can run on
+    /// any thread.
     #[doc(hidden)]
     fn checksums(&self, _first: ResourceId) -> Option<Box<dyn FnOnce() -> Page + Send>> {
         None

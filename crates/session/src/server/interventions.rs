@@ -1,4 +1,5 @@
-//! What a state machine does to sessions on behalf of an operator, or of a resource.
+//! Interventions, which are the actions that a state machine takes against sessions on behalf of an operator
+//! or a resource.
 
 use std::time::Duration;
 
@@ -50,16 +51,16 @@ pub enum Intervention {
         /// The highest fencing token that was revoked.
         token: Index,
     },
-    /// A command that belongs in the audit log, whatever its result is.
+    /// A command that must be recorded in the audit log, whether or not it succeeded.
     #[doc(hidden)]
     Audited {
-        /// The session of the command.
+        /// The session that sent the command.
         operator: SessionId,
         /// What the command does, such as `delete`.
         act: &'static str,
-        /// What it concerns. It has no secrets and no values.
+        /// What the command applies to, such as a path. This never includes secrets or stored values.
         object: String,
-        /// Its result.
+        /// A description of the command's result.
         result: String,
     },
 }

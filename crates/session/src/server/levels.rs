@@ -1,4 +1,7 @@
-//! Committed levels: the operations of each resource kind that all members with state are known to support (M3).
+//! The committed version, or *level*, of each resource type and feature.
+//!
+//! The leader only raises a level once all members that hold a copy of the state are known to support it
+//! (M3).
 
 use std::sync::Arc;
 
@@ -31,7 +34,8 @@ pub const TRANSACTIONS: &str = Feature::Transactions.name();
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Levels(Arc<Vec<LevelEntry>>);
 
-/// Invariant: the list is in the order of the names, and so in that of their prefixes.
+/// The level of one resource type or feature. The entries are sorted by `kind`, and therefore also by
+/// `prefix`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct LevelEntry {
     prefix: u64,
@@ -39,8 +43,8 @@ struct LevelEntry {
     level: u16,
 }
 
-/// Returns the first bytes of a name as a number. Each request looks for a level, and numbers compare much faster
-/// than text.
+/// Returns the first eight bytes of a name as a number that sorts in the same order as the name. Every
+/// request looks up a level, and numbers are much faster to compare than strings.
 fn prefix(kind: &str) -> u64 {
     let bytes = kind.as_bytes();
     let short = || bytes.iter().rev().fold(0, |prefix, byte| prefix >> 8 | u64::from(*byte) << 56);

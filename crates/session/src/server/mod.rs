@@ -1,7 +1,8 @@
-//! What runs on a server.
+//! The server side of sessions.
 //!
-//! Every replica applies the log to the `table` of sessions, which passes commands on to the `state_machine`.
-//! Only the leader keeps `liveness` and `deliveries`. They are not replicated.
+//! Every voter and standby applies the log to its session `table`, which passes commands on to the
+//! `state_machine`. The leader also tracks when it last heard from each session (`liveness`) and which events
+//! it has sent (`deliveries`). Those two records aren't replicated.
 
 pub(crate) mod access;
 pub mod deliveries;

@@ -1,10 +1,11 @@
-//! The list in which a resource names the sessions that hold it, wait for it or watch it.
+//! The list in which a resource reports the sessions that hold it, wait for it or watch it.
 
 use atomix_protocol::introduction::cut;
 use atomix_protocol::overview::Role;
 use atomix_protocol::{ClusterTime, Index, ResourceId, SessionId};
 
-/// Beginning of the detail of a waiter that gets little or no work, because it keeps failing. `doctor` names it.
+/// The prefix of the detail for a waiter that gets little or no work because it keeps failing.
+/// `atomix doctor` reports such waiters.
 #[doc(hidden)]
 // Other versions match on this text, so never reword it.
 pub const FAILING: &str = "failing: ";
@@ -24,7 +25,7 @@ pub const FAILING: &str = "failing: ";
 /// ```
 #[derive(Debug, Default)]
 pub struct Participants {
-    /// The only session that the reader wants. Only then the list has watchers.
+    /// If set, the list is restricted to this session. Watchers are only included in such a list.
     only: Option<SessionId>,
     entries: Vec<Participation>,
 }

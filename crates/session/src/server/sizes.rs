@@ -1,4 +1,4 @@
-//! How large the state of a state machine is, and which commands make it larger.
+//! The interface through which a state machine reports the size of its state, and which commands increase it.
 
 use std::fmt;
 use std::sync::Arc;
@@ -29,14 +29,16 @@ pub trait Sizes {
     /// Returns how a command could affect the size of the state.
     fn growth(&self, session: SessionId, command: &Bytes) -> Growth;
 
-    /// Returns about the memory that the state takes at a time, as counted or last measured. The call must be
-    /// cheap.
+    /// Returns the approximate amount of memory that the state uses, in bytes, as currently counted or last
+    /// measured.
+    ///
+    /// This method must be cheap.
     #[doc(hidden)]
     fn state_memory(&self, _now: ClusterTime) -> u64 {
         self.state_bytes()
     }
 
-    /// Returns what a command can do to [`Sizes::state_memory`].
+    /// Returns how a command could affect [`Sizes::state_memory`].
     #[doc(hidden)]
     fn memory_growth(&self, session: SessionId, command: &Bytes) -> Growth {
         self.growth(session, command)
@@ -54,14 +56,16 @@ pub trait Sizes {
     /// was restored in the meantime.
     fn end_measuring(&mut self, measured: &[Measured]);
 
-    /// Returns the next queues behind a path, with their gauges at a time. The cost of a call must be bounded.
+    /// Returns the current metrics for the next page of queues, starting after the given path.
+    ///
+    /// Each call must do only a bounded amount of work.
     #[doc(hidden)]
     fn queues(&self, _after: &str, _now: ClusterTime) -> QueuePage {
         QueuePage::default()
     }
 }
 
-/// The numbers of one queue, for metrics.
+/// The metrics of one queue.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct QueueGauges {
@@ -72,12 +76,12 @@ pub struct QueueGauges {
     pub dead: u64,
 }
 
-/// Some queues, in the order of their paths.
+/// One page of queue metrics, sorted by path.
 #[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct QueuePage {
     pub queues: Vec<(Arc<str>, QueueGauges)>,
-    /// The path behind which the next page begins. `None` in the last page.
+    /// The path after which the next page starts, or `None` if this is the last page.
     pub next: Option<Arc<str>>,
 }
 

@@ -1,20 +1,27 @@
-//! What a server may ask while its state machine is busy with a call on another thread.
+//! The information that remains available to a server while its state machine is running a call on another
+//! thread.
 
 use atomix_protocol::Index;
 use bytes::Bytes;
 
 use crate::server::access::Access;
 
-/// Answers for a [`StateMachine`](crate::StateMachine) that is in a call. A server gets a new one whenever the
-/// rules change, and after a restore.
+/// Responds on behalf of a [`StateMachine`](crate::StateMachine) that is busy with a call.
+///
+/// The server requests a new stand-in whenever the ACL rules change, and after it restores a snapshot.
 pub trait StandIn: Send {
-    /// Returns the rules. The server asks only about tokens, and about actions without a session.
+    /// Returns the ACL rules and access tokens. The server only uses them to look up tokens, and to check
+    /// actions that don't involve a session.
     fn access(&self) -> Option<&dyn Access>;
 
-    /// Returns the path of the resource whose code was entered last, and the operation in words. `None` unless
-    /// that happened at the entry `index`, or in a query right after it.
+    /// Returns the path of the resource whose code was called most recently, and a description of the
+    /// operation.
+    ///
+    /// Returns `None` unless that call was made for the log entry at `index`, or for a query right after that
+    /// entry.
     fn last_call(&self, index: Index) -> Option<(String, String)>;
 
-    /// Returns the answer for a query that does not return. Its client must not repeat the query.
+    /// Returns the error response for a query that hung. The response must keep the client from retrying the
+    /// query.
     fn failed_answer(&self, reason: &str) -> Bytes;
 }

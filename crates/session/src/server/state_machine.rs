@@ -1,4 +1,5 @@
-//! The interface of a replicated state machine. Commands, replies and queries are bytes.
+//! The interface of a replicated state machine. At this layer, commands, queries and responses are opaque
+//! bytes.
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -26,17 +27,21 @@ use crate::server::stand_in::StandIn;
 use crate::server::tally::Tally;
 use crate::server::timers::{TimerId, Timers};
 
-/// Bytes that an event counts for beside its body, when the room for optional events is measured.
+/// The overhead that is counted for each event in addition to its body, in bytes.
 const EVENT_CHARGE: u64 = 32;
 
-/// Bytes of a session's events in one entry from which [`Context::empty_oversized_events`] leaves events out.
-/// The rest of the frame is for the empty ones. All replicas must decide alike, so the value never changes.
+/// The size of one session's events in a log entry above which [`Context::empty_oversized_events`] replaces
+/// events with empty ones.
+///
+/// The rest of the frame is reserved for those empty events. Every server must make the same decision, so
+/// this value must never change.
 const FULL_FRAME: u64 = limits::EVENT_BYTES as u64 - (64 << 10);
 
-/// Bytes of a frame that [`Context::exceeds_a_frame`] keeps free. The value never changes either.
+/// The number of bytes in a frame that [`Context::exceeds_a_frame`] keeps in reserve. Every server must make
+/// the same decision, so this value must never change.
 const FRAME_RESERVE: u64 = 1 << 10;
 
-/// The receivers of an event.
+/// The recipients of an event.
 type Receivers = Vec<(SessionId, InstanceId)>;
 
 /// A deterministic state machine that the cluster replicates.
@@ -184,27 +189,35 @@ pub trait StateMachine: Send {
         None
     }
 
-    /// Returns the resource that a command or a query concerns, so that operators can find the busiest ones.
+    /// Returns the path of the resource that a command or query is for, so that operators can find the
+    /// busiest resources.
     #[doc(hidden)]
     fn path_of(&self, _session: SessionId, _request: &Bytes) -> Option<String> {
         None
     }
 
-    /// Returns the time of the last request in a *delegated* session. Such a session has no client, and never
-    /// expires by itself: see [`StateMachine::take_ended_session`].
+    /// Returns the time of a delegated session's last request, or `None` if the session isn't delegated.
+    ///
+    /// A *delegated* session is one that the cluster keeps for a gateway's caller (L31). It has no connected
+    /// client, and the leader never expires it. Instead, the state machine ends it through
+    /// [`StateMachine::take_ended_session`].
     #[doc(hidden)]
     fn last_delegated_request(&self, _session: SessionId) -> Option<ClusterTime> {
         None
     }
 
-    /// Returns a delegated session that this entry is to end. The table may decline, because one entry ends at
-    /// most one session whose clean-up goes on. A later entry must then name the session again.
+    /// Returns a delegated session that should end in the current log entry, if there is one.
+    ///
+    /// The table may leave the session open, because each entry can start only one unfinished cleanup, and a
+    /// command can't end its own session. In that case, this method must return the session again for a later
+    /// entry.
     #[doc(hidden)]
     fn take_ended_session(&mut self) -> Option<(SessionId, EndReason)> {
         None
     }
 
-    /// Learns of the first entry of a leader, before the timers of that entry fire.
+    /// Notifies the state machine of a new leader's first log entry. This is called before any timers fire
+    /// for that entry.
     #[doc(hidden)]
     fn leader_changed(&mut self, _cx: &mut Context<'_>) {}
 
@@ -234,22 +247,28 @@ pub trait StateMachine: Send {
         None
     }
 
-    /// Returns what answers for this state machine during a long call. Without one, new connections wait for
-    /// the end of the call, if there are rules.
+    /// Returns a stand-in that responds for this state machine during a long call.
+    ///
+    /// If there is no stand-in and the cluster has ACL rules, new connections have to wait until the call
+    /// returns.
     #[doc(hidden)]
     fn stand_in(&self) -> Option<Box<dyn StandIn>> {
         None
     }
 
-    /// Returns a name and a number for commands that may take long, and about equally long. A leader learns the
-    /// cost of each such operation.
+    /// Returns a name and a number that classify a potentially slow command, or `None` for any other command.
+    ///
+    /// Commands in the same class should take about equally long, because the leader learns the cost of each
+    /// class.
     #[doc(hidden)]
     fn timed_operation(&self, _session: SessionId, _command: &Bytes) -> Option<(&'static str, u16)> {
         None
     }
 
-    /// Learns how long the last entry has taken, which must not affect the replicated state. Returns large
-    /// values that the entry has removed. Another thread frees them.
+    /// Tells the state machine how long the last log entry took to apply. This must not affect the replicated
+    /// state.
+    ///
+    /// Returns any large values that the entry removed, so that another thread can drop them.
     #[doc(hidden)]
     fn after_entry(&mut self, _took: Duration) -> Option<Box<dyn Send>> {
         None
@@ -320,7 +339,7 @@ pub struct Context<'a> {
     levels: &'a Levels,
     timers: &'a mut Timers,
     published: &'a mut Published,
-    /// Number of the events that earlier calls have published in this entry.
+    /// The number of events that earlier calls published during this log entry.
     earlier_events: usize,
     outboxes: Option<&'a dyn Outboxes>,
     interventions: Option<&'a mut Vec<Intervention>>,
@@ -350,15 +369,17 @@ pub struct Backlog {
     pub bytes: u64,
 }
 
-/// The events that clients have not acknowledged, according to the log. All replicas agree on them.
+/// A read-only view of the open sessions and their unacknowledged events. The view only depends on the log,
+/// so it is the same on every server.
 pub(crate) trait Outboxes: fmt::Debug + Send + Sync + RefUnwindSafe {
-    /// Returns the unacknowledged events of a session, and zero if it is not open.
+    /// Returns the number and size of a session's unacknowledged events, which are zero if the session isn't
+    /// open.
     fn backlog(&self, session: SessionId) -> Backlog;
 
-    /// Returns the timeout of a session, if it is open.
+    /// Returns the timeout of a session, or `None` if the session isn't open.
     fn timeout(&self, session: SessionId) -> Option<Duration>;
 
-    /// Returns the client of a session, if it is open.
+    /// Returns information about a session's client, or `None` if the session isn't open.
     fn client(&self, session: SessionId) -> Option<ClientInfo>;
 }
 
@@ -390,7 +411,7 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// Sets [`Context::is_closing`].
+    /// Sets the value that [`Context::is_closing`] returns.
     pub(crate) fn closing(self, is_closing: bool) -> Self {
         Context { is_closing, ..self }
     }
@@ -403,12 +424,12 @@ impl<'a> Context<'a> {
         self.is_closing
     }
 
-    /// Adds the outboxes. Without them, every session has room for events.
+    /// Gives the context access to the sessions' outboxes. Without them, every outbox is assumed to be empty.
     pub(crate) fn with_outboxes(self, outboxes: &'a dyn Outboxes) -> Self {
         Context { outboxes: Some(outboxes), ..self }
     }
 
-    /// Adds the list of interventions. Without it, they have no effect.
+    /// Sets the list that collects interventions. Without such a list, interventions are ignored.
     pub(crate) fn with_interventions(self, interventions: &'a mut Vec<Intervention>) -> Self {
         Context { interventions: Some(interventions), ..self }
     }
@@ -461,7 +482,7 @@ impl<'a> Context<'a> {
         }
         *self.timers = savepoint.timers;
         self.published.events.truncate(savepoint.events);
-        // The tally has counted events that are gone now.
+        // Reset the tally, because it may include events that were just removed.
         self.tally = Tally::default();
         self.published.atomic = savepoint.atomic;
         self.published.holds_reply = savepoint.holds_reply;
@@ -483,7 +504,7 @@ impl<'a> Context<'a> {
         for (place, event) in std::mem::take(events).into_iter().enumerate() {
             let bytes = charge(&event);
             let may_be_missed = place >= savepoint.events;
-            // The instances of a session share one body.
+            // Decide once for each session, because all of its instances share one copy of the body.
             let mut has_room = BTreeMap::new();
             let (told, left_out): (Vec<_>, Vec<_>) = event.to.into_iter().partition(|(session, _)| {
                 *has_room.entry(*session).or_insert_with(|| {
@@ -540,8 +561,8 @@ impl<'a> Context<'a> {
     /// Returns the enabled version of a resource type, which is the highest operation number that may be
     /// applied. Returns zero if the type isn't enabled.
     ///
-    /// The state machine must reject operations with a higher number. If the binary doesn't support an
-    /// operation that is enabled, the server must stop.
+    /// The state machine must reject operations with a higher number. If a command uses an operation that is
+    /// enabled but that the binary doesn't support, the server must stop.
     #[must_use]
     pub fn level(&self, kind: &str) -> u16 {
         self.levels.of(kind)
@@ -561,7 +582,8 @@ impl<'a> Context<'a> {
         self.published.events.push(Publication { to, body });
     }
 
-    /// Takes the events of this call away from some sessions. Returns the receivers that they had.
+    /// Removes the sessions that match `is_diverted` from the recipients of the events that the current call
+    /// published. Returns the removed recipients.
     #[doc(hidden)]
     pub fn divert_events(&mut self, is_diverted: impl Fn(SessionId) -> bool) -> Vec<(SessionId, InstanceId)> {
         let mut diverted = Vec::new();
@@ -597,11 +619,13 @@ impl<'a> Context<'a> {
         left_out
     }
 
-    /// Returns the receivers of an optional event whose session has room for it, and the others.
+    /// Splits the recipients of an optional event into those whose sessions have capacity for it and those
+    /// whose sessions don't.
     fn split_by_room(&mut self, event: &Publication) -> (Receivers, Receivers) {
         let events = &self.published.events;
         let over_limit = self.tally.sessions_above(limits::ROOM_ENTRY_BYTES, events, event);
-        // Outboxes don't change within an entry, and a transaction has the same receivers again and again.
+        // Outboxes don't change during an entry, so skip the check if an earlier event passed it for the same
+        // recipients. A transaction often publishes many events to the same recipients.
         if over_limit.is_empty() && self.tally.with_room.is_some_and(|earlier| events[earlier].to == event.to)
         {
             return (event.to.clone(), Vec::new());
@@ -614,12 +638,12 @@ impl<'a> Context<'a> {
         })
     }
 
-    /// Decides as servers without the level [`EVENT_ROOM`] do.
+    /// Like `split_by_room`, but uses the limits that apply until the [`EVENT_ROOM`] feature is enabled.
     fn split_by_legacy_room(&self, event: &Publication) -> (Receivers, Receivers) {
         let charge = |body: &Bytes| body.len() as u64 + EVENT_CHARGE;
         let published = &self.published.events;
         let mut in_entry = BTreeMap::new();
-        // The count per session is needed only if the entry has published this much in total.
+        // Only count the bytes for each session if the entry's events exceed the limit in total.
         if published.iter().map(|event| charge(&event.body)).sum::<u64>() > limits::OPTIONAL_ENTRY_BYTES {
             for event in published {
                 for (to, _) in &event.to {
@@ -703,8 +727,8 @@ impl QueryContext<'_> {
     /// Returns the enabled version of a resource type, which is the highest operation number that may be
     /// used. This applies to queries as well as commands.
     ///
-    /// The state machine must reject operations with a higher number. If the binary doesn't support an
-    /// operation that is enabled, the server must stop.
+    /// The state machine must reject operations with a higher number, and queries that the binary doesn't
+    /// support.
     #[must_use]
     pub fn level(&self, kind: &str) -> u16 {
         self.levels.of(kind)

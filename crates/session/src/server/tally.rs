@@ -1,4 +1,6 @@
-//! Counts the bytes of the events of one entry. All replicas must count alike, so the charges never change.
+//! Keeps running totals of the sizes of the events that one log entry publishes.
+//!
+//! Every server must reach the same totals, so the way in which events are counted must never change.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,26 +8,30 @@ use atomix_protocol::SessionId;
 
 use crate::server::state_machine::Publication;
 
-/// Bytes that a body counts for beside its own, and that each receiver counts for. They cover what the frame
-/// of a session needs.
+/// The overhead that is counted for each body and for each recipient, in bytes. This covers the space that
+/// they need in a frame's header.
 const CHARGE: u64 = 16;
 
-/// Sums over the events of an entry. The list of events may only grow, and each event is counted once.
+/// Running totals over the events of one log entry.
+///
+/// Each event is only counted once, so the tally must be reset if the list of events changes other than by
+/// appending.
 #[derive(Debug, Default)]
 pub(crate) struct Tally {
-    /// Number of events in `bodies` and `charges`.
+    /// The number of events that are included in `bodies` and `charges`.
     counted: usize,
     bodies: u64,
     charges: u64,
-    /// Number of events in `by_session`. Only large entries need it.
+    /// The number of events that are included in `by_session`, which is only computed for entries with a lot
+    /// of event data.
     counted_by_session: usize,
     by_session: BTreeMap<SessionId, u64>,
-    /// Position of an event whose receivers all have room in their outboxes.
+    /// The position of an earlier event whose recipients all had capacity in their outboxes.
     pub(crate) with_room: Option<usize>,
 }
 
 impl Tally {
-    /// Returns the bytes of the bodies.
+    /// Returns the total size of the event bodies in bytes, after counting any new events.
     pub(crate) fn bodies(&mut self, events: &[Publication]) -> u64 {
         for event in &events[self.counted..] {
             self.bodies += event.body.len() as u64;
@@ -35,18 +41,18 @@ impl Tally {
         self.bodies
     }
 
-    /// Returns the receivers of `next` that would have more than `max` bytes of events with it.
+    /// Returns the recipients of `next` whose events would exceed `max` bytes if `next` were published.
     pub(crate) fn sessions_above(
         &mut self,
         max: u64,
         events: &[Publication],
         next: &Publication,
     ) -> BTreeSet<SessionId> {
-        // `bodies` also brings `charges` up to date.
+        // Calling `bodies` also updates `charges`.
         let bodies = self.bodies(events);
         let total = bodies + self.charges + next.body.len() as u64 + charges(next);
         if total <= max {
-            // Even a session that gets all events has room.
+            // Even a session that received every event would be within the limit.
             return BTreeSet::new();
         }
         self.count_by_session(events);
@@ -55,7 +61,7 @@ impl Tally {
         shares(next).into_iter().filter(is_above).map(|(session, _)| session).collect()
     }
 
-    /// Returns whether a session has more than `max` bytes of events.
+    /// Returns `true` if any session's events exceed `max` bytes.
     pub(crate) fn is_any_above(&mut self, max: u64, events: &[Publication]) -> bool {
         if self.bodies(events) + self.charges <= max {
             return false;
@@ -72,7 +78,7 @@ impl Tally {
     }
 }
 
-/// Returns the maximum that an event counts for in one session, beside its body.
+/// Returns an upper bound on the overhead that an event adds for any one session, excluding its body.
 fn charges(event: &Publication) -> u64 {
     let max = match event.to.is_sorted_by_key(|(session, _)| session) {
         true => event.to.chunk_by(|a, b| a.0 == b.0).map(<[_]>::len).max().unwrap_or(0),
@@ -81,8 +87,8 @@ fn charges(event: &Publication) -> u64 {
     CHARGE * (1 + max as u64)
 }
 
-/// Returns the bytes that an event takes in the frame of each session. The instances of a session share the
-/// body.
+/// Returns the number of bytes that an event takes up in each recipient session's frame. The body is only
+/// counted once per session, because the session's instances share it.
 fn shares(event: &Publication) -> BTreeMap<SessionId, u64> {
     let mut shares = BTreeMap::new();
     for (session, _) in &event.to {

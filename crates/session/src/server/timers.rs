@@ -1,4 +1,4 @@
-//! Timers of the state machine, which run on cluster time.
+//! The state machine's timers, which run on cluster time.
 
 use atomix_protocol::ClusterTime;
 use imbl::ordmap::DiffItem;
@@ -20,10 +20,10 @@ pub struct TimerId(pub u64);
 #[serde(try_from = "Image", into = "Image")]
 // Implements T2 of protocol/time.md.
 pub struct Timers {
-    /// Id of the next timer, greater than all earlier ones.
+    /// The ID of the next timer, which is greater than all earlier IDs.
     next: u64,
-    /// Pending timers in the order in which they fire: by deadline, then by creation. Always the same timers
-    /// as in `deadlines`.
+    /// The pending timers in the order in which they fire: by deadline, and then by creation. This always
+    /// contains the same timers as `deadlines`.
     pending: OrdSet<(ClusterTime, TimerId)>,
     deadlines: OrdMap<TimerId, ClusterTime>,
 }
@@ -65,7 +65,8 @@ impl Timers {
         Some(id)
     }
 
-    /// Returns the deadlines that were set since `earlier`, with `true`, and those that were cancelled.
+    /// Returns the deadline of each timer that changed since `earlier`, along with `true` if the timer was
+    /// set or `false` if it was canceled.
     pub(crate) fn changes_since(&self, earlier: &Timers) -> Vec<(bool, ClusterTime)> {
         let changes = earlier.deadlines.diff(&self.deadlines);
         let deadline = |change| match change {
@@ -83,7 +84,7 @@ impl Timers {
     }
 }
 
-/// Timers in a snapshot.
+/// The form in which timers are stored in a snapshot.
 #[derive(Serialize, Deserialize)]
 struct Image {
     next: u64,

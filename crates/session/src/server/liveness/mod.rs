@@ -11,12 +11,14 @@ use atomix_protocol::{Index, LocalTime, Round, SessionId};
 
 use self::storm::Storm;
 
-/// Maximum number of contacts of one session that wait for different rounds. Further ones are merged into the latest,
-/// which delays their confirmation.
+/// The maximum number of unconfirmed keep-alives to track for each session. Any more are merged into the
+/// latest one, which delays its confirmation.
 const CONTACTS_WAITING: usize = 8;
-/// Time by which a new leader postpones the timeouts, as a multiple of the time of its backlog. The backlog of a
-/// crowd has gaps, in which the clients do their half of the work, or pass another server. So the timeouts stand
-/// still while the leader has a backlog for half of the time.
+/// The factor by which backlog time is multiplied to get the postponement of session timeouts.
+///
+/// When many clients reconnect, the leader's backlog has gaps while the clients do their half of the
+/// handshake or try other servers. With a factor of 2, the timeouts are fully paused if the leader has a
+/// backlog half of the time.
 const BACKLOG_WEIGHT: u32 = 2;
 
 /// Decides when the leader should propose that a session expires, and which keep-alives it can confirm.
@@ -39,23 +41,27 @@ pub struct Liveness {
     heartbeat: Duration,
     /// `None` while this server is not the leader.
     clock: Option<StallFreeClock>,
-    /// The contacts of each session, which only the leader keeps (S8).
+    /// The contact record of each open session. Only the leader has this information (S8).
     sessions: BTreeMap<SessionId, SessionContacts>,
-    /// When to check each session again. Sessions whose expiry was proposed are not in it. An entry is never
-    /// later than the session's deadline. It moves when it is reached, not with every contact.
+    /// When to next check each session for expiry, excluding sessions whose expiry was already proposed.
+    ///
+    /// A check is never later than the session's deadline. Contacts don't update this set. Instead, a check
+    /// is rescheduled if it comes due and the deadline has moved.
     checks: BTreeSet<(LocalTime, SessionId)>,
-    /// Sessions whose earliest unconfirmed keep-alive waits only for a round, by [`SessionContacts::round`].
+    /// The sessions whose oldest unconfirmed keep-alive is only waiting for a quorum round, sorted by
+    /// [`SessionContacts::round`].
     unconfirmed: BTreeSet<(Round, SessionId)>,
-    /// Whether a session of an earlier leader has had a contact with this one.
+    /// Whether any session from before the election has contacted this leader yet.
     has_returns: bool,
-    /// The time to which such returns have postponed the start of all timeouts, on the clock without stalls.
+    /// The earliest time from which session timeouts are counted, on the stall-free clock. This starts at the
+    /// election, and moves forward as sessions reconnect to a leader that has a backlog.
     extended_at: LocalTime,
-    /// Time for which the leader has had a backlog since the last return.
+    /// How long the leader has had a backlog since the last session reconnected after the election.
     backlog: Duration,
     storm: Storm,
 }
 
-/// The leader's clock without the time in which its process stalled.
+/// The leader's clock, excluding the time during which its process was stalled.
 #[derive(Clone, Copy, Debug)]
 struct StallFreeClock {
     last: LocalTime,
@@ -65,14 +71,14 @@ struct StallFreeClock {
 #[derive(Debug)]
 struct SessionContacts {
     timeout: Duration,
-    /// Time of the last contact, on the clock without stalls.
+    /// The time of the last contact that counted, on the stall-free clock.
     last_contact: LocalTime,
-    /// The session's entry in `checks`. `None` after its expiry was proposed.
+    /// The time of the session's entry in `checks`, or `None` once its expiry has been proposed.
     check: Option<LocalTime>,
-    /// Unconfirmed keep-alives in ascending order.
+    /// The unconfirmed keep-alives, oldest first.
     contacts: VecDeque<KeepAlive>,
     withheld: Option<Withholding>,
-    /// Whether the session is older than the election, and has had no contact since.
+    /// Whether the session was opened before the election and hasn't contacted this leader yet.
     is_awaited: bool,
 }
 
@@ -80,29 +86,35 @@ struct SessionContacts {
 #[derive(Clone, Copy, Debug)]
 struct KeepAlive {
     number: u64,
-    /// The last round begun when it arrived.
+    /// The latest quorum round that had started when the keep-alive arrived. Only a later round can confirm
+    /// it.
     round: Round,
-    /// The client must acknowledge its urgent events through this index first. Later events don't delay the
-    /// confirmation, so a steady stream of them can't starve it.
+    /// The index up to which the client must acknowledge its urgent events before this keep-alive is
+    /// confirmed. Later events don't delay the confirmation, so a steady stream of them can't starve it.
     events: Index,
 }
 
-/// State of a session whose contacts don't count, because it leaves events unacknowledged or was given up.
+/// The state of a session whose contacts don't extend its lifetime.
+///
+/// This is the case if the session was abandoned, or if it hasn't acknowledged an *urgent* event, which is
+/// one that requires an immediate acknowledgment (E6).
 #[derive(Clone, Copy, Debug)]
 struct Withholding {
-    /// Since when, on the clock without stalls.
+    /// When the session's contacts stopped counting, on the stall-free clock.
     since: LocalTime,
-    /// Whether the client has been in contact since then.
+    /// Whether the leader has heard from the client since its contacts stopped counting.
     seen: bool,
-    /// The first and the last index at which it may have an unacknowledged urgent event. `None` if no
-    /// acknowledgement helps.
+    /// The first and last index at which the session may have an unacknowledged urgent event. `None` if the
+    /// session was abandoned, in which case acknowledgments can't save it.
     events: Option<(Index, Index)>,
 }
 
 impl SessionContacts {
-    /// Returns when the session has been silent for its timeout. If the client is in contact but its contacts
-    /// don't count, it gets a full timeout from the moment at which they stopped counting. A client that may
-    /// still wait for its connection gets one from `extended_at`, unless its session is lost anyway.
+    /// Returns the time at which the session should expire.
+    ///
+    /// If the client is still in contact but its contacts don't count, it gets a full timeout from when they
+    /// stopped counting. Otherwise, the client may be waiting to reconnect, so `extended_at` and `storm` can
+    /// postpone the start of its timeout. They never postpone it for an abandoned session.
     fn deadline(&self, extended_at: LocalTime, storm: &Storm) -> LocalTime {
         let silent_since = match self.withheld {
             Some(withheld) if withheld.seen => withheld.since.max(self.last_contact),
@@ -112,10 +124,12 @@ impl SessionContacts {
         silent_since + self.timeout
     }
 
-    /// Returns the round in which the earliest keep-alive arrived, unless that waits for an acknowledgement.
+    /// Returns the round in which the oldest unconfirmed keep-alive arrived, or `None` if there is no such
+    /// keep-alive or it is still waiting for an acknowledgment.
     ///
-    /// Such a keep-alive is never later than `last_contact`: either it has counted itself, or the
-    /// acknowledgement that it waited for has. So the session outlasts what its confirmation promises (L2).
+    /// A keep-alive that is ready to be confirmed is never later than `last_contact`, because either the
+    /// keep-alive itself or the acknowledgment that it waited for counted as a contact. The session therefore
+    /// lives at least as long as the confirmation promises (L2).
     fn round(&self) -> Option<Round> {
         let first_owed = self.withheld.and_then(|withheld| withheld.events).map(|(first, _)| first);
         let first = self.contacts.front()?;
@@ -135,7 +149,7 @@ impl SessionContacts {
 
 impl StallFreeClock {
     fn read(&mut self, now: LocalTime, heartbeat: Duration) -> LocalTime {
-        // The leader reads the clock with every heartbeat, so any longer pause was a stall.
+        // The leader reads the clock at every heartbeat, so any longer gap means that the process stalled.
         self.stalled += now.since(self.last).saturating_sub(heartbeat);
         self.last = self.last.max(now);
         LocalTime::ZERO + self.last.since(LocalTime::ZERO).saturating_sub(self.stalled)
@@ -191,7 +205,8 @@ impl Liveness {
             check: Some(check),
             contacts: VecDeque::new(),
             withheld: None,
-            // Openings of earlier leaders may be applied after the election, but before any contact counts.
+            // Sessions that a previous leader opened may be applied after the election. That always happens
+            // before the first contact, so until then, treat every session as an existing one.
             is_awaited: !self.has_returns,
         };
         self.sessions.insert(session, record);
@@ -223,8 +238,8 @@ impl Liveness {
         let mut has_returned = false;
         self.update(session, |record| {
             has_returned = std::mem::take(&mut record.is_awaited);
-            // Once an expiry has been proposed, the session may end in spite of new contacts. So none of them
-            // is confirmed.
+            // Once its expiry has been proposed, the session may end despite new contacts, so they must not
+            // be confirmed.
             if record.check.is_none() {
                 return;
             }
@@ -259,10 +274,11 @@ impl Liveness {
         self.storm.backlogged(time);
     }
 
-    /// Notes that a session is about to get a new connection. In a reconnect storm, that postpones all timeouts.
+    /// Records that a session is about to get a new connection. During a reconnect storm, this postpones all
+    /// session timeouts.
     #[doc(hidden)]
     pub fn reconnected(&mut self, now: LocalTime, session: SessionId) {
-        // The first return after an election counts as a contact.
+        // Skip a session's first reconnect after an election, because `contact` accounts for that one.
         if self.sessions.get(&session).is_some_and(|record| !record.is_awaited)
             && let Some(now) = self.read_clock(now)
         {
@@ -342,7 +358,7 @@ impl Liveness {
         confirmed
     }
 
-    /// Changes the record of a session, and keeps its entry in `unconfirmed` up to date.
+    /// Applies `change` to a session's record, and updates the session's entry in `unconfirmed` to match.
     fn update(&mut self, session: SessionId, change: impl FnOnce(&mut SessionContacts)) {
         let Some(record) = self.sessions.get_mut(&session) else {
             return;
@@ -375,7 +391,7 @@ impl Liveness {
             };
             let deadline = record.deadline(self.extended_at, &self.storm);
             if deadline > now {
-                // The deadline has moved since this check was set.
+                // The deadline moved after this check was scheduled, so check again later.
                 record.check = Some(deadline);
                 self.checks.insert((deadline, session));
             } else {
@@ -390,7 +406,7 @@ impl Liveness {
     #[must_use]
     pub fn next_deadline(&self) -> Option<LocalTime> {
         let (check, _) = self.checks.first()?;
-        // Checks are on the clock without stalls, and the caller's clock includes them.
+        // Convert from the stall-free clock to the caller's clock, which includes stalls.
         Some(*check + self.clock?.stalled)
     }
 

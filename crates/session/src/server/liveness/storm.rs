@@ -1,7 +1,8 @@
-//! Reconnect storms without an election: a crowd has lost its connections, and its handshakes overload the leader.
+//! Postpones session timeouts during a reconnect storm that wasn't caused by an election (S7).
 //!
-//! That happens when a proxy restarts, or when thousands of clients write at once and give up waiting. The storm then
-//! postpones the timeouts as the return after an election does (S7).
+//! In a *storm*, so many clients reconnect at once that their handshakes overload the leader. This happens
+//! when a proxy restarts, or when thousands of clients write at once and give up waiting for responses. The
+//! leader then postpones timeouts in much the same way as it does after an election.
 
 use std::time::Duration;
 
@@ -9,24 +10,29 @@ use atomix_protocol::LocalTime;
 
 use super::BACKLOG_WEIGHT;
 
-/// Maximum postponement for one reconnect. A leader that is busy with writes also has a backlog, and a few clients
-/// with bad networks must not keep dead sessions alive there.
+/// The maximum postponement that a single reconnect can add.
+///
+/// A leader that is busy with writes also has a backlog, and a few clients with unreliable networks must not
+/// keep dead sessions alive in that case.
 const MAX_PER_RECONNECT: Duration = Duration::from_millis(30);
-/// A shorter postponement has no effect, so a crowd that returns quickly delays no expiry.
+/// The total postponement below which a storm has no effect, so that clients that reconnect quickly don't
+/// delay any expiry.
 const MIN_POSTPONEMENT: Duration = Duration::from_millis(1_500);
-/// Maximum postponement of one session by all storms, so that even endless ones let dead sessions expire.
+/// The maximum time by which all storms together can postpone one session's expiry. This ensures that dead
+/// sessions expire even if the storms never end.
 const MAX_POSTPONEMENT: Duration = Duration::from_secs(60);
-/// A storm is over once it has lasted this much longer than its postponement.
+/// A storm is over once its duration exceeds its total postponement by this much.
 const MAX_LAG: Duration = Duration::from_secs(2);
 
-/// The current run of reconnects.
+/// The current series of reconnects, and how much it has postponed session timeouts.
 #[derive(Debug, Default)]
 pub(super) struct Storm {
     begin: LocalTime,
     postponed: Duration,
-    /// Time for which the leader has had a backlog since the last reconnect.
+    /// How long the leader has had a backlog since the last reconnect.
     backlog: Duration,
-    /// Time up to which this storm or an earlier one explains the silence of clients.
+    /// The time up to which the current or an earlier storm could explain why a client hasn't been heard
+    /// from.
     excused_until: LocalTime,
 }
 
@@ -46,7 +52,8 @@ impl Storm {
         }
     }
 
-    /// Returns the time from which the timeout of a silent session counts.
+    /// Returns the time from which to count the timeout of a session that was last heard from at
+    /// `silent_since`.
     pub(super) fn postpone(&self, silent_since: LocalTime) -> LocalTime {
         self.excused_until.clamp(silent_since, silent_since + MAX_POSTPONEMENT)
     }

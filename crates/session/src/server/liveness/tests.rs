@@ -1,4 +1,4 @@
-//! Tests of the leader's record of contacts.
+//! Tests of how the leader tracks contact with sessions, confirms keep-alives and decides on expiry.
 
 use super::*;
 

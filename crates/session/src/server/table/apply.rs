@@ -1,4 +1,4 @@
-//! Applies log entries to the table and the state machine.
+//! Applies log entries to the session table and the state machine.
 
 use atomix_protocol::client::{EndReason, ReplyOutcome};
 use atomix_protocol::session::{CommandHeader, Open, SessionEntry};
@@ -28,7 +28,7 @@ impl Table {
         effects
     }
 
-    /// As [`Table::apply`], but adds the effects to a list that the caller uses again.
+    /// Like [`Table::apply`], but appends the effects to a vector that the caller can reuse.
     #[doc(hidden)]
     pub fn apply_into(&mut self, entry: &Entry, machine: &mut dyn StateMachine, effects: &mut Vec<Effect>) {
         assert_eq!(
@@ -57,7 +57,8 @@ impl Table {
         }
         self.end_delegated(None, machine, effects);
         self.expel(effects);
-        // Timers and clean-ups may have published events that no command has taken along.
+        // Deliver any remaining events from timers and cleanups. If the entry ran a command, they were
+        // already delivered along with that command's events.
         self.fill_outboxes(false, effects);
     }
 
@@ -68,8 +69,10 @@ impl Table {
         &self.interventions
     }
 
-    /// Gives up the sessions that this entry expels. They must not end here: their clients may count on them
-    /// until their timeouts have passed without a confirmed contact (L19).
+    /// Abandons the sessions that the current entry expelled.
+    ///
+    /// The sessions must not end yet, because their clients may keep relying on them until a full timeout
+    /// passes without a confirmed keep-alive (L19).
     fn expel(&mut self, effects: &mut Vec<Effect>) {
         for session in self.interventions.iter().filter_map(Intervention::expelled) {
             self.state.give_up(session, effects);
@@ -92,9 +95,10 @@ impl Table {
                 let ended = self.end(close.session, EndReason::Closed, machine);
                 effects.push(ended.unwrap_or(unknown(close.session)));
             }
-            // The decision belongs to another term, so the entry has no effect.
+            // Ignore an expiry that the leader decided on in a different term.
             SessionEntry::Expire(expire) if expire.decided_in != term => {}
-            // The session was delegated after the decision.
+            // The session was delegated after the leader decided to expire it, so the decision no longer
+            // applies.
             SessionEntry::Expire(expire) if machine.last_delegated_request(expire.session).is_some() => {}
             SessionEntry::Expire(expire) => {
                 if let Some(ended) = self.end(expire.session, EndReason::Expired, machine) {
@@ -119,14 +123,14 @@ impl Table {
         }
     }
 
-    /// Fires only timers that were pending before. Otherwise timers that set further due ones could stop the
-    /// log for ever.
+    /// Fires the timers that are due, but not any that they set in turn. Otherwise, timers that keep setting
+    /// new, already due timers could block the log forever.
     fn fire_timers(&mut self, machine: &mut dyn StateMachine) {
         if self.state.timers.next_deadline().is_none_or(|deadline| deadline > self.state.time) {
             return;
         }
         for timer in self.state.timers.due(self.state.time) {
-            // An earlier timer may have cancelled this one.
+            // Skip this timer if an earlier one canceled it.
             if self.state.timers.cancel(timer) {
                 machine.timer_fired(&mut self.context(None, Sequence::ZERO), timer);
             }
@@ -141,8 +145,8 @@ impl Table {
         }
     }
 
-    /// Opens a session. A retry of the same attempt finds the session open. Another attempt of the same
-    /// client replaces its session (S1, S10).
+    /// Opens a session, or returns the existing one if this is a retry of the same attempt. A different
+    /// attempt with the same client ID replaces that client's session (S1, S10).
     fn apply_open(&mut self, open: Open, machine: &mut dyn StateMachine, effects: &mut Vec<Effect>) {
         let client = open.client;
         let attempt = open.attempt;
@@ -153,7 +157,7 @@ impl Table {
                 effects.push(Effect::Opened { session, client, attempt, timeout, new: false });
                 return;
             }
-            // A late copy of the previous attempt must not end the session that has replaced it.
+            // A late duplicate of the previous attempt must not end the session that replaced it.
             if record.predecessor == Some(attempt) {
                 effects.push(Effect::OpenRefused { client, attempt });
                 return;
@@ -174,8 +178,8 @@ impl Table {
         self.state.sessions.insert(session, record);
     }
 
-    /// Applies a command if it is the next in its session. A skip has no body: it consumes its sequence and
-    /// has no other effect (S3).
+    /// Applies a command if it has its session's next sequence number (S3). A `body` of `None` is a skip,
+    /// which uses up the sequence number without calling the state machine.
     fn apply_command(
         &mut self,
         header: &CommandHeader,
@@ -188,7 +192,8 @@ impl Table {
             effects.push(unknown(session));
             return;
         };
-        // The commands that a client has sent together acknowledge the same.
+        // Commands that a client sends together carry the same acknowledgment, so skip it if it was already
+        // applied.
         let record = if record.has_acknowledged(header.acknowledged_event, header.lowest_unanswered) {
             record
         } else {
@@ -207,8 +212,8 @@ impl Table {
             }
             SequenceOrder::Next => {}
         }
-        // Timers and clean-ups of this entry may have requested confirmations too. They have no reply, so
-        // their requests are dropped.
+        // This entry's timers and cleanups may have asked for confirmed delivery. They have no response that
+        // could wait for it, so discard those requests.
         self.published.atomic = false;
         self.published.holds_reply = false;
         let (outcome, reply) = match body {
@@ -218,9 +223,10 @@ impl Table {
             }
             None => (ReplyOutcome::Skipped, Bytes::new()),
         };
-        // A session gets the events of an entry together, so those of the clean-up must not follow later.
+        // A session must receive all events of an entry together, so end any delegated session now, before
+        // the outboxes are filled. Its cleanup may publish events too.
         self.end_delegated(Some(session), machine, effects);
-        // The events come before the reply, because the reply names the session's last event.
+        // Store the events before the response, because the response refers to the session's last event.
         let atomic = self.published.atomic;
         let holds_reply = self.published.holds_reply;
         let has_receivers = self.fill_outboxes(atomic, effects);
@@ -245,7 +251,10 @@ impl Table {
         Effect::Reply { session, header, body, kept: false, atomic }
     }
 
-    /// Ends the delegated session that the state machine names, unless it has sent the current command.
+    /// Ends the delegated session that the state machine wants to end, if any.
+    ///
+    /// The session stays open for now if it sent the current command. The same applies if this entry already
+    /// started an unfinished cleanup, because `cleaning` holds only one session per index.
     fn end_delegated(
         &mut self,
         sender: Option<SessionId>,
@@ -260,7 +269,8 @@ impl Table {
         }
     }
 
-    /// Ends a session at once, and runs the first step of its clean-up (S9).
+    /// Ends a session immediately, and runs the first step of its cleanup (S9). Returns `None` if the session
+    /// isn't open.
     fn end(
         &mut self,
         session: SessionId,
@@ -283,7 +293,7 @@ impl Table {
     }
 }
 
-/// Returns the effect for a session that is not open. The table does not keep the reason why a session ended.
+/// Returns the effect for a session that isn't open. The table doesn't remember why a session ended.
 fn unknown(session: SessionId) -> Effect {
     Effect::Ended { session, reason: EndReason::Unknown, new: false }
 }

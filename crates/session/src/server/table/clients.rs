@@ -1,7 +1,8 @@
-//! What the table keeps for operators: the client of each session, and the times of entries. No decision
-//! depends on it.
+//! The information that the session table keeps for operators: a description of each session's client, and
+//! the times of log entries. No decision depends on this information (S16).
 //!
-//! Replicas keep both from the level [`CLIENTS`] on. Until then, the state is that of earlier versions.
+//! Servers only keep it once the [`CLIENTS`] feature is enabled, so that their state matches that of older
+//! versions until then.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -15,7 +16,8 @@ use super::timeline::Timeline;
 use super::{State, Table};
 use crate::server::levels::CLIENTS;
 
-/// The part `clients` of a snapshot: the differences of the timeline, and the descriptions by session.
+/// The `clients` part of a snapshot, which consists of the delta-encoded timeline and the client
+/// descriptions, sorted by session.
 type Image = (Vec<(u64, u64)>, Vec<Description>);
 
 /// The client of a session that has ended.
@@ -26,7 +28,7 @@ pub(super) struct FormerClient {
     pub(super) description: Option<Arc<Description>>,
 }
 
-/// Returns what the table knows of the client of a session.
+/// Combines a session's authenticated name and optional description into a `ClientInfo`.
 pub(super) fn client_info(
     session: SessionId,
     principal: &str,
@@ -87,11 +89,13 @@ impl Table {
 
 impl State {
     fn keeps_clients(&self) -> bool {
-        // The timeline begins one entry after the level. It costs less than the search for the level.
+        // Check the timeline first, because that is cheaper than looking up the feature. The timeline is
+        // nonempty from the first entry after the feature was enabled.
         !self.timeline.is_empty() || self.levels.of(CLIENTS) > 0
     }
 
-    /// Notes the time of an entry, and applies it if it is a description (S16).
+    /// Records the time of a log entry and, if the entry is a client description, stores that description
+    /// (S16).
     pub(super) fn note_for_operators(&mut self, entry: &Entry) {
         if !self.keeps_clients() {
             return;
@@ -105,7 +109,8 @@ impl State {
         }
     }
 
-    /// Encodes the part `clients`. Empty before the level, so that earlier servers can read the snapshot.
+    /// Encodes the `clients` part of a snapshot. The part is empty until the feature is enabled, so that
+    /// older servers can read the snapshot.
     pub(super) fn clients_part(&self) -> Bytes {
         if self.timeline.is_empty() {
             return Bytes::new();
@@ -114,7 +119,8 @@ impl State {
         codec::to_bytes(&(self.timeline.differences(), Vec::from_iter(descriptions)))
     }
 
-    /// Restores the part `clients`, after the sessions. `None` if it is malformed.
+    /// Restores the `clients` part of a snapshot, or returns `None` if it is malformed. The sessions must be
+    /// restored first.
     pub(super) fn read_clients(&mut self, part: &Bytes) -> Option<()> {
         let (differences, descriptions): Image = codec::from_bytes(part).ok()?;
         if differences.is_empty() || !descriptions.is_sorted_by(|a, b| a.session < b.session) {

@@ -1,4 +1,4 @@
-//! Puts published events into the outboxes, and removes acknowledged ones.
+//! Adds published events to the sessions' outboxes, and removes them once they are acknowledged.
 
 use std::mem;
 use std::time::Duration;
@@ -68,8 +68,11 @@ impl Table {
         withheld.map(|(session, _)| *session)
     }
 
-    /// Puts the events of this entry into the outboxes. Each session gets them as one event, in order of
-    /// publishing, with each distinct body once. Returns whether any session got one (E1).
+    /// Moves the events that the current entry published into their recipients' outboxes (E1). Returns `true`
+    /// if any session received events.
+    ///
+    /// Each session's events are stored as one item, in the order in which they were published, with a single
+    /// copy of each distinct body.
     pub(super) fn fill_outboxes(&mut self, atomic: bool, effects: &mut Vec<Effect>) -> bool {
         if self.published.events.is_empty() {
             (self.published.atomic, self.published.holds_reply) = (false, false);
@@ -85,7 +88,8 @@ impl Table {
                 continue;
             };
             if content.size() > largest {
-                // No frame can carry these events, and a client must never miss one silently.
+                // These events don't fit in a frame. A client must never miss an event without noticing, so
+                // abandon the session.
                 self.state.give_up(session, effects);
                 continue;
             }
@@ -111,7 +115,7 @@ impl Table {
         }
     }
 
-    /// Gives up a session whose outbox is full, if the leader of this term has decided so.
+    /// Abandons the session in an `Overflow` entry, unless the leader made that decision in a different term.
     pub(super) fn apply_overflow(&mut self, term: Term, overflow: Overflow, effects: &mut Vec<Effect>) {
         if overflow.decided_in == term && self.state.takes_events(overflow.session) {
             self.state.give_up(overflow.session, effects);
@@ -139,7 +143,8 @@ impl State {
         self.sessions.get(&session).is_some_and(|record| !record.given_up)
     }
 
-    /// Drops the replies and events that a client has acknowledged. Returns whether there were any (E2).
+    /// Discards the responses and events that a client acknowledged (E2). Returns `true` if anything was
+    /// discarded.
     pub(super) fn acknowledge(
         &mut self,
         session: SessionId,
@@ -155,7 +160,7 @@ impl State {
         replies || events
     }
 
-    /// Drops the events of a session. It gets no more.
+    /// Abandons a session, which discards its events and keeps it from receiving new ones.
     pub(super) fn give_up(&mut self, session: SessionId, effects: &mut Vec<Effect>) {
         let Some(record) = self.sessions.get_mut(&session) else {
             return;
@@ -166,7 +171,7 @@ impl State {
         effects.push(Effect::GivenUp { session });
     }
 
-    /// Stops waiting for a session's acknowledgements of these indexes.
+    /// Stops waiting for a session to acknowledge the events at the given indexes.
     pub(super) fn stop_awaiting(&mut self, session: SessionId, atomic: &[Index]) {
         for index in atomic {
             self.awaited.remove(&(*index, session));

@@ -1,7 +1,8 @@
-//! Sorts the events of one entry by their sessions.
+//! Groups the events of one log entry by the sessions that receive them.
 //!
-//! A transaction can have thousands of events for hundreds of watchers. So consecutive events with the same
-//! receivers form a *run*, and sessions with the same runs share the bodies.
+//! A transaction can publish thousands of events to hundreds of watchers. To keep that cheap, consecutive
+//! events with the same recipients are handled together as a *run*, and sessions that receive the same runs
+//! share one list of bodies.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -12,27 +13,29 @@ use bytes::Bytes;
 use super::stored_event::{Content, Draft};
 use crate::server::state_machine::Publication;
 
-/// The events of one entry.
+/// The events of one log entry, organized by recipient.
 pub(super) struct FanOut {
-    /// The distinct bodies. They are copies, because the originals may keep whole commands in memory.
+    /// The distinct event bodies. They are copied, because the originals may be slices that would keep whole
+    /// commands in memory.
     bodies: Vec<Bytes>,
-    /// The position in `bodies` of each event.
+    /// For each event, the position of its body in `bodies`.
     numbers: Vec<u32>,
-    /// By session, and then in order of publishing.
+    /// The runs of all recipients, sorted by session and then in the order in which they were published.
     parts: Vec<Part>,
 }
 
-/// One run for one receiver.
+/// One run of events for one recipient.
 struct Part {
     session: SessionId,
     instance: InstanceId,
-    /// Positions in `numbers`.
+    /// The events in the run, as a range of positions in `FanOut::numbers`.
     run: Range<usize>,
 }
 
 impl FanOut {
     pub(super) fn new(mut events: Vec<Publication>, takes_events: impl Fn(SessionId) -> bool) -> Self {
-        // Snapshots contain the numbers, and a body without a receiver has none.
+        // Drop events that nobody will receive before numbering the bodies. Snapshots contain the numbers, so
+        // the numbering must not change.
         events.retain(|event| event.to.iter().any(|(session, _)| takes_events(*session)));
         let mut fan_out = FanOut { bodies: Vec::new(), numbers: Vec::new(), parts: Vec::new() };
         let FanOut { bodies, numbers, parts } = &mut fan_out;
@@ -52,7 +55,8 @@ impl FanOut {
         fan_out
     }
 
-    /// Returns the events of each session. They stop growing once their size is above `largest`.
+    /// Returns the events for each session. Once a session's events exceed `largest` bytes, the rest are
+    /// omitted, so the caller must check the size.
     pub(super) fn by_session(&self, largest: u64) -> impl Iterator<Item = (SessionId, Content)> {
         let mut previous: Option<(&[Part], Content)> = None;
         self.parts.chunk_by(|a, b| a.session == b.session).map(move |parts| {

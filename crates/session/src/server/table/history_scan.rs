@@ -1,5 +1,8 @@
-//! Picks the leaderships out of a snapshot while its chunks arrive. A storage lets a server read a snapshot only
-//! after it has replaced the log, which is too late to compare the two (R9).
+//! Extracts the list of leaderships from a snapshot while its chunks are still arriving.
+//!
+//! A follower must compare the snapshot's history with its own before it installs the snapshot (R9). It can't
+//! read the snapshot back from storage for this, because that only becomes possible after the snapshot has
+//! replaced the log.
 
 use atomix_protocol::client::Leadership;
 use atomix_protocol::{Index, codec};
@@ -8,27 +11,27 @@ use super::leaderships::MAX_KEPT;
 use super::parts::Parts;
 use super::snapshot::{LEADERSHIPS, SESSIONS};
 
-/// Maximum bytes of an encoded `u64`.
+/// The maximum size of a `u64` in postcard's encoding, in bytes.
 const NUMBER_BYTES: usize = 10;
-/// Maximum bytes of the part `leaderships`, and of the next part's header.
+/// The maximum size of the `leaderships` part, including its own header and that of the next part.
 const MAX_BYTES: usize = 2 * header_bytes(LEADERSHIPS.0) + (2 * MAX_KEPT + 1) * NUMBER_BYTES;
 
 const fn header_bytes(name: &str) -> usize {
     size_of::<u8>() + name.len() + size_of::<u16>() + size_of::<u64>()
 }
 
-/// The bytes of a snapshot that tell from which history it comes.
+/// Collects the bytes of an incoming snapshot that identify the history that it belongs to.
 #[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct HistoryScan {
-    /// Header of the part `sessions`, which ends with the length of that part.
+    /// The header of the `sessions` part, which ends with the length of that part.
     header: Vec<u8>,
-    /// The first bytes after that part.
+    /// The bytes that follow the `sessions` part, up to `MAX_BYTES`.
     following: Vec<u8>,
 }
 
 impl HistoryScan {
-    /// Takes the next chunk. Offset zero begins another snapshot.
+    /// Processes the next chunk of a snapshot. An `offset` of zero starts over with a new snapshot.
     pub fn feed(&mut self, offset: u64, chunk: &[u8]) {
         if offset == 0 {
             *self = HistoryScan::default();
@@ -41,7 +44,8 @@ impl HistoryScan {
         self.following.extend(chunk.iter().skip(skipped).take(MAX_BYTES - self.following.len()));
     }
 
-    /// Returns the leadership that has appended the entry at `index`, if the snapshot's list reaches back so far.
+    /// Returns the leadership under which the entry at `index` was appended, or `None` if the snapshot's list
+    /// doesn't go back that far.
     #[must_use]
     pub fn leadership_at(&self, index: Index) -> Option<Leadership> {
         let part = Parts::new(&mut &self.following[..]).ok()?.take_optional(LEADERSHIPS).ok()??;

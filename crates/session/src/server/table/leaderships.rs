@@ -1,19 +1,20 @@
-//! The latest leaderships in the log. A server finds by them whether a client has seen another history than
-//! its own.
+//! The most recent leaderships in the log, which let a server detect that a client has seen a different
+//! history (S12).
 
 use atomix_protocol::client::{Leadership, Seen};
 use atomix_protocol::{Entry, EntryKind, Index};
 use imbl::OrdMap;
 
-/// Maximum number of leaderships kept. A client that is further behind counts as one of another history.
+/// The maximum number of leaderships to keep. A client whose latest leadership is older than these is treated
+/// as having seen a different history.
 pub(super) const MAX_KEPT: usize = 1_024;
 
-/// Random numbers of the latest no-ops, by index.
+/// The random number in each recent no-op entry, keyed by the entry's index.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Leaderships(OrdMap<Index, u64>);
 
 impl Leaderships {
-    /// Notes a leadership if the entry is a no-op that begins one.
+    /// Records a new leadership if `entry` is a no-op that contains a leader's random number.
     pub(super) fn note(&mut self, entry: &Entry) {
         if let (EntryKind::NoOp, Ok(nonce)) = (entry.kind, <[u8; 8]>::try_from(&entry.payload[..])) {
             self.insert(Leadership { since: entry.id.index, nonce: u64::from_le_bytes(nonce) });
@@ -33,11 +34,11 @@ impl Leaderships {
         self.0.get_max().map(|(since, nonce)| Leadership { since: *since, nonce: *nonce })
     }
 
-    /// Returns whether this history contains everything that a client has seen. The result is meaningful only
-    /// after `seen.index` has been applied (S12).
+    /// Returns `true` if this history contains everything that a client has seen. The result is only
+    /// meaningful once `seen.index` has been applied (S12).
     ///
-    /// All entries of one leadership come from the same log. So two histories that share a leadership are
-    /// equal until the next leadership in either of them.
+    /// All entries of one leadership come from the same leader's log. Two histories that share a leadership
+    /// are therefore identical until the next leadership starts in either of them.
     pub(super) fn contain(&self, seen: &Seen) -> bool {
         let after = match seen.leadership {
             Some(leadership) if self.0.get(&leadership.since) == Some(&leadership.nonce) => {
@@ -46,7 +47,8 @@ impl Leaderships {
             Some(_) => return false,
             None => Index::ZERO,
         };
-        // If another leadership began here within what the client has seen, the histories have parted there.
+        // If this log has a later leadership at or before the client's index, the client would have been told
+        // about it. The histories must then have diverged at that point.
         let next_leadership = self.0.get_next(&after);
         next_leadership.is_none_or(|(since, _)| *since > seen.index)
     }
@@ -55,7 +57,7 @@ impl Leaderships {
         self.0.iter().map(|(since, nonce)| Leadership { since: *since, nonce: *nonce })
     }
 
-    /// Restores the list from a snapshot. `None` if it is inconsistent.
+    /// Restores the list from a snapshot, or returns `None` if the list is inconsistent.
     pub(super) fn read(list: Vec<Leadership>, applied: Index) -> Option<Self> {
         let ascend = list.is_sorted_by(|a, b| a.since < b.since) && list.len() <= MAX_KEPT;
         let reached = list.last().is_none_or(|last| last.since <= applied);

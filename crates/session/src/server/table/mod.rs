@@ -51,40 +51,42 @@ pub struct Limits {
 pub struct Table {
     limits: Limits,
     state: State,
-    /// Events that the state machine has published and that are not in the outboxes yet. Empty between
-    /// entries.
+    /// The events that the state machine published during the current entry, until they are moved to the
+    /// outboxes. Empty between entries.
     published: Published,
-    /// What the last entry has done on behalf of operators.
+    /// The interventions that the last applied entry made.
     interventions: Vec<Intervention>,
 }
 
-/// The replicated state. It consists of persistent maps, so a snapshot is a clone.
+/// The replicated part of the table. It is built from persistent data structures, so taking a snapshot only
+/// requires a cheap clone.
 #[derive(Clone, Debug, Default)]
 struct State {
-    /// Index of the last entry applied.
+    /// The index of the last applied entry.
     index: Index,
-    /// Cluster time, which never decreases.
+    /// The cluster time of the last applied entry, which never decreases.
     time: ClusterTime,
-    /// Open sessions.
+    /// The open sessions.
     sessions: OrdMap<SessionId, record::Record>,
-    /// The open sessions by client. A client has at most one.
+    /// The open session of each client ID. A client has at most one.
     by_client: OrdMap<ClientId, SessionId>,
-    /// Number of open sessions of each principal. Derived from `sessions`.
+    /// The number of open sessions for each client name. Derived from `sessions`.
     by_principal: OrdMap<String, usize>,
-    /// Ended sessions whose clean-up is not complete, by the index that ended them. None of them is open.
+    /// The ended sessions whose cleanup is unfinished, keyed by the index of the entry that ended them.
     cleaning: OrdMap<Index, SessionId>,
-    /// Committed levels of the resource kinds, which never decrease.
+    /// The enabled versions of the resource types and features, which never decrease.
     levels: Levels,
-    /// The latest leaderships. Empty until all members with state support them.
+    /// The most recent leaderships. Empty until the `(leaderships)` feature is enabled.
     leaderships: leaderships::Leaderships,
-    /// When entries were made. Empty until all members with state support it.
+    /// The approximate times of past log entries. Empty until the `(clients)` feature is enabled.
     timeline: timeline::Timeline,
-    /// The client of the session that has ended last, for the server's log. Not replicated.
+    /// The client of the session that ended most recently, for use in log messages. This isn't included in
+    /// snapshots.
     former_client: Option<clients::FormerClient>,
-    /// Timers of the state machine.
+    /// The state machine's timers.
     timers: Timers,
-    /// Sessions with unacknowledged events of a command that waits for acknowledgements, by the index of
-    /// these events. Derived from the outboxes.
+    /// The events that require an immediate acknowledgment and haven't received one in the log, as pairs of
+    /// log index and session. Derived from the outboxes.
     awaited: OrdSet<(Index, SessionId)>,
 }
 
@@ -119,8 +121,10 @@ pub enum Effect {
         /// Whether a response or a query is waiting for the events to be acknowledged.
         atomic: bool,
     },
-    /// A session was abandoned because it had too many unacknowledged events. Its events are discarded, and
-    /// it will expire.
+    /// A session was abandoned. Its events are discarded, and it will expire.
+    ///
+    /// This happens when a session is expelled, doesn't keep up with its events, or is sent events that are
+    /// too large for a frame.
     GivenUp {
         /// The ID of the session.
         session: SessionId,
@@ -350,7 +354,8 @@ impl State {
         *self.by_principal.entry(principal.into()).or_default() += 1;
     }
 
-    /// Removes a session and everything kept for it.
+    /// Removes a session along with its stored responses and events. Returns `None` if the session isn't
+    /// open.
     fn remove(&mut self, session: SessionId) -> Option<()> {
         let mut record = self.sessions.remove(&session)?;
         self.by_client.remove(&record.client);

@@ -1,4 +1,4 @@
-//! The events of one session that the log has not trimmed yet.
+//! A session's *outbox*, which stores its events until a log entry acknowledges them (E1, E2).
 
 use std::ops::Bound;
 use std::sync::{Arc, OnceLock};
@@ -9,48 +9,51 @@ use imbl::{OrdMap, OrdSet};
 use super::Backlog;
 use super::stored_event::{Content, StoredEvent};
 
-/// Maximum number of events in a chunk. After a snapshot, a change of the outbox copies at most this many.
+/// The maximum number of events in a chunk. Changing an outbox that a snapshot shares only copies the
+/// affected chunks, so this limits the cost.
 const CHUNK_EVENTS: usize = 32;
-/// Events for which an empty outbox keeps room.
+/// The capacity that an empty outbox keeps allocated, in events.
 const SPARE_EVENTS: usize = 4;
 
-/// Events in ascending order. A snapshot shares them.
+/// Consecutive events in ascending order. A chunk is shared with snapshots, and is copied on write.
 type Chunk = Arc<Vec<StoredEvent>>;
 
-/// The events of one session. Clones are cheap, and outboxes share their bodies.
+/// The stored events of one session. Clones are cheap, and different outboxes share their event bodies.
 ///
-/// Each event names the index of the one before, and the first names `trimmed`.
+/// Each event records the index of the previous one. For the first stored event, that index is `trimmed`.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Outbox {
-    /// Index of the latest event. It is the last one in `newest`, or equal to `trimmed` if there are none.
+    /// The index of the latest event. This is the last event in `newest`, or `trimmed` if the outbox is
+    /// empty.
     last: Index,
-    /// Total of all events through `last`, counted since this replica started. Only differences of totals are
-    /// meaningful.
+    /// The running total of all events up to and including `last`. The starting point differs between
+    /// servers, so only differences between totals are meaningful.
     total: Backlog,
-    /// Index of the last event that was removed.
+    /// The index of the last event that was removed.
     trimmed: Index,
-    /// Total of all events through `trimmed`.
+    /// The running total of all events up to and including `trimmed`.
     trimmed_total: Backlog,
-    /// The events before those in `newest`, by the last index of each chunk. Invariant: no chunk is empty.
+    /// The chunks before `newest`, keyed by the index of each chunk's last event. None of these chunks is
+    /// empty.
     older: OrdMap<Index, Chunk>,
-    /// The latest events. Invariant: empty only if the outbox is.
+    /// The chunk with the latest events, which is only empty if the whole outbox is.
     newest: Chunk,
-    /// Indexes of the events that the client must acknowledge at once.
+    /// The indexes of the stored events that the client must acknowledge immediately.
     atomic: OrdSet<Index>,
 }
 
 impl Outbox {
-    /// Creates an outbox whose events through `trimmed` were removed.
+    /// Creates an empty outbox whose last removed event was at `trimmed`.
     pub(super) fn after(trimmed: Index) -> Self {
         Outbox { last: trimmed, trimmed, ..Outbox::default() }
     }
 
-    /// Returns the index of the latest event; zero if there was none.
+    /// Returns the index of the latest event, or zero if the session has never had one.
     pub(crate) fn last(&self) -> Index {
         self.last
     }
 
-    /// Returns the index of the last event that was trimmed; zero if there was none.
+    /// Returns the index of the last event that was removed, or zero if none was.
     pub(super) fn trimmed(&self) -> Index {
         self.trimmed
     }
@@ -74,7 +77,7 @@ impl Outbox {
         self.behind(Index::ZERO)
     }
 
-    /// Returns the events after an index.
+    /// Returns the stored events whose index is greater than `after`.
     pub(crate) fn behind(&self, after: Index) -> impl Iterator<Item = &StoredEvent> {
         let range = (Bound::Excluded(after), Bound::Unbounded);
         let older = self.has_older_behind(after).then(|| self.older.range(range));
@@ -87,13 +90,16 @@ impl Outbox {
         Backlog { events: self.total.events - before.events, bytes: self.total.bytes - before.bytes }
     }
 
-    /// Returns the first event after an index that the client must acknowledge at once.
+    /// Returns the index of the first event after `after` that the client must acknowledge immediately.
     pub(super) fn first_atomic(&self, after: Index) -> Option<Index> {
         self.atomic.get_next(&after.next()).copied()
     }
 
-    /// Drops events through `acknowledged`. An index after the latest event is impossible and ignored.
-    /// Returns whether anything was dropped, and the indexes of urgent events among it.
+    /// Removes the events up to and including `acknowledged`. An index beyond the latest event is invalid and
+    /// is ignored.
+    ///
+    /// Returns whether any events were removed, and the indexes of those that required an immediate
+    /// acknowledgment.
     pub(super) fn trim(&mut self, acknowledged: Index) -> (bool, Vec<Index>) {
         if acknowledged > self.last || acknowledged <= self.trimmed {
             return (false, Vec::new());
@@ -139,9 +145,10 @@ impl Outbox {
     }
 }
 
-/// Returns how many events of a chunk are at or before an index.
+/// Returns the number of events in a chunk that are at or before `index`.
 fn count_through(chunk: &[StoredEvent], index: Index) -> usize {
-    // Most callers want the latest event alone. A search would read memory that is not in the cache.
+    // Most callers only want the latest event, so check for that first. A binary search would cause cache
+    // misses.
     match chunk.last() {
         Some(last) if last.index <= index => chunk.len(),
         Some(last) if last.previous <= index => chunk.len() - 1,
@@ -156,7 +163,7 @@ fn drop_through(chunk: &mut Chunk, index: Index) {
     }
     let events = Arc::make_mut(chunk);
     events.drain(..count);
-    // An idle session must not keep the memory of a burst.
+    // Release the memory from a burst of events, so that idle sessions stay small.
     if events.is_empty() {
         events.shrink_to(SPARE_EVENTS);
     }

@@ -15,7 +15,8 @@ pub(super) fn begin_part(out: &mut dyn Write, (name, version): (&str, u16), leng
     out.write_all(&length.to_le_bytes())
 }
 
-/// Writes a part unless it is empty, so that servers that do not know the part can read the rest.
+/// Writes a part unless it is empty. Omitting an empty part keeps the snapshot readable for servers that
+/// don't know that part.
 pub(super) fn write_optional_part(out: &mut dyn Write, part: (&str, u16), bytes: &[u8]) -> io::Result<()> {
     if bytes.is_empty() {
         return Ok(());
@@ -35,7 +36,8 @@ pub(super) fn check_trailer(trailer: [u8; 8], length: u64) -> Result<(), Restore
     Ok(())
 }
 
-/// A snapshot that is read through the header of its next part.
+/// A reader for the parts of a snapshot. It reads the header of each part in advance, so that the caller can
+/// check which part comes next.
 pub(super) struct Parts<'a> {
     input: &'a mut dyn Read,
     name: Vec<u8>,
@@ -53,7 +55,7 @@ impl<'a> Parts<'a> {
         self.name == name.as_bytes() && self.version == version
     }
 
-    /// Returns the length of the next part, which must be this one.
+    /// Returns the length of the next part, or an error if that part doesn't have the given name and version.
     pub(super) fn length_of(&self, (name, version): (&str, u16)) -> Result<u64, RestoreError> {
         if self.name != name.as_bytes() {
             return Err(RestoreError(format!("part `{name}` is missing")));
@@ -64,7 +66,8 @@ impl<'a> Parts<'a> {
         Ok(self.length)
     }
 
-    /// Takes the next part, which must be this one, and must not be the last.
+    /// Reads the next part, which must have the given name and version. This can't be used for the last part,
+    /// because it also reads the following header.
     pub(super) fn take(&mut self, part: (&str, u16)) -> Result<Bytes, RestoreError> {
         let bytes = self.read_bytes(self.length_of(part)?)?;
         self.read_header().map(|()| bytes.into())
@@ -82,7 +85,7 @@ impl<'a> Parts<'a> {
         Ok(())
     }
 
-    /// The length is not trusted, so the buffer grows only with the bytes that are there.
+    /// Reads `length` bytes. The length isn't trusted, so the buffer only grows as data actually arrives.
     fn read_bytes(&mut self, length: u64) -> Result<Vec<u8>, RestoreError> {
         let mut bytes = Vec::new();
         let read = Read::take(&mut *self.input, length).read_to_end(&mut bytes);
@@ -95,13 +98,15 @@ fn read_number<const N: usize>(input: &mut dyn Read) -> Result<[u8; N], RestoreE
     input.read_exact(&mut number).map(|()| number).map_err(|_| truncated())
 }
 
-/// The state machine's part. It reports its end only after the trailer, with which the storage has verified the
-/// whole snapshot.
+/// A reader for the state machine's part, which comes last in a snapshot.
+///
+/// The reader only reports the end of the part after it has read the trailer. By then, the storage has
+/// verified the whole snapshot.
 pub(super) struct LastPart<'a> {
     /// The rest of the snapshot.
     input: Take<&'a mut dyn Read>,
     length: u64,
-    /// Set once the trailer was read.
+    /// The result of checking the trailer, once it has been read.
     end: Option<Result<(), RestoreError>>,
 }
 
@@ -111,7 +116,7 @@ impl<'a> LastPart<'a> {
         Ok(LastPart { input, length, end: None })
     }
 
-    /// Reads what the state machine has left.
+    /// Skips any bytes that the state machine didn't read, and checks the trailer.
     pub(super) fn finish(mut self) -> Result<(), RestoreError> {
         _ = io::copy(&mut self, &mut io::sink());
         self.end.unwrap_or_else(|| Err(truncated()))

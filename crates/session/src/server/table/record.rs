@@ -14,74 +14,82 @@ use serde::{Deserialize, Serialize};
 
 use super::outbox::Outbox;
 
-/// An open session (S4).
+/// The replicated state of an open session (S4).
 ///
-/// Snapshots contain these fields in this order. The outbox and the replies follow them in a form of their
-/// own.
+/// The order of the fields is part of the snapshot format. The outbox and the stored responses are encoded
+/// separately, after these fields.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Record {
-    /// The client that opened it.
+    /// The ID of the client that opened the session.
     pub(super) client: ClientId,
-    /// Random number of the attempt that opened it.
+    /// The random number that identifies the attempt that opened the session.
     pub(super) attempt: u64,
-    /// Attempt that opened the client's previous session. A late copy of it must not open a session again.
+    /// The attempt number of the session that this one replaced, if any. A late duplicate of that attempt
+    /// must not open another session.
     pub(super) predecessor: Option<u64>,
-    /// Secret of the session.
+    /// The session's secret key.
     pub(super) key: SessionKey,
-    /// Name under which the client was authenticated.
+    /// The name that the client authenticated as. For an anonymous client, this is either empty or `@`
+    /// followed by the client's host.
     pub(super) principal: String,
-    /// What operators see of the client beside its name. Snapshots have it in a part of its own.
+    /// The description of the client for operators. Snapshots store this in the separate `clients` part.
     #[serde(skip)]
     pub(super) description: Option<Arc<Description>>,
-    /// Session timeout as committed (τ).
+    /// The committed session timeout.
     pub(super) timeout_ms: u64,
-    /// The last sequence consumed, which never decreases.
+    /// The last sequence number that a command or skip used up. This never decreases.
     pub(super) last_sequence: Sequence,
-    /// The client has all replies below this sequence. At most one above `last_sequence`; never decreases.
+    /// The client has received the responses to all commands before this sequence number. This never
+    /// decreases, and is at most one more than `last_sequence`.
     pub(super) lowest_unanswered: Sequence,
-    /// Its events.
+    /// The events that the client hasn't acknowledged in the log.
     #[serde(skip)]
     pub(super) outbox: Outbox,
-    /// Whether the session was given up, because it was expelled, or had too many unacknowledged events or
-    /// one too large for a frame. It then gets no more events and will expire. Its outbox is empty.
+    /// Whether the session was abandoned, because it was expelled, didn't keep up with its events, or was
+    /// sent events that are too large for a frame.
+    ///
+    /// An abandoned session has an empty outbox, receives no more events and will expire.
     pub(super) given_up: bool,
-    /// Replies that the client may still request: all from some sequence through `last_sequence`, none below
-    /// `lowest_unanswered`. A snapshot shares the queue until the session's next change, which copies at most
-    /// one window.
+    /// The responses that the client may still need. They belong to consecutive commands that end with
+    /// `last_sequence`, and none is before `lowest_unanswered`.
+    ///
+    /// A snapshot shares this queue until the session next changes it, which copies at most `Limits::window`
+    /// responses.
     #[serde(skip)]
     pub(super) replies: Arc<VecDeque<KeptReply>>,
 }
 
-/// Index of an event that never exists.
+/// An event index that is never reached, so a client that waits for it waits forever.
 const NEVER: Index = Index(u64::MAX);
-/// A queue with room for four times this many replies never shrinks.
+/// A queue of responses isn't shrunk unless its capacity is more than four times this number.
 const FEW_REPLIES: usize = 4;
 
-/// A reply that is kept until the client has it.
+/// A response that is stored until the client acknowledges it, so that a retried command gets the same
+/// result.
 ///
-/// Snapshots contain these fields in this order.
+/// The order of the fields is part of the snapshot format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct KeptReply {
-    /// Index at which the command took effect.
+    /// The log index at which the command took effect.
     pub(super) index: Index,
-    /// Index of the session's last event at or before `index`.
+    /// The index of the session's last event at or before `index`.
     pub(super) event_index: Index,
-    /// Whether the reply must wait until clients have acknowledged the events of `index`.
+    /// Whether the response must be held back until clients have acknowledged the events at `index`.
     pub(super) atomic: bool,
-    /// Result of the command.
+    /// Whether the command was applied or skipped.
     pub(super) outcome: ReplyOutcome,
-    /// The state machine's reply.
+    /// The state machine's response.
     pub(super) body: Bytes,
 }
 
-/// Relation of a sequence to those that were consumed (S3).
+/// How a command's sequence number relates to those that its session has already used (S3).
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum SequenceOrder {
-    /// It is the next one, to be applied now.
+    /// The command is next in line, and can be applied now.
     Next,
-    /// It was consumed before.
+    /// The sequence number was already used, so the command is a retry.
     Consumed,
-    /// It is out of order, or beyond the window.
+    /// An earlier command is missing, or the session already has the maximum number of stored responses.
     Beyond,
 }
 
@@ -107,7 +115,7 @@ impl Record {
         Duration::from_millis(self.timeout_ms)
     }
 
-    /// Returns how `sequence` relates to the consumed ones. `window` bounds how many replies are kept.
+    /// Classifies a command's sequence number. `window` is the maximum number of responses to store.
     pub(super) fn order_of(&self, sequence: Sequence, window: u64) -> SequenceOrder {
         if sequence <= self.last_sequence {
             SequenceOrder::Consumed
@@ -118,13 +126,13 @@ impl Record {
         }
     }
 
-    /// Returns whether an acknowledgement would drop nothing.
+    /// Returns `true` if an acknowledgment with these values wouldn't discard anything.
     pub(super) fn has_acknowledged(&self, event: Index, lowest_unanswered: Sequence) -> bool {
         event <= self.outbox.trimmed() && lowest_unanswered <= self.lowest_unanswered
     }
 
-    /// Drops the replies that the client has. An impossible value is reduced to the greatest possible one.
-    /// Returns whether there were any.
+    /// Discards the responses to all commands before `lowest_unanswered`, and returns `true` if there were
+    /// any. A value beyond the session's next sequence number is clamped.
     pub(super) fn trim(&mut self, lowest_unanswered: Sequence) -> bool {
         let lowest = lowest_unanswered.min(self.last_sequence.next());
         if lowest <= self.lowest_unanswered {
@@ -134,40 +142,43 @@ impl Record {
         let answered = self.position(lowest).unwrap_or(0);
         let replies = Arc::make_mut(&mut self.replies);
         replies.drain(..answered);
-        // An idle session must not keep the memory of a burst.
+        // Release the memory from a burst of commands, so that idle sessions stay small.
         if replies.capacity() > 4 * replies.len().max(FEW_REPLIES) {
             replies.shrink_to(2 * replies.len());
         }
         true
     }
 
-    /// Returns where the reply of `sequence` is, or would be, in `replies`. Returns `None` for a sequence
-    /// before the first.
+    /// Returns the position that the response for `sequence` has or would have in `replies`, or `None` if it
+    /// comes before the first stored response.
     fn position(&self, sequence: Sequence) -> Option<usize> {
         let from_end = usize::try_from(self.last_sequence.next().since(sequence)).ok()?;
         self.replies.len().checked_sub(from_end)
     }
 
-    /// Consumes the next sequence and keeps its reply.
+    /// Uses up the next sequence number and stores its response.
     pub(super) fn keep(&mut self, sequence: Sequence, reply: KeptReply) {
         self.last_sequence = sequence;
         Arc::make_mut(&mut self.replies).push_back(reply);
     }
 
-    /// Returns the event that the client must have before it gets results from after `event`. A session that
-    /// was given up misses events, so its client gets no further results.
+    /// Returns the index of the event that the client must receive before a response that follows `event`.
+    ///
+    /// An abandoned session is missing events, so this returns `NEVER` to keep its client from delivering any
+    /// more responses (E3).
     pub(super) fn needed(&self, event: Index) -> Index {
         if self.given_up { NEVER } else { event }
     }
 
-    /// Returns the header of a reply.
     pub(super) fn header(&self, sequence: Sequence, reply: &KeptReply) -> ReplyHeader {
         let KeptReply { index, event_index, outcome, .. } = *reply;
         ReplyHeader { sequence, index, event_index: self.needed(event_index), outcome }
     }
 
-    /// Returns the kept reply of a consumed sequence, or the notice that it is gone. The flag states whether
-    /// the reply may have to wait for acknowledgements.
+    /// Returns the stored response for a sequence number that was already used, or a `ReplyGone` header if
+    /// the response was discarded.
+    ///
+    /// The flag says whether the response may have to wait for events to be acknowledged.
     pub(super) fn answer(&self, sequence: Sequence) -> (ReplyHeader, Bytes, bool) {
         match self.position(sequence).and_then(|position| self.replies.get(position)) {
             Some(reply) => (self.header(sequence, reply), reply.body.clone(), reply.atomic),

@@ -1,19 +1,21 @@
-//! Format of snapshots of the table and the state machine.
+//! The snapshot format of the session table and the state machine.
 //!
-//! A snapshot is a list of parts, each `name length u8 | name | version u16 LE | length u64 LE | bytes`:
+//! A snapshot is a list of parts, each laid out as
+//! `name length u8 | name | version u16 LE | length u64 LE | bytes`:
 //!
-//! | part | version | bytes |
+//! | Part | Version | Contents |
 //! |---|---|---|
-//! | `sessions` | 2, or 3 with the [mark](atomix_protocol::mark) | a [`Head`], then the [`BodyImage`]s and [`SessionImage`]s that it counts, each in ascending order; postcard |
-//! | `leaderships` | 1 | a list of [`Leadership`]s in ascending order; postcard. Left out if it is empty |
-//! | `clients` | 1 | the times of entries, and the descriptions of clients by session; postcard. Left out before the level `(clients)` |
-//! | `machine` | 1 | the state machine's snapshot, up to the trailer |
+//! | `sessions` | 2, or 3 with the [mark](atomix_protocol::mark) | A [`Head`], followed by the [`BodyImage`]s and then the [`SessionImage`]s, each in ascending order. |
+//! | `leaderships` | 1 | The list of [`Leadership`]s in ascending order. Omitted if the list is empty. |
+//! | `clients` | 1 | The times of log entries, and the client descriptions sorted by session. Omitted until the `(clients)` feature is enabled. |
+//! | `machine` | 1 | The state machine's snapshot, which extends to the trailer. |
 //!
-//! The state machine writes its state as a stream, so its length is not known before. The length of the last
-//! part is therefore [`TO_THE_TRAILER`], and the snapshot ends with the true length as `u64 LE`.
+//! All parts except `machine` are encoded with postcard. The state machine writes its state as a stream, so
+//! the length isn't known in advance. The header of the last part therefore has the length
+//! [`TO_THE_TRAILER`], and the snapshot ends with a *trailer* that contains the real length as `u64 LE`.
 //!
-//! Equal states give equal bytes. An event body that several outboxes share is written once, and is shared
-//! again after it was read.
+//! Equal states always produce identical bytes. An event body that several outboxes share is only written
+//! once, and is shared again when the snapshot is restored.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
@@ -39,15 +41,15 @@ use crate::server::state_machine::{RestoreError, SnapshotSource, StateMachine};
 use crate::server::timers::Timers;
 
 pub(super) const SESSIONS: (&str, u16) = ("sessions", 2);
-/// The same bytes, in a version that releases before 0.1.3 refuse.
+/// The same format as `SESSIONS`, but with a version number that releases older than 0.1.3 reject (M13).
 const MARKED_SESSIONS: (&str, u16) = ("sessions", 3);
 pub(super) const LEADERSHIPS: (&str, u16) = ("leaderships", 1);
 const CLIENTS: (&str, u16) = ("clients", 1);
 const MACHINE: (&str, u16) = ("machine", 1);
-/// Length of the last part, which ends where the trailer begins.
+/// The placeholder for the length of the last part, which extends to the trailer.
 const TO_THE_TRAILER: u64 = u64::MAX;
 
-/// Begins the part `sessions`.
+/// The start of the `sessions` part, which includes the number of event bodies and sessions that follow.
 #[derive(Serialize, Deserialize)]
 struct Head {
     index: Index,
@@ -59,12 +61,12 @@ struct Head {
     sessions: u64,
 }
 
-/// A body of events.
+/// An event body as it is stored in a snapshot.
 #[derive(Serialize, Deserialize)]
 struct BodyImage {
-    /// Index at which it was published.
+    /// The log index at which the body was published.
     index: Index,
-    /// Its number among the bodies of that index.
+    /// The number that distinguishes this body from the others at the same index.
     number: u32,
     body: Bytes,
 }
@@ -72,13 +74,13 @@ struct BodyImage {
 #[derive(Serialize, Deserialize)]
 struct SessionImage {
     session: SessionId,
-    /// The record without its outbox and its replies.
+    /// The session's record. Its outbox and responses aren't serialized with it, but in the following fields.
     record: Record,
-    /// Index of the last event that was removed from the outbox.
+    /// The index of the last event that was removed from the outbox.
     trimmed: Index,
-    /// The later events.
+    /// The events that are still in the outbox.
     events: Vec<EventImage>,
-    /// Replies of the latest sequences, through `last_sequence`.
+    /// The responses to the most recent commands, ending with `last_sequence`.
     replies: Vec<KeptReply>,
 }
 
@@ -86,12 +88,13 @@ struct SessionImage {
 struct EventImage {
     index: Index,
     atomic: bool,
-    /// Numbers of the bodies.
+    /// The `BodyImage::number` of each body that the events use.
     bodies: Vec<u32>,
     parts: Vec<(InstanceId, u32)>,
 }
 
-/// The bodies of a snapshot, and whether an event uses each.
+/// The event bodies that were read from a snapshot, keyed by index and number. The flag records whether any
+/// event refers to the body.
 type Bodies = BTreeMap<(Index, u32), (Bytes, bool)>;
 
 /// Session state that was read from a snapshot, but isn't in use yet.
@@ -110,7 +113,8 @@ impl Restored {
         Ok(restored)
     }
 
-    /// As [`Restored::read`], for a snapshot of `size` bytes that need not be in memory.
+    /// Like [`Restored::read`], but streams a snapshot of `size` bytes, so that it doesn't have to be in
+    /// memory.
     #[doc(hidden)]
     pub fn read_from(
         snapshot: &mut dyn Read,
@@ -124,10 +128,11 @@ impl Restored {
         part.finish().map(|()| restored)
     }
 
-    /// Returns the sessions of a snapshot, and the state machine's part unread.
+    /// Decodes the session state of a snapshot, and returns it along with the state machine's part, which
+    /// isn't decoded.
     ///
     /// # Errors
-    /// If the bytes are not a valid snapshot.
+    /// Returns an error if the bytes aren't a valid snapshot.
     #[doc(hidden)]
     pub fn split(snapshot: &Bytes) -> Result<(Self, Bytes), RestoreError> {
         let mut rest = &snapshot[..];
@@ -137,10 +142,11 @@ impl Restored {
         Ok((restored, snapshot.slice_ref(of_machine)))
     }
 
-    /// Reads a snapshot of `size` bytes up to the state machine's part, and returns the offsets of that part.
+    /// Reads a snapshot of `size` bytes up to the state machine's part, and returns the byte range of that
+    /// part.
     ///
     /// # Errors
-    /// If the bytes are not a valid snapshot.
+    /// Returns an error if the bytes aren't a valid snapshot.
     #[doc(hidden)]
     pub fn find_machine(snapshot: &mut dyn Read, size: u64) -> Result<std::ops::Range<u64>, RestoreError> {
         let mut input = snapshot.take(size);
@@ -148,7 +154,7 @@ impl Restored {
         Ok(size - input.limit()..size.checked_sub(TRAILER_BYTES).ok_or_else(truncated)?)
     }
 
-    /// Reads up to the bytes of the state machine.
+    /// Reads everything that comes before the contents of the state machine's part.
     fn read_sessions(input: &mut dyn Read) -> Result<Self, RestoreError> {
         let mut parts = Parts::new(input)?;
         let first = if parts.is_next(MARKED_SESSIONS) { MARKED_SESSIONS } else { SESSIONS };
@@ -160,7 +166,8 @@ impl Restored {
         }
 
         let mut state = State::read(sessions)?;
-        // The reverse is valid: an earlier release may have applied the mark, and then written this snapshot.
+        // A marked version requires the mark feature, but not vice versa. An older release may have applied
+        // the mark's entry and then written an unmarked snapshot.
         if first == MARKED_SESSIONS && state.levels.of(Feature::Mark.name()) == 0 {
             return Err(malformed("the sessions have the version of the mark, but not its level"));
         }
@@ -216,7 +223,7 @@ impl Table {
         self.state.write(&mut bytes).expect("encoding into memory can't fail");
         bytes.extend_from_slice(&self.state.leaderships_part());
         bytes.extend_from_slice(&self.state.clients_part());
-        // FNV-1a. It is the same on all platforms, and good enough to find accidental differences.
+        // Use FNV-1a, which is the same on all platforms and is good enough to detect accidental differences.
         let mix = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3);
         bytes.iter().fold(0xcbf2_9ce4_8422_2325, mix)
     }
@@ -224,8 +231,8 @@ impl Table {
 
 impl SnapshotSource for Source {
     fn write_to(&mut self, out: &mut dyn Write) -> io::Result<()> {
-        // The sessions are encoded twice, first to get their length. To hold the encoded bytes could almost
-        // double the memory.
+        // Encode the sessions twice, the first time only to get their length. Buffering the encoded bytes
+        // instead could almost double the memory usage.
         let mut length = CountingWriter { out: &mut io::sink(), count: 0 };
         self.state.write(&mut length)?;
         let is_marked = self.state.levels.of(Feature::Mark.name()) > 0;
@@ -273,14 +280,15 @@ impl State {
         Ok(())
     }
 
-    /// Returns the encoded leaderships. Empty if there are none, so that servers that do not know this part
-    /// can read the rest.
+    /// Encodes the `leaderships` part. The part is empty if there are no leaderships, so that older servers
+    /// can read the snapshot.
     fn leaderships_part(&self) -> Bytes {
         let list: Vec<Leadership> = self.leaderships.iter().collect();
         if list.is_empty() { Bytes::new() } else { codec::to_bytes(&list) }
     }
 
-    /// Returns the distinct bodies of all outboxes. A body has the same number in all outboxes that share it.
+    /// Returns the distinct event bodies in all outboxes, keyed by index and number. A shared body has the
+    /// same number in every outbox.
     fn bodies(&self) -> BTreeMap<(Index, u32), &Bytes> {
         let events = self.sessions.iter().flat_map(|(_, record)| record.outbox.iter());
         let bodies = events.flat_map(|stored| {
@@ -396,10 +404,10 @@ impl EventImage {
         EventImage { index, atomic, bodies: content.numbers().to_vec(), parts: content.parts().to_vec() }
     }
 
-    /// Returns the event with its bodies. They must be in the order in which the parts first use them, each
-    /// once.
+    /// Rebuilds the events from the snapshot's shared bodies. `self.bodies` must list each body once, in the
+    /// order in which `self.parts` first uses them.
     fn content(&self, bodies: &mut Bodies) -> Result<Content, RestoreError> {
-        // Whichever level the cluster has, no larger event was stored.
+        // Use the larger of the two size limits, which is valid whether or not `(event room)` is enabled.
         let mut draft = Draft::new(largest_size(true));
         let mut seen = 0;
         for (instance, place) in &self.parts {
@@ -422,7 +430,7 @@ impl EventImage {
     }
 }
 
-/// Passes bytes on, and counts them.
+/// A writer that counts the bytes that it forwards.
 struct CountingWriter<'a> {
     out: &'a mut dyn Write,
     count: u64,

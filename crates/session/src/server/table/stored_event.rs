@@ -1,7 +1,7 @@
-//! The events of one index for one session, as an outbox stores them.
+//! The form in which an outbox stores the events that one log entry published to a session.
 //!
-//! One write can reach thousands of sessions, and usually each gets a single event. Such an event needs no
-//! allocation of its own.
+//! One write can notify thousands of sessions, and each of them usually receives a single event. That case
+//! therefore needs no allocation per session.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -11,25 +11,27 @@ use bytes::Bytes;
 
 use super::{Backlog, Event};
 
-/// Bytes that an index with events counts for, beside its bodies and parts.
+/// The overhead that is counted once for all of a session's events from one log entry, in bytes.
 pub(super) const EVENT_CHARGE: u64 = 64;
-/// Bytes that a body counts for beside its own. At least as much as its length takes in a frame.
+/// The overhead that is counted for each distinct body, in bytes. This covers the body's length field in a
+/// frame.
 pub(super) const BODY_CHARGE: u64 = 16;
-/// Bytes that a part counts for. At least as much as it takes in a frame.
+/// The overhead that is counted for each event, in bytes. This covers the event's item in the frame's `parts`
+/// list.
 pub(super) const PART_CHARGE: u64 = 16;
 
-/// The events of one index. Clones share the bodies (E1).
+/// The events that one log entry published to one session. Clones share the bodies (E1).
 #[derive(Clone, Debug)]
 pub(crate) struct StoredEvent {
     pub(crate) index: Index,
-    /// Index of the session's previous events; zero if there are none.
+    /// The log index of the session's previous events, or zero if there are none.
     pub(crate) previous: Index,
-    /// Whether a reply or query waits for the acknowledgement.
+    /// Whether a response or a query is waiting for these events to be acknowledged.
     pub(crate) atomic: bool,
-    /// Total of all events through this one.
+    /// The outbox's running total, up to and including these events.
     pub(super) total: Backlog,
     pub(crate) content: Content,
-    /// The public form, once a caller has asked for it.
+    /// The same events as a public `Event`, which is only built on first use.
     pub(super) public: OnceLock<Box<Event>>,
 }
 
@@ -46,20 +48,20 @@ impl StoredEvent {
     }
 }
 
-/// Bodies and receivers of the events.
+/// The bodies of a session's events, and the resource instances that the events are for.
 #[derive(Clone, Debug)]
 pub(crate) enum Content {
     Single { body: Bytes, number: u32, part: (InstanceId, u32) },
     Several(Arc<Several>),
 }
 
-/// The lists of a [`Content`] with more than one event.
+/// The data of a [`Content`] that has more than one event.
 #[derive(Debug)]
 pub(crate) struct Several {
-    /// Sessions that get the same events share these.
+    /// The distinct bodies, which are shared between sessions that receive the same events.
     bodies: Arc<Bodies>,
     parts: Vec<(InstanceId, u32)>,
-    /// Bytes that the bodies and parts count for.
+    /// The counted size of the bodies and parts, excluding `EVENT_CHARGE`.
     bytes: u64,
 }
 
@@ -74,7 +76,7 @@ impl Content {
         Content::Single { body: body.clone(), number, part: (instance, 0) }
     }
 
-    /// Returns the same events for one other instance.
+    /// Returns the same events, all addressed to `instance`. The bodies are shared rather than copied.
     pub(super) fn readdressed(&self, instance: InstanceId) -> Self {
         let Content::Several(several) = self else {
             return Content::single(instance, self.numbers()[0], &self.bodies()[0]);
@@ -91,8 +93,8 @@ impl Content {
         }
     }
 
-    /// Returns the number of each body among all bodies of that index. Outboxes that share a body have the
-    /// same number for it.
+    /// Returns the number that identifies each body among all bodies of the same log entry. A shared body has
+    /// the same number in every outbox.
     pub(super) fn numbers(&self) -> &[u32] {
         match self {
             Content::Single { number, .. } => std::slice::from_ref(number),
@@ -100,7 +102,7 @@ impl Content {
         }
     }
 
-    /// Returns the events in order: the instance of each, and the position of its body.
+    /// Returns the events in order, each as a resource instance and the position of its body.
     pub(crate) fn parts(&self) -> &[(InstanceId, u32)] {
         match self {
             Content::Single { part, .. } => std::slice::from_ref(part),
@@ -108,7 +110,7 @@ impl Content {
         }
     }
 
-    /// Returns the bytes that the events count for in a [`Backlog`].
+    /// Returns the number of bytes that these events count toward a [`Backlog`].
     pub(crate) fn size(&self) -> u64 {
         EVENT_CHARGE
             + match self {
@@ -118,31 +120,31 @@ impl Content {
     }
 }
 
-/// Returns the largest size of a [`Content`] that fits into one frame. `has_more_room` states whether the
-/// cluster has the level [`EVENT_ROOM`](crate::EVENT_ROOM).
+/// Returns the size of the largest [`Content`] that fits in one frame. `has_more_room` says whether the
+/// [`EVENT_ROOM`](crate::EVENT_ROOM) feature is enabled.
 pub(super) fn largest_size(has_more_room: bool) -> u64 {
     (if has_more_room { limits::ROOM_FRAME_BYTES } else { limits::EVENT_BYTES }) as u64
 }
 
-/// The events of one index for one session, while they are collected.
+/// A builder for the `Content` that one session receives from one log entry.
 #[derive(Debug)]
 pub(super) struct Draft {
     bodies: Bodies,
     parts: Vec<(InstanceId, u32)>,
     bytes: u64,
-    /// Position of the body of each number.
+    /// Maps the number of each body to its position in `bodies`.
     places: BTreeMap<u32, u32>,
     largest: u64,
 }
 
 impl Draft {
-    /// Creates a draft that fits as long as its size is at most `largest`.
+    /// Creates an empty draft with a size limit of `largest` bytes.
     pub(super) fn new(largest: u64) -> Self {
         Draft { bodies: Bodies::default(), parts: Vec::new(), bytes: 0, places: BTreeMap::new(), largest }
     }
 
-    /// Adds an event with the body of this number, and returns the body's position. A draft that is too large
-    /// already does not grow.
+    /// Adds an event whose body has the given number, and returns the position of that body. Does nothing and
+    /// returns zero if the draft is already over its size limit.
     pub(super) fn add(&mut self, instance: InstanceId, number: u32, body: &Bytes) -> u32 {
         if !self.fits() {
             return 0;
@@ -159,7 +161,7 @@ impl Draft {
         place
     }
 
-    /// Returns whether the events fit into one frame.
+    /// Returns `true` if the events fit in one frame.
     pub(super) fn fits(&self) -> bool {
         self.bytes + EVENT_CHARGE <= self.largest
     }

@@ -1,7 +1,7 @@
-//! When the entries of the log were made.
+//! A compact map from log indexes to the approximate times at which the entries were created.
 //!
-//! Session ids, fencing tokens and places in queues are indexes. So this one map gives their ages, and no
-//! resource has to store a time.
+//! Session IDs, fencing tokens and queue positions are all log indexes. This one map therefore provides the
+//! age of each, and resources don't have to store timestamps.
 
 use std::time::Duration;
 
@@ -9,25 +9,27 @@ use atomix_protocol::overview::Elapsed;
 use atomix_protocol::{ClusterTime, Index};
 use imbl::OrdMap;
 
-// All replicas must keep the same marks, so these values never change.
+// Every server must keep the same marks, so these constants must never change.
 
-/// Minimum time between two marks.
+/// The minimum time between two marks.
 const STEP: Duration = Duration::from_millis(100);
-/// Number of marks at which old ones are thinned out. That leaves less than half of them after ten years.
+/// The number of marks at which old ones are thinned out. Even after ten years, thinning leaves fewer than
+/// half of this number.
 const MAX_MARKS: usize = 8_192;
-/// After the thinning, the error of an age is at most this part of the age.
+/// Thinning may make an age inaccurate by at most `1 / PRECISION` of that age.
 const PRECISION: u32 = 100;
 
-/// The times of some entries, called marks. Each other entry counts as made at the last mark before it (S16).
+/// The times of selected log entries, called *marks*. Every other entry is assumed to have the time of the
+/// last mark before it (S16).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Timeline {
     marks: OrdMap<Index, ClusterTime>,
-    /// Time from which the next entry becomes a mark. Invariant: derived from `marks`.
+    /// The earliest time at which an entry becomes the next mark. This is always `STEP` after the last mark.
     due: ClusterTime,
 }
 
 impl Timeline {
-    /// Notes the time of the entry that is being applied.
+    /// Records the time of the entry that is being applied, unless the last mark is too recent.
     pub(super) fn note(&mut self, index: Index, time: ClusterTime) {
         if time < self.due {
             return;
@@ -43,8 +45,8 @@ impl Timeline {
         self.due = time + STEP;
     }
 
-    /// Removes each mark whose entries are old enough to count as made at the mark before. The first and the
-    /// last mark stay.
+    /// Removes each mark whose entries are old enough to use the previous mark's time without exceeding the
+    /// allowed error. The first and last marks are always kept.
     fn thin_out(&mut self, now: ClusterTime) {
         let marks: Vec<(Index, ClusterTime)> =
             self.marks.iter().map(|(index, time)| (*index, *time)).collect();
@@ -58,7 +60,8 @@ impl Timeline {
         }
     }
 
-    /// Returns the time since an entry was made.
+    /// Returns the time since the entry at `index` was created. For an entry before the first mark, this is
+    /// only a lower bound.
     pub(super) fn elapsed(&self, index: Index, now: ClusterTime) -> Elapsed {
         match (self.marks.get_prev(&index), self.marks.get_min()) {
             (Some((_, time)), _) => Elapsed::known(now - *time),
@@ -71,7 +74,8 @@ impl Timeline {
         self.marks.is_empty()
     }
 
-    /// Returns the form in snapshots: index and time of each mark, less those of the mark before.
+    /// Returns the marks as they are stored in snapshots, with each index and time relative to the previous
+    /// mark.
     pub(super) fn differences(&self) -> Vec<(u64, u64)> {
         let mut before = (0, 0);
         let difference = |(index, time): (&Index, &ClusterTime)| {
@@ -81,7 +85,8 @@ impl Timeline {
         self.marks.iter().map(difference).collect()
     }
 
-    /// Restores the marks from a snapshot at this entry. `None` if they are inconsistent.
+    /// Restores the marks from a snapshot whose last entry has the index `applied` and the time `now`.
+    /// Returns `None` if the marks are inconsistent.
     pub(super) fn read(differences: &[(u64, u64)], applied: Index, now: ClusterTime) -> Option<Self> {
         let mut timeline = Timeline::default();
         let mut index = Index::ZERO;
