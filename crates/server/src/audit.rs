@@ -1,4 +1,5 @@
-//! Writes the audit log. Its lines have a target of their own, so that a filter can select them.
+//! Writes the audit log. Audit records have a dedicated `tracing` target, so that a log filter can select
+//! them.
 
 use atomix_engine::AuditRecord;
 use atomix_protocol::access::ANONYMOUS;

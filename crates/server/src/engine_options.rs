@@ -1,4 +1,4 @@
-//! Checks the options of a server, and derives those of its engine.
+//! Validates a server's options, and converts them into options for the engine.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,8 +13,9 @@ use atomix_transport::Transport;
 use crate::server::{descriptors_for_links, random_u64, random_u128};
 use crate::{ServerError, ServerOptions};
 
-/// Checks the addresses and the lists of servers. A server either forms a cluster or joins one. The length of
-/// addresses is checked here, because other servers refuse a member whose address is too long.
+/// Checks that the options specify exactly one way to find a cluster: seeds, a bootstrap list or a join list.
+///
+/// Also checks the length of each address, because other servers reject a member whose address is too long.
 fn check_lists(options: &ServerOptions) -> Result<(), ServerError> {
     let refused = |problem: String| Err(ServerError::Settings(problem));
     let own = [Some(&options.address), options.client_address.as_ref()];
@@ -108,7 +109,7 @@ pub(crate) fn engine_options(
         expects_cluster: options.expects_cluster,
         standbys: options.standbys,
         has_ephemeral_disk: options.has_ephemeral_disk,
-        // A longer time could overflow the clock.
+        // Cap the timeout so that adding it to the current time can't overflow.
         hand_over_timeout: options.hand_over_timeout.min(Duration::from_hours(24)),
     });
     let name = options.cluster_name.as_deref().map(parse_name);
@@ -136,7 +137,8 @@ pub(crate) fn engine_options(
         transport.frame_bytes().min(options.link_bytes).saturating_sub(oversize::HEADER_BYTES);
     engine.snapshot_log_bytes = options.snapshot_log_bytes;
     let (events, bytes) = options.outbox;
-    // A slow watch fills its room, and one entry more. That must not end its session.
+    // A slow watcher can accumulate optional events up to `ROOM_EVENTS` or `ROOM_BYTES`, plus those of one
+    // more log entry. Add headroom for them, so that they don't cause its session to expire.
     engine.outbox_events =
         events.max(limits::OPTIONAL_EVENTS).saturating_add(limits::ROOM_EVENTS - limits::OPTIONAL_EVENTS / 2);
     engine.outbox_bytes = bytes
@@ -164,7 +166,8 @@ pub(crate) fn engine_options(
     Ok(engine)
 }
 
-/// Checks the limits that an operator has set, and fits them to a server with at most so many links.
+/// Validates the configured limits, and caps the connection limit at what `links` and the process's file
+/// descriptors allow.
 pub(crate) fn engine_limits(
     mut limits: BTreeMap<Limit, u64>,
     links: usize,
@@ -174,7 +177,8 @@ pub(crate) fn engine_limits(
             "the limit `{limit}` is zero, which would reject everything: raise it"
         )));
     }
-    // The engine must reach its limit before the links do, because it keeps room for other servers.
+    // The engine must reach its connection limit before the transport starts dropping connections, because
+    // only the engine reserves some of them for other servers.
     let max = limits.entry(Limit::AllConnections).or_insert(Limit::AllConnections.default_value());
     *max = (*max).min(links.min(descriptors_for_links()) as u64);
     Ok(limits)

@@ -1,4 +1,4 @@
-//! Why a server did not start, or stopped.
+//! The error type for a server that fails to start or stops running.
 
 use atomix_engine::StopReason;
 use atomix_storage::StorageError;

@@ -1,10 +1,11 @@
-//! Writes to the log what operators do to sessions.
+//! Logs interventions in sessions, such as an operator revoking a lock or ending a session.
 
 use atomix_engine::{Intervention, InterventionReport};
 use atomix_protocol::text::brief;
 use tracing::warn;
 
-/// Logs one step. The level is that of a warning, so that a quiet log has it too.
+/// Logs one step of an intervention. Uses the warning level so that the message appears even if informational
+/// messages are filtered out.
 pub(crate) fn log(server: u64, term: u64, report: &InterventionReport) {
     let index = report.index.0;
     let replayed = report.is_replayed.then_some(true);

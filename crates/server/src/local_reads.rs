@@ -1,4 +1,4 @@
-//! Reads of this server's state machine from the same process. They need neither a leader nor a majority.
+//! Lets code in the server's process read its state machine directly, without a leader or a quorum.
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -8,9 +8,9 @@ use atomix_protocol::Index;
 use atomix_session::StateMachine;
 use tokio::sync::{mpsc, oneshot};
 
-/// Maximum number of reads that one turn takes from the queue.
+/// The maximum number of reads that one event loop iteration takes from the channel.
 const PER_TURN: usize = 256;
-/// Fewest waiting reads at which the server searches for abandoned ones.
+/// The minimum number of waiting reads before the server looks for ones that their callers abandoned.
 const SWEEP_AT_LEAST: usize = 64;
 
 /// A handle for reading the state machine of a [`Server`](crate::Server) in the same process.
@@ -65,19 +65,21 @@ impl<T: Send, F: FnOnce(Index, &dyn StateMachine) -> T + Send> Read for Pending<
 
     fn run(self: Box<Self>, index: Index, machine: &dyn StateMachine) {
         let Pending { read, answer } = *self;
-        // A read changes nothing, so the server goes on after its panic.
+        // A read can't change the state, so the server can safely continue if it panics.
         if let Ok(result) = catch_unwind(AssertUnwindSafe(|| read(index, machine))) {
             _ = answer.send(result);
         }
     }
 }
 
-/// The reads that wait for the event loop.
+/// The local reads that the event loop has yet to run.
 pub(crate) struct LocalReads {
     pub(crate) requests: mpsc::Receiver<Request>,
-    /// By the index that they wait for, and then by arrival.
+    /// The waiting reads, ordered by the log index that they need and then by arrival.
     waiting: BTreeMap<(Index, u64), Box<dyn Read>>,
     arrived: u64,
+    /// The size of `waiting` at which to remove abandoned reads. It is at least twice the size after the last
+    /// sweep, which keeps the amortized cost constant.
     sweep_at: usize,
 }
 
@@ -97,7 +99,8 @@ impl LocalReads {
         self.waiting.insert((from, self.arrived), read);
     }
 
-    /// Runs the reads whose entry is applied.
+    /// Runs every waiting read whose log index has been applied. If the server has no copy of the state,
+    /// drops all waiting reads instead.
     pub(crate) fn serve(&mut self, engine: &Engine) {
         for _ in 0..PER_TURN {
             let Ok(request) = self.requests.try_recv() else { break };

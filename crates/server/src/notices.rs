@@ -1,4 +1,4 @@
-//! Writes the engine's notices to the log.
+//! Turns the engine's notices into log messages. The engine does no I/O, so it can't log them itself.
 
 use std::collections::BTreeSet;
 use std::mem;
@@ -14,25 +14,27 @@ use atomix_protocol::text::brief;
 use atomix_protocol::{Address, LocalTime, ServerId};
 use tracing::{debug, error, info, warn};
 
-/// Maximum number of lines about refused clients in one period. A client without rights must not fill the disk with them.
+/// The maximum number of access denials to log per `PERIOD`, so that an unauthorized client can't fill the
+/// disk with log messages.
 const DENIALS: u32 = 10;
 const PERIOD: Duration = Duration::from_secs(10);
 const FIRST_REMINDER: Duration = Duration::from_secs(5);
 const REMINDER: Duration = Duration::from_secs(30);
-/// The reason of a denial that concerns no path.
+/// The reason to log for a denial that doesn't involve a specific path.
 const NO_RULE: &str = "no access rule mentions this client, or the server doesn't recognize its request. To \
     give the client access, run `atomix permit add`";
 
+/// Logs notices, and keeps the state needed to avoid logging too often.
 #[derive(Default)]
 pub(crate) struct NoticeLog {
     period_ends: LocalTime,
-    /// Denials logged in this period.
+    /// The number of denials logged in the current period.
     logged: u32,
-    /// Denials left out since the last one that was logged.
+    /// The number of denials suppressed since the last one that was logged.
     suppressed: u64,
-    /// The voters that were logged last.
+    /// The set of voters that was logged most recently.
     voters: BTreeSet<ServerId>,
-    /// When to log next why this server is in no cluster.
+    /// When to log the next reminder that this server hasn't joined a cluster yet.
     next_reminder: Option<LocalTime>,
 }
 
@@ -51,7 +53,8 @@ impl NoticeLog {
         }
     }
 
-    /// Logs the voters of the configuration in use, if they have changed. During a change, the former ones count too.
+    /// Logs the current voters if they changed. During a membership change, the list includes the outgoing
+    /// voters.
     pub(crate) fn follow_voters(&mut self, engine: &Engine) {
         let Some(raft) = engine.raft() else { return };
         let configuration = raft.configuration();
@@ -64,7 +67,8 @@ impl NoticeLog {
         }
     }
 
-    /// Logs why a server with seeds is in no cluster yet: after a few seconds, and then twice a minute.
+    /// Logs why a server with seeds hasn't joined a cluster yet, first after `FIRST_REMINDER` and then every
+    /// `REMINDER`.
     pub(crate) fn follow_wait(&mut self, now: LocalTime, status: &Status) {
         if status.server.is_some() || !status.notice.starts_with(Status::NO_VOTE_YET) {
             self.next_reminder = None;
@@ -74,7 +78,8 @@ impl NoticeLog {
         }
     }
 
-    /// If a denial may be logged, returns how many were left out before it.
+    /// Applies the rate limit to a denial. Returns `None` if it should be suppressed, and otherwise the
+    /// number of denials that were suppressed since the last logged one.
     fn admit_denial(&mut self, now: LocalTime) -> Option<u64> {
         if now >= self.period_ends {
             self.period_ends = now + PERIOD;
@@ -157,7 +162,7 @@ fn log(server: u64, term: u64, notice: &Notice) {
     }
 }
 
-/// Logs a notice about the members of the cluster.
+/// Logs a notice about cluster membership, and passes any other notice on to `log_roles`.
 fn log_membership(server: u64, term: u64, notice: &Notice) {
     match notice {
         Notice::Member { cluster, server } => {
@@ -217,7 +222,8 @@ fn log_membership(server: u64, term: u64, notice: &Notice) {
     }
 }
 
-/// Logs a notice about voters that come and go.
+/// Logs a notice about role changes, outages or a departing server, and passes any other notice on to
+/// `log_disk`.
 fn log_roles(server: u64, term: u64, notice: &Notice) {
     match notice {
         Notice::Step { step, promoted, demoted } => {
@@ -269,7 +275,7 @@ fn log_roles(server: u64, term: u64, notice: &Notice) {
                 term, "this server remains a member, because no other server can take over its vote"
             )
         }
-        // The end of the server reports this.
+        // A failure to leave is reported as `ServerError::StillMember` when the server stops.
         Notice::Leaving { .. } => {}
         other => log_disk(server, term, other),
     }
@@ -293,7 +299,8 @@ fn log_kept_vote(server: u64, term: u64, cause: KeptVote, is_needed: bool) {
             "If it is coming back with its data directory, don't remove it, even if you are stopping the whole cluster for maintenance. If it isn't coming back, run {remove} or start a replacement with a persistent disk before you stop another voter"
         )
     };
-    // The other causes are part of every restart of a cluster without standbys.
+    // The other causes don't deserve a warning, because they occur in every restart of a cluster without
+    // standbys.
     if cause == KeptVote::PersistentMajority {
         warn!(server, term, "this server is stopping but keeps its vote, because {why}. {advice}");
     } else {
@@ -329,7 +336,7 @@ fn log_call(server: u64, term: u64, call: &SlowCall, hangs: bool) {
     }
 }
 
-/// Logs that servers differ in a resource.
+/// Logs that the servers' copies of a resource have diverged.
 fn log_difference(server: u64, term: u64, notice: &Notice) {
     match notice {
         Notice::Differs { path, index, split, stopped, is_upgrade } => {
@@ -365,7 +372,7 @@ fn log_difference(server: u64, term: u64, notice: &Notice) {
     }
 }
 
-/// Returns the groups of members with equal copies, as in `1, 4 | 2`.
+/// Formats the groups of members whose copies agree with each other, for example as `1, 4 | 2`.
 fn sides_of(split: &Split) -> String {
     let sides =
         split.sides.iter().map(|side| Vec::from_iter(side.iter().map(ToString::to_string)).join(", "));

@@ -1,5 +1,7 @@
-//! Recovers the stored state, on the storage thread. The snapshot is decoded while it is read, and only the newest
-//! entries stay in memory. So a start needs little more memory than the state itself.
+//! Recovers the stored state on the storage thread.
+//!
+//! The snapshot is decoded as it is read, and only the newest log entries are kept in memory. Starting a
+//! server therefore needs little more memory than the state itself.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -11,7 +13,7 @@ use tokio::sync::oneshot;
 use crate::ServerError;
 use crate::worker::panic_message;
 
-/// The recovered state, with the objects that write snapshots and read.
+/// The recovered state, and the storage handles for the snapshot thread and the read thread.
 pub(crate) struct OpenStorage {
     pub(crate) recovered: Recovered,
     pub(crate) state: LoadedState,
@@ -19,7 +21,7 @@ pub(crate) struct OpenStorage {
     pub(crate) reader: Box<dyn StorageReader>,
 }
 
-/// The request to open a storage.
+/// A request for the storage thread to open the storage and recover its state.
 pub(crate) struct Opening {
     machine: Box<dyn StateMachine>,
     log_memory_bytes: u64,
@@ -27,7 +29,8 @@ pub(crate) struct Opening {
 }
 
 impl Opening {
-    /// `machine` has applied nothing. The receiver fails if the storage panics.
+    /// Creates a request to recover into `machine`, which must be empty. The returned receiver gets the
+    /// result, or is closed without one if the storage panics.
     pub(crate) fn new(
         machine: Box<dyn StateMachine>,
         log_memory_bytes: u64,
@@ -36,7 +39,8 @@ impl Opening {
         (Opening { machine, log_memory_bytes, result }, opened)
     }
 
-    /// Returns whether the storage is open, and the server has got it.
+    /// Opens the storage and sends the result. Returns `true` if that succeeded and the receiver still
+    /// exists.
     pub(crate) fn run(self, storage: &mut dyn Storage) -> bool {
         let opened = open(storage, self.machine, RecoveredLog::new(self.log_memory_bytes));
         let is_open = opened.is_ok();
@@ -53,7 +57,8 @@ fn open(
     machine: Box<dyn StateMachine>,
     mut log: RecoveredLog,
 ) -> Result<OpenStorage, ServerError> {
-    // The storage does not know yet whether these bytes are corrupt, so they go into another state machine.
+    // The storage streams a snapshot before it has verified it, and may then fall back to an older one.
+    // Decode each into a fresh state machine, so that corrupt data can't reach `machine`.
     let mut early = None;
     let found = storage.recover_streaming(
         &mut |meta, bytes| {
@@ -71,6 +76,7 @@ fn open(
     }
     let writer = storage.snapshot_writer().map_err(ServerError::Storage)?;
     let mut reader = storage.reader().map_err(ServerError::Storage)?;
+    // Use the streamed state only if it came from the snapshot that recovery finally chose.
     let early = early.filter(|(meta, _)| Some(meta) == found.snapshot.as_ref());
     let state = match (early, &found.snapshot) {
         (Some((_, state)), _) => state,

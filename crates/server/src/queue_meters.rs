@@ -21,7 +21,7 @@ const OTHERS: &str = "others";
 /// the series of deleted queues forever.
 const MAX_RECORDED_PATHS: usize = 10 * MAX_PATHS;
 
-/// Minimum time between two pages.
+/// The minimum interval between reading two pages of queues.
 const INTERVAL: Duration = Duration::from_millis(250);
 
 /// Scans all queues repeatedly, one page at a time.
@@ -41,7 +41,7 @@ pub(crate) struct QueueMeters {
     found: BTreeSet<Arc<str>>,
     /// The sum of the remaining queues that this scan has found so far.
     sum: Option<QueueGauges>,
-    /// The time of the last applied entry, and when this server first saw it.
+    /// The cluster time of the last applied entry, and the local time at which this module first saw it.
     applied: (ClusterTime, LocalTime),
 }
 
@@ -70,7 +70,8 @@ impl QueueMeters {
             return;
         }
         self.next_page_at = now + INTERVAL;
-        // Tasks grow older even while no entry is applied.
+        // Cluster time only advances when an entry is applied, but tasks keep aging, so add the local time
+        // that has passed since.
         self.take(sizes.queues(&self.after, applied.plus(now.since(self.applied.1))));
     }
 
@@ -96,7 +97,8 @@ impl QueueMeters {
         }
     }
 
-    /// Returns whether a queue that has no series yet can have one.
+    /// Returns whether a queue that has no series yet can get one. If the application's recorder is used,
+    /// this also counts the path toward `MAX_RECORDED_PATHS`.
     fn reserve_label(&mut self, path: &Arc<str>) -> bool {
         if self.series.len() >= MAX_PATHS {
             return false;
@@ -110,7 +112,8 @@ impl QueueMeters {
         self.recorded.contains(path)
     }
 
-    /// Publishes the sum, and frees the labels of deleted queues for the next scan.
+    /// Publishes the `OTHERS` series, and drops the series of deleted queues so that other queues can take
+    /// their place in the next scan.
     fn finish_scan(&mut self) {
         match (&self.others, self.sum.take()) {
             (Some(others), sum) => others.set(&sum.unwrap_or_default()),

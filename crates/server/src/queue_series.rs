@@ -1,4 +1,4 @@
-//! Where the gauges of task queues are kept.
+//! Stores the gauges of task queues.
 //!
 //! The `metrics` crate has no way to remove a series, but applications create and delete queues all the time.
 //! When Atomix serves `/metrics` itself, it therefore keeps these gauges out of the process's recorder and adds
@@ -71,7 +71,8 @@ impl QueueExport {
     }
 }
 
-/// The gauges for one value of the `path` label. Dropping this removes them, or zeroes them if it can't.
+/// The gauges for one value of the `path` label. Dropping the series removes exported gauges, and sets those
+/// in the application's recorder to zero.
 pub(crate) enum QueueSeries {
     Exported(Arc<Exported>),
     Recorded([Gauge; 4]),

@@ -1,5 +1,7 @@
-//! Joining again after an automatic removal. The server keeps its address, its threads and its status channel,
-//! and gets an empty storage and a new engine.
+//! Rejoins the cluster after the leader removed this server automatically (U4).
+//!
+//! The server sets its data aside, and continues with empty storage and a new engine. It keeps its address,
+//! its event loop and its status channel.
 
 use atomix_engine::Options;
 use atomix_protocol::Incarnation;
@@ -17,18 +19,19 @@ use crate::snapshot_thread::start_writer;
 use crate::storage_thread::Job;
 use crate::worker::Done;
 
-/// What a server that has started from seeds needs for another start.
+/// What a server with seeds needs in order to start over as a new member.
 pub(crate) struct Rejoining {
     pub(crate) options: Options,
-    /// A state machine that stays empty.
+    /// An empty state machine that serves only as a template for fresh ones.
     pub(crate) machine: Box<dyn StateMachine>,
     pub(crate) done: UnboundedSender<Done>,
-    /// Whether the engine has stopped for another start.
+    /// Whether the engine has stopped and asked to rejoin.
     pub(crate) is_due: bool,
 }
 
 impl Driver {
-    /// Starts again. No call may have the state (U4).
+    /// Sets the stored data aside and replaces the engine with one that joins as a new member (U4). The state
+    /// must not be lent to a call.
     pub(crate) async fn rejoin(&mut self) -> Result<(), ServerError> {
         let Some(rejoining) = &mut self.rejoining else { return Ok(()) };
         rejoining.is_due = false;
@@ -54,7 +57,7 @@ impl Driver {
                 return Err(error);
             }
         };
-        // These results concern the earlier data.
+        // Discard pending results, which refer to the old data and would confuse the new engine.
         while self.done.try_recv().is_ok() {}
         storage.submit(Job::ReportSpace);
         let writer = start_writer(&self.host, opened.writer, rejoining.done.clone())?;

@@ -1,4 +1,4 @@
-//! What a server reports to its process: its status, and why it has ended.
+//! Publishes a server's status, and its reason for stopping, to the application in the same process.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,29 +13,29 @@ use tokio::sync::{oneshot, watch};
 use crate::ServerError;
 use crate::worker::no_thread;
 
-/// The sending side of a server's status and of its end. The event loop shares it with the code that
+/// The sending side of a server's status and stop reason. The event loop shares it with the code that
 /// supervises the loop.
 ///
-/// Receivers keep the last status for ever. So each end goes through [`Report::end`], also one after which no
-/// code of the loop runs.
+/// Receivers keep the last status forever, so every way of stopping must call [`Report::end`]. That includes
+/// panics and dropped tasks, after which none of the loop's own code runs.
 pub(crate) struct Report {
     latest: Arc<Mutex<Latest>>,
     outlet: ChannelWriter,
     remark: Remark,
 }
 
-/// The receiving side.
+/// The receiving side of a `Report`, which the `Server` handle holds.
 pub(crate) struct Receivers {
     latest: Arc<Mutex<Latest>>,
     pub(crate) statuses: watch::Receiver<Status>,
-    /// Why the server has stopped serving, once it has.
+    /// Why the server stopped serving, or `None` while it is still serving.
     pub(crate) ended: watch::Receiver<Option<ServerError>>,
-    /// Completes when the report is dropped, and the other channels have closed.
+    /// Completes after the `Report` has been dropped and the other channels have closed.
     pub(crate) finished: oneshot::Receiver<()>,
     pub(crate) remark: Remark,
 }
 
-/// What the program adds to the reports of its server.
+/// A message and gauges that the application adds to its server's reports.
 #[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct Remark {
@@ -44,12 +44,14 @@ pub struct Remark {
 }
 
 impl Remark {
-    /// Sets or removes a text for the notice of each status in this process.
+    /// Sets or clears a message that is appended to the status notice. Only the status that is read in this
+    /// process includes the message.
     pub fn set(&self, text: Option<String>) {
         *self.text.lock() = text;
     }
 
-    /// Sets a gauge that `atomix doctor` gets with the server's own. It is no metric.
+    /// Sets a gauge that is reported to `atomix doctor` along with the server's own counters. The gauge isn't
+    /// exported as a metric.
     pub fn set_gauge(&self, name: &'static str, value: u64) {
         self.gauges.lock().insert(name, value);
     }
@@ -61,15 +63,19 @@ struct Latest {
     ended: Option<ServerError>,
 }
 
-/// Who writes to the channels. A write waits while the program borrows a status.
+/// Determines which thread updates the watch channels. An update blocks for as long as the application holds
+/// a borrow of the status.
 enum ChannelWriter {
-    /// The loop itself. It shares a runtime with the program anyway.
+    /// The event loop updates the channels itself. This is used when the loop runs on the application's
+    /// runtime, where the application can block it anyway.
     Direct(Channels),
-    /// A thread, which can wait without harm. It ends after the last message.
+    /// A dedicated thread updates the channels, so that the event loop never blocks. Each message wakes the
+    /// thread, which exits when the sender is dropped.
     Thread(Sender<()>),
 }
 
-/// The fields are dropped in this order.
+/// The senders of the watch channels. `_finished` must be the last field, so that it is dropped after the
+/// other channels have closed.
 struct Channels {
     latest: Arc<Mutex<Latest>>,
     status: watch::Sender<Status>,
@@ -78,12 +84,12 @@ struct Channels {
 }
 
 impl Report {
-    /// Returns the gauges that the program has set.
+    /// Returns the gauges that the application set with `Remark::set_gauge`.
     pub(crate) fn application_gauges(&self) -> BTreeMap<&'static str, u64> {
         self.remark.gauges.lock().clone()
     }
 
-    /// Creates both sides. With a `host`, one of its threads writes to the channels.
+    /// Creates a report and its receivers. If `host` is provided, a dedicated thread updates the channels.
     pub(crate) fn new(status: Status, host: Option<&dyn Host>) -> Result<(Self, Receivers), ServerError> {
         let (sender, statuses) = watch::channel(status.clone());
         let (ending, ended) = watch::channel(None);
@@ -116,14 +122,14 @@ impl Report {
         self.latest.lock().status.address.clone()
     }
 
-    /// Returns the fields of a line in the log.
+    /// Returns the server ID (zero if it has none yet) and the term, for use as fields in log messages.
     pub(crate) fn server_and_term(&self) -> (u64, u64) {
         let status = &self.latest.lock().status;
         (status.server.map_or(0, |id| id.0), status.term.0)
     }
 
-    /// Reports that the server has stopped serving. Only the first call has an effect, because it has the
-    /// cause.
+    /// Reports that the server has stopped serving. Only the first call has an effect, so that the original
+    /// cause isn't overwritten.
     pub(crate) fn end(&self, reason: &ServerError) {
         if self.latest.lock().ended.is_none() {
             self.change(|latest| {
@@ -137,14 +143,15 @@ impl Report {
         change(&mut self.latest.lock());
         match &self.outlet {
             ChannelWriter::Direct(channels) => channels.pass_on(),
-            // If a message waits already, the thread sees this change too.
+            // If the channel is full, a wake-up is already pending, and the thread will see this change too.
             ChannelWriter::Thread(wake) => _ = wake.try_send(()),
         }
     }
 }
 
 impl Drop for Report {
-    /// A runtime that shuts down drops the server's tasks, and does not run them again.
+    /// Reports a shutdown if no other reason was reported. This covers a runtime that shuts down and drops
+    /// the server's tasks without running them again.
     fn drop(&mut self) {
         self.end(&ServerError::ShutDown);
     }
@@ -156,7 +163,7 @@ impl Receivers {
         move || latest.lock().status.clone()
     }
 
-    /// Returns the latest status, also while the program borrows an earlier one from the channel.
+    /// Returns the latest status, even if the application is blocking the channel by borrowing an older one.
     pub(crate) fn status(&self) -> Status {
         self.latest.lock().status.clone()
     }
@@ -165,7 +172,8 @@ impl Receivers {
 impl Channels {
     fn pass_on(&self) {
         let Latest { status, ended } = self.latest.lock().clone();
-        // The status comes first, so that a caller which learns of the end never reads a status from before.
+        // Send the status first, so that a caller who sees that the server stopped never reads an older
+        // status.
         self.status.send_replace(status);
         if ended.is_some() {
             self.ended.send_replace(ended);
@@ -176,7 +184,7 @@ impl Channels {
 fn mark_as_ended(status: &mut Status, reason: &ServerError) {
     status.leader = None;
     status.votes = false;
-    // The engine's own notice about a failed disk or a removal names the cause and the remedy.
+    // After a disk failure or a removal, keep the engine's own notice, which explains the cause and the fix.
     let is_explained = match reason {
         ServerError::Storage(_) => status.role == "failed",
         ServerError::ShutDown => status.role == "removed",

@@ -1,4 +1,8 @@
-//! The scrub on the read thread. A storage without one of its own is read like a follower would need it.
+//! The *scrub*, which is the background check of stored data for corruption (D11).
+//!
+//! The scrub runs on the read thread in small steps, and one complete check is a *pass*. If the storage
+//! backend has no scrub, this module reads the newest snapshot and the log after it, as it would for a
+//! lagging follower.
 
 use std::time::Duration;
 
@@ -6,17 +10,18 @@ use atomix_engine::{ScrubPace, ScrubStep};
 use atomix_protocol::{Entry, EntryId, Index};
 use atomix_storage::{StorageError, StorageReader};
 
-/// At most 5 MiB/s during a pass. A follower's read waits for one step at most.
+/// Limits a pass to 5 MiB/s. The steps are small because a read for a follower may have to wait for one of
+/// them.
 pub(crate) const PACE: ScrubPace =
     ScrubPace { bytes: 256 << 10, interval: Duration::from_millis(50), pause: Duration::from_secs(10) };
 
-/// The rest of a pass over a storage that has no scrub.
+/// Runs scrub steps, and tracks the current pass if the storage backend has no scrub.
 #[derive(Default)]
 pub(crate) struct Scrub(Option<Pass>);
 
-/// The newest snapshot and the log after it, as they were when the pass began (D11).
+/// The progress of a pass over the newest snapshot and the log after it, as they were when the pass started.
 struct Pass {
-    /// Last entry and size of the snapshot.
+    /// The snapshot's last entry and its size in bytes.
     snapshot: Option<(EntryId, u64)>,
     offset: u64,
     next: Index,
@@ -24,7 +29,7 @@ struct Pass {
 }
 
 impl Scrub {
-    /// Returns the bytes that the step has read. Zero ends the pass.
+    /// Runs one step and returns the number of bytes read. Zero means that the pass is over.
     pub(crate) fn step(
         &mut self,
         reader: &mut dyn StorageReader,
@@ -39,7 +44,8 @@ impl Scrub {
             self.0 = None;
         }
         match read {
-            // A database may be closed while its disk is full. Nothing needs this read, so the pass ends.
+            // A database backend may be closed while its disk is full. Nothing depends on this read, so just
+            // end the pass.
             Err(StorageError::Full(_)) => Ok(0),
             read => read,
         }
@@ -52,7 +58,8 @@ impl Pass {
         Pass { snapshot, offset: 0, next, through }
     }
 
-    /// Reads on. Data that is gone meanwhile was replaced by a newer snapshot, which the next pass reads.
+    /// Reads the next part of the snapshot or the log. Skips data that no longer exists, because a newer
+    /// snapshot replaced it and the next pass will read that one.
     fn read(&mut self, reader: &mut dyn StorageReader, bytes: u64) -> Result<u64, StorageError> {
         if let Some((last, _)) = self.snapshot.filter(|(_, size)| self.offset < *size) {
             let data = reader.snapshot(last, self.offset, usize::try_from(bytes).unwrap_or(usize::MAX))?;

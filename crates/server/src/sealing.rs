@@ -1,5 +1,7 @@
-//! Seals the storage of a server whose committed entries a leader has contradicted (R9). The commit index is not
-//! durable, so without the seal the next process would let the leader replace those entries.
+//! Seals the storage when a leader turns out to be missing entries that are committed on this server (R9).
+//!
+//! The seal is a durable marker that prevents any server from starting on the storage. It is needed because
+//! the commit index isn't durable, so a restarted server would let the leader overwrite those entries.
 
 use atomix_engine::StopReason;
 use atomix_storage::StorageError;
@@ -11,8 +13,10 @@ use crate::driver::Driver;
 use crate::storage_thread::{Job, SPACE_INTERVAL};
 
 impl Driver {
-    /// Returns when the seal is durable, or the program stops the server. Until then the server must not report its
-    /// end, because a supervisor would restart it.
+    /// Writes the seal, retrying until it is durable or the application stops the server.
+    ///
+    /// The server must not report that it has stopped before this method returns, because a supervisor could
+    /// then restart it on unsealed storage.
     pub(crate) async fn seal(&mut self, reason: &StopReason) {
         let Err(error) = self.write_seal().await else { return };
         let mut status = self.engine.status(self.host.now());

@@ -1,4 +1,4 @@
-//! Looks up the addresses of the seeds, at the start and then every two seconds.
+//! Resolves the seeds to addresses, at startup and then every two seconds.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,25 +13,27 @@ use tracing::debug;
 
 use crate::worker::Done;
 
-/// Pause between two lookups, and the maximum wait for the lookups of all seeds.
+/// The pause between two rounds of lookups, which is also the timeout for a whole round.
 const INTERVAL: Duration = Duration::from_secs(2);
 
 pub(crate) struct Seeds {
     transport: Arc<dyn Transport>,
-    /// Each seed with the addresses of its last successful lookup.
+    /// The addresses from each seed's last successful lookup.
     found: BTreeMap<Address, Vec<Address>>,
     prefers_ipv6: bool,
 }
 
 impl Seeds {
     pub(crate) fn new(transport: Arc<dyn Transport>, seeds: &[Address], own: &Address) -> Self {
-        // No server answers at such an address, so no cluster forms before each name has been found.
+        // Until a seed resolves, represent it by a placeholder address at which no server responds. This
+        // prevents a cluster from forming without the servers behind that seed.
         let unknown =
             |seed: &Address| (seed.clone(), vec![Address::new(format!("{seed} (no address found)"))]);
         Seeds { transport, found: seeds.iter().map(unknown).collect(), prefers_ipv6: is_ipv6(own.as_str()) }
     }
 
-    /// Returns the addresses of all seeds.
+    /// Resolves all seeds and returns their addresses. A seed whose lookup fails keeps its previous
+    /// addresses.
     pub(crate) async fn look_up(&mut self) -> Vec<Address> {
         let end = Instant::now() + INTERVAL;
         for (seed, known) in &mut self.found {
@@ -43,7 +45,7 @@ impl Seeds {
         self.found.values().flatten().cloned().collect()
     }
 
-    /// Reports the addresses to the event loop, until that has ended.
+    /// Periodically resolves the seeds and sends their addresses to the event loop, until the loop stops.
     pub(crate) async fn follow(mut self, done: UnboundedSender<Done>) {
         let report = async {
             loop {
@@ -63,7 +65,10 @@ fn is_ipv6(address: &str) -> bool {
     address.starts_with('[')
 }
 
-/// A name such as `localhost` has an address of each family, but its server listens at only one of them.
+/// Keeps only the addresses of the preferred IP version, or all addresses if there are none of that version.
+///
+/// A name such as `localhost` has both an IPv4 and an IPv6 address, but its server listens on only one of
+/// them.
 fn of_one_family(found: Vec<String>, prefers_ipv6: bool) -> Vec<Address> {
     let (preferred, others): (Vec<_>, Vec<_>) = found.into_iter().partition(|it| is_ipv6(it) == prefers_ipv6);
     let chosen = if preferred.is_empty() { others } else { preferred };

@@ -1,4 +1,7 @@
-//! Finds the listed addresses that stand for several servers.
+//! Finds *shared addresses*, which are configured host names that resolve to several servers.
+//!
+//! The engine needs to know about them when it checks that its data directory belongs to the listed servers'
+//! cluster, because a response from one server says nothing about the others at the same address.
 
 use std::time::Duration;
 
@@ -9,11 +12,13 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::options::ServerOptions;
 
-/// Maximum delay of a start by a slow resolver.
+/// The longest that slow DNS lookups can delay the server's startup.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Returns those that matter when a server checks the cluster of its directory: the ones that its
-/// configuration lacks.
+/// Returns the shared addresses in the bootstrap and join lists.
+///
+/// Skips this server's own address and those of known members. Returns nothing if the storage doesn't belong
+/// to a cluster yet.
 pub(crate) async fn shared_addresses(
     transport: &dyn Transport,
     options: &ServerOptions,

@@ -1,7 +1,7 @@
-//! Follows commands from their receipt to their reply, with one `tracing` span each.
+//! Traces each command with a `tracing` span, from its arrival to its response.
 //!
-//! The engine can't use `tracing`, so this module reads its inputs and outputs. It decodes nothing while
-//! spans are disabled.
+//! The engine can't use `tracing`, so this module follows commands by inspecting the engine's inputs and
+//! outputs. It decodes nothing while the spans are disabled.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -15,19 +15,19 @@ use atomix_protocol::{Entry, EntryKind, GroupId, Index, LinkId, Sequence, Sessio
 use bytes::Bytes;
 use tracing::{Level, Span, span_enabled, trace, trace_span};
 
-/// Clients use the same target.
+/// The `tracing` target for command spans. Clients use the same one.
 const TARGET: &str = "atomix::command";
-/// Maximum number of open spans. Further commands get none.
+/// The maximum number of open spans. Commands beyond this limit aren't traced.
 const MAX_SPANS: usize = 16_384;
 const ALL: RangeInclusive<Sequence> = Sequence(0)..=Sequence(u64::MAX);
 
 pub(crate) struct Spans {
-    /// First byte of a frame with a command.
+    /// The first byte of every command frame, which lets `received` skip other frames without decoding them.
     command_kind: u8,
     open: BTreeMap<(LinkId, Sequence), (SessionId, Span)>,
-    /// The link on which each command with an open span arrived last.
+    /// For each command with an open span, the connection on which it most recently arrived.
     links: BTreeMap<(SessionId, Sequence), LinkId>,
-    /// Commands in the write that is in progress. The engine requests one write at a time.
+    /// The traced commands in the current disk write. The engine requests only one write at a time.
     writing: Vec<(CommandHeader, Index)>,
 }
 
@@ -129,7 +129,8 @@ impl Spans {
         self.open.get(&(*link, header.sequence)).map(|(_, span)| span)
     }
 
-    /// Ends the spans of commands that get no reply. The commands may still take effect.
+    /// Closes the spans of commands that won't get a response on this connection. The commands may still take
+    /// effect.
     fn abandon(&mut self, link: LinkId, sequences: RangeInclusive<Sequence>, reason: &str) {
         self.end(link, sequences, |span| trace!(target: TARGET, parent: span, reason, "abandoned"));
     }

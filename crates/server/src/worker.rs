@@ -1,4 +1,5 @@
-//! A queue of jobs that the host runs on a thread.
+//! Worker threads, which run blocking jobs for the event loop. The `Host` starts the threads, so a simulator
+//! can run the same jobs without real ones.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -15,18 +16,23 @@ use tokio::sync::oneshot;
 
 use crate::ServerError;
 
-/// Message from a disk thread to the event loop: the engine's next input, or the error that ended the thread.
-/// The channel needs no limit, because the engine requests only one write at a time, and one chunk per
-/// follower.
+/// A message to the event loop: either an input for the engine, or the error that stopped a worker thread.
+///
+/// The channel for these messages can be unbounded, because the engine requests only one write at a time and
+/// limits the snapshot data in flight to each follower.
 pub(crate) type Done = Result<Input, ServerError>;
 
-/// The time at which a worker must be called even without a job, or the error that ends it.
+/// The result of one call to a worker's function: when to call it again even if no job arrives, or the error
+/// that stops the worker.
 pub(crate) type Due = Result<Option<LocalTime>, StorageError>;
 
-/// A thread that handles jobs until their sender is dropped. Only [`Worker::join`] waits for its end.
+/// A handle to a thread that runs jobs in order.
+///
+/// Dropping the handle makes the thread exit after its queued jobs. Use [`Worker::join`] to wait for that.
 pub(crate) struct Worker<J> {
     jobs: Sender<J>,
-    /// Dropped after `jobs`, so that the thread notices that there are no more.
+    /// Must be declared after `jobs`, so that the channel is already closed when dropping this field wakes
+    /// the thread.
     thread: WakesOnDrop,
     ended: oneshot::Receiver<()>,
 }
@@ -40,8 +46,10 @@ impl Drop for WakesOnDrop {
 }
 
 impl<J: Send + 'static> Worker<J> {
-    /// Calls `work` on a new thread: with each job, and without one at the start and whenever it is due. A
-    /// panic is reported like an error.
+    /// Starts a thread that calls `work` for each job.
+    ///
+    /// An idle thread also calls `work` with `None`, once at startup and whenever the time that `work` last
+    /// returned arrives. If `work` fails or panics, the thread reports the error through `done` and exits.
     pub(crate) fn spawn(
         host: &Arc<dyn Host>,
         name: &str,
@@ -56,14 +64,14 @@ impl<J: Send + 'static> Worker<J> {
         Ok(Worker { jobs, thread: WakesOnDrop(thread.map_err(no_thread)?), ended })
     }
 
-    /// Queues a job. If the thread has ended, the job is dropped; the thread has already reported why it
-    /// ended.
+    /// Queues a job. If the thread has already exited, the job is silently dropped, because the thread
+    /// reported its error when it exited.
     pub(crate) fn submit(&self, job: J) {
         let _ = self.jobs.send(job);
         self.thread.0.wake_by_ref();
     }
 
-    /// Waits until the thread has finished all its jobs.
+    /// Waits until the thread has finished its queued jobs and exited.
     pub(crate) async fn join(self) {
         drop((self.jobs, self.thread));
         let _ = self.ended.await;
@@ -77,7 +85,8 @@ struct Steps<J, F> {
     receiver: Receiver<J>,
     done: UnboundedSender<Done>,
     due: Option<LocalTime>,
-    /// Dropped after `work`, which owns the files.
+    /// Dropping this sender completes `Worker::join`. It must be declared after `work`, so that the files
+    /// that `work` owns are closed first.
     _ending: oneshot::Sender<()>,
 }
 
@@ -104,7 +113,7 @@ impl<J: Send, F: FnMut(Option<J>, &UnboundedSender<Done>) -> Due + Send> Blockin
     }
 }
 
-/// Runs one job on a thread of its own, and returns its result.
+/// Runs one job on a new thread, and returns its result.
 pub(crate) async fn run_once<T: Send + 'static>(
     host: &Arc<dyn Host>,
     name: &str,

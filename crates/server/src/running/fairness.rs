@@ -1,8 +1,9 @@
-//! Lets the tasks of the loop's own runtime run between any two turns.
+//! Ensures that the other tasks on the event loop's runtime get to run between loop iterations.
 //!
-//! They read the links that the server has dialled, and complete its writes. A runtime with one thread runs them
-//! only while its caller waits. If socket threads or the program always have the next event ready, the loop never
-//! waits, and a leader would miss the replies of its followers.
+//! These tasks read from the server's outgoing connections and finish its socket writes. A single-threaded
+//! runtime runs them only while the future in `block_on` is pending. If the socket threads or the application
+//! always had another event ready, the loop would never wait, and a leader would miss its followers'
+//! responses.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -10,7 +11,8 @@ use std::pin::pin;
 use tokio::runtime::Runtime;
 use tokio::task::yield_now;
 
-/// As [`Runtime::block_on`], but the runtime polls its sockets, timers and tasks even if `wait` is ready at once.
+/// Like [`Runtime::block_on`], but lets the runtime poll its sockets, timers and tasks even if `wait` is
+/// ready immediately.
 pub(super) fn block_on<T>(runtime: &Runtime, wait: impl Future<Output = T>) -> T {
     let mut wait = pin!(wait);
     let mut has_waited = false;

@@ -1,4 +1,5 @@
-//! Where the event loop and the calls of resources run: on threads of the server, or on the program's runtime.
+//! Runs the event loop and the state machine's calls, either on dedicated threads or on the application's
+//! runtime.
 
 mod fairness;
 mod shared_runtime;
@@ -21,14 +22,17 @@ use crate::report::Report;
 use crate::worker::panic_message;
 use crate::{ServerError, ServerOptions};
 
-/// The place of a server that is starting.
+/// Where a starting server will run its event loop.
 pub(crate) enum RunLocation {
     Threads(Threads),
     SharedRuntime,
 }
 
 impl RunLocation {
-    /// Starts the threads of a server, unless its transport, its host or a paused clock rules them out.
+    /// Starts dedicated threads for the server if possible.
+    ///
+    /// Falls back to the caller's runtime if the transport can't move to another runtime, tokio's clock is
+    /// paused, or the host doesn't support threads.
     pub(crate) fn choose(options: &ServerOptions, transport: &dyn Transport) -> Result<Self, ServerError> {
         if !transport.suits_any_runtime() || is_clock_paused() {
             return Ok(RunLocation::SharedRuntime);
@@ -40,7 +44,8 @@ impl RunLocation {
         matches!(self, RunLocation::Threads(_))
     }
 
-    /// Returns the runtime of the loop. Sockets and timers belong to the runtime on which they are created.
+    /// Returns the event loop's runtime. The loop's sockets and timers must be created on it, because they
+    /// belong to the runtime that creates them.
     pub(crate) fn runtime(&self) -> Handle {
         match self {
             RunLocation::Threads(threads) => threads.runtime.clone(),
@@ -48,14 +53,14 @@ impl RunLocation {
         }
     }
 
-    /// Lets further threads work on the sockets, if the server has threads of its own.
+    /// Lets `links` offload socket work to the socket threads, if the server runs on dedicated threads.
     pub(crate) fn share_sockets(&self, links: &mut Links) {
         if let RunLocation::Threads(threads) = self {
             threads.sockets.attach(links);
         }
     }
 
-    /// Runs a future on the runtime to which accepted connections belong.
+    /// Runs `work`, which opens the listener, on the runtime that will serve the accepted connections.
     pub(crate) async fn open_listener<T: Send + 'static>(
         &self,
         work: impl Future<Output = Result<T, ServerError>> + Send + 'static,
@@ -66,7 +71,7 @@ impl RunLocation {
         done.unwrap_or_else(|error| Err(reason_of(error)))
     }
 
-    /// Starts the loop.
+    /// Starts the event loop in the background.
     pub(crate) fn run(self, driver: Driver, heartbeat: Duration) {
         match self {
             RunLocation::Threads(threads) => threads.run(driver, heartbeat),
@@ -75,8 +80,10 @@ impl RunLocation {
     }
 }
 
-/// Returns whether the clock of the current runtime is paused. Tokio does not tell, so this compares it with the
-/// system's clock.
+/// Returns whether the current runtime's clock is paused.
+///
+/// Tokio has no API for this, so the function checks whether tokio's clock advances while the system clock
+/// does.
 #[doc(hidden)]
 #[must_use]
 pub fn is_clock_paused() -> bool {
@@ -94,7 +101,8 @@ fn reason_of(error: tokio::task::JoinError) -> ServerError {
         .map_or(ServerError::ShutDown, |panic| ServerError::Panicked(panic_message(&*panic)))
 }
 
-/// Publishes why the loop has ended, also after a panic.
+/// Publishes and logs the reason why the event loop stopped. This doesn't need the driver, so it works even
+/// after a panic.
 fn announce_end(report: &Report, reason: &ServerError) {
     let address = report.address();
     report.end(reason);

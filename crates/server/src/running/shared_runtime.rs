@@ -1,4 +1,5 @@
-//! The loop as a task of the program's runtime. It runs the calls of resources itself, so a slow one delays it.
+//! Runs the event loop as a task on the application's runtime. The same task runs the state machine's calls,
+//! so a slow call blocks the loop.
 
 use std::convert::Infallible;
 
@@ -23,7 +24,8 @@ async fn turns(driver: &mut Driver) -> Result<Infallible, ServerError> {
         driver.begin_turn()?;
         while let Some(call) = driver.next_call() {
             let returned = call.run();
-            // A simulator has no threads. It lets the loop go on as the standby thread does.
+            // A simulator has no standby thread. Imitate one by running the loop for as long as the call is
+            // supposed to take in simulated time.
             let time = driver.host.simulated_call_time();
             if !time.is_zero() {
                 tokio::select! {

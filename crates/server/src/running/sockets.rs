@@ -1,8 +1,9 @@
-//! The threads for the connections that a server accepts.
+//! The socket threads, which handle I/O for the connections that a server accepts.
 //!
-//! A system call on a socket costs several times as much as the engine's work for a small frame. With enough cores,
-//! these threads therefore accept, read, decrypt and verify all frames, and write those of clients. With few cores,
-//! each passage between threads would cost more than it saves, so they only help with writes to many clients.
+//! For a small frame, the system call costs several times as much as the engine's own work. With enough
+//! cores, these threads therefore accept connections, read, decrypt and verify incoming frames, and write to
+//! clients. With few cores, passing frames between threads costs more than it saves, so the threads only help
+//! when the server writes to many clients at once.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,18 +17,19 @@ use super::threads::subscriber;
 use crate::worker::no_thread;
 use crate::{ServerError, ServerOptions};
 
-/// Number of cores from which the sockets leave the loop by default.
+/// The minimum number of cores at which the socket threads serve accepted connections by default.
 const ENOUGH_CORES: usize = 4;
-/// Maximum number of threads by default. The loop can't prepare frames for more.
+/// The maximum number of socket threads, unless the options set a number.
 const MAX_THREADS: usize = 8;
-/// Maximum wait for the end of the threads.
+/// How long a shutdown waits for the socket threads to exit.
 const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) struct Sockets {
     threads: usize,
-    /// Set if the threads serve the accepted connections wholly.
+    /// The threads' runtime if they serve the accepted connections, or `None` if they only help with writes.
     pub(super) serving: Option<Handle>,
-    /// Otherwise they start with their first write.
+    /// The threads' runtime, once it has started. If the threads only help with writes, it starts when the
+    /// first write is delegated.
     runtime: Mutex<Option<Runtime>>,
     subscriber: Option<Dispatch>,
 }
@@ -37,7 +39,7 @@ impl Sockets {
         let cores = options.host.cores();
         let (threads, serves) = match options.socket_threads {
             Some(threads) => (threads, threads > 0),
-            // The loop and the disk need cores too.
+            // Leave half of the cores for the event loop and the disk threads.
             None if cores >= ENOUGH_CORES => ((cores / 2).min(MAX_THREADS), true),
             None => (if cores > 1 { cores } else { 0 }, false),
         };
@@ -49,7 +51,7 @@ impl Sockets {
         Ok(Arc::new(sockets))
     }
 
-    /// Lets `links` use the threads.
+    /// Configures `links` to hand its socket work to these threads.
     pub(super) fn attach(self: &Arc<Self>, links: &mut Links) {
         if let Some(runtime) = &self.serving {
             links.serve_on(runtime.clone());
@@ -57,13 +59,13 @@ impl Sockets {
             let sockets = self.clone();
             links.delegate_writes(move |writes| match sockets.start() {
                 Ok(runtime) => drop(runtime.spawn(async { writes.run() })),
-                // The machine has no thread to spare.
+                // The threads couldn't be started, so write on the current thread.
                 Err(_) => writes.run(),
             });
         }
     }
 
-    /// Ends the threads, and so frees the address at which the server has listened.
+    /// Stops the threads. If they own the listener, this also releases the server's address.
     pub(super) fn stop(&self) {
         let runtime = self.runtime.lock().take();
         if let Some(runtime) = runtime {
@@ -79,9 +81,9 @@ impl Sockets {
         let subscriber = self.subscriber.clone();
         let mut builder = Builder::new_multi_thread();
         builder.worker_threads(self.threads).thread_name("atomix-sockets").enable_all();
-        // The subscriber stays for as long as the thread runs.
+        // Leak the guard so that the subscriber remains the default for the thread's whole life.
         builder.on_thread_start(move || std::mem::forget(subscriber.as_ref().map(dispatcher::set_default)));
-        // Tokio panics if it gets no thread.
+        // Tokio panics instead of returning an error if it can't spawn a worker thread.
         let built = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| builder.build()));
         let runtime = built.unwrap_or_else(|_| Err(std::io::ErrorKind::WouldBlock.into()))?;
         Ok(slot.insert(runtime).handle().clone())
@@ -89,7 +91,8 @@ impl Sockets {
 }
 
 impl Drop for Sockets {
-    /// A runtime must not wait for its threads in a task.
+    /// Shuts the runtime down without blocking, because this may run in an async task, where dropping a
+    /// runtime would panic.
     fn drop(&mut self) {
         if let Some(runtime) = self.runtime.get_mut().take() {
             runtime.shutdown_background();

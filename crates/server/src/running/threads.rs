@@ -1,8 +1,10 @@
-//! The loop on two threads of its own, with its own runtime (W1).
+//! Runs the event loop on two dedicated threads, so that a slow state machine call can't stall consensus
+//! (W1).
 //!
-//! The *main* thread runs the turns, and the calls of resources between them. So an ordinary request passes no
-//! other thread. The main thread unlocks the driver for each call. If the *standby* thread finds the same call
-//! at two looks, it locks the driver, and runs the turns until the call has returned.
+//! The *main* thread runs both the loop's iterations (*turns*) and the calls, so an ordinary call needs no
+//! thread switch. It unlocks the driver for the duration of each call. The *standby* thread polls
+//! periodically. If it sees the same call twice in a row, it locks the driver and runs the loop until that
+//! call returns. Both threads use the same dedicated tokio runtime.
 
 use std::convert::Infallible;
 use std::io;
@@ -25,28 +27,32 @@ use crate::driver::Driver;
 use crate::worker::{no_thread, panic_message};
 use crate::{ServerError, ServerOptions};
 
-/// Maximum interval between two looks of the standby thread. With short heartbeats it is a quarter of one.
+/// How often the standby thread polls for a slow call. A quarter of the heartbeat interval is used instead if
+/// that is shorter.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// Interval at which the main thread asks for the driver, after its call has returned.
+/// How often the main thread repeats its request for the driver after a call has returned.
 const RETRY_INTERVAL: Duration = Duration::from_millis(1);
-/// Looks without a new call after which the standby thread sleeps. Waking it costs a system call.
+/// The number of consecutive polls without a call after which the standby thread goes to sleep. It doesn't
+/// sleep sooner because waking it costs the main thread a system call.
 const IDLE_POLLS: u32 = 100;
 
-/// The threads, before they have a driver. They end if this is dropped.
+/// A handle to the two threads while they wait for their driver. Dropping it makes them exit.
 pub(crate) struct Threads {
     pub(super) runtime: Handle,
     pub(super) sockets: Arc<Sockets>,
     start: oneshot::Sender<(Driver, Duration)>,
 }
 
-/// What the two threads share.
+/// The state that the main thread and the standby thread share.
 #[derive(Default)]
 struct Shared {
-    /// Locked by the main thread at all times except during a call. `None` before the start and after the end.
+    /// The driver and its runtime, or `None` before the loop starts and after it stops. The main thread holds
+    /// this lock at all times, except during a call.
     running: Mutex<Option<Running>>,
-    /// Number of calls that have begun.
+    /// The number of calls started so far, which lets the standby thread tell whether it is still seeing the
+    /// same call.
     calls: AtomicU64,
-    /// Whether the standby thread waits without a timeout.
+    /// Whether the standby thread has stopped polling, and must be woken for the next call.
     is_asleep: AtomicBool,
     /// Tells the standby thread that the main thread wants the driver back.
     returned: Notify,
@@ -61,11 +67,11 @@ struct Running {
 type Guard<'a> = MutexGuard<'a, Option<Running>>;
 
 impl Threads {
-    /// Returns `None` if the host has no threads.
+    /// Starts both threads. Returns `None` if the host doesn't support threads.
     pub(super) fn start(options: &ServerOptions) -> Result<Option<Self>, ServerError> {
         let host = &*options.host;
         let shared = Arc::new(Shared::default());
-        // Each message wakes the standby thread, and tells it how often to look.
+        // Each message on this channel wakes the standby thread, and contains its polling interval.
         let (wake, woken) = bounded(1);
         let standby = shared.clone();
         match spawn(host, "atomix-standby", move || standby.stand_by(&woken)) {
@@ -79,7 +85,8 @@ impl Threads {
             runtime.map_err(|error| ServerError::System(format!("can't start a runtime: {error}")))?;
         let handle = runtime.handle().clone();
         let (start, started) = oneshot::channel();
-        // A runtime must not be dropped in a task. So the thread gets it only after it has started.
+        // Hand over the runtime only after the thread has started. If the closure owned the runtime, a
+        // failed spawn would drop it in this async task, which panics.
         let (give, given) = bounded::<Runtime>(1);
         let main = move || {
             let Ok(runtime) = given.recv() else { return };
@@ -103,15 +110,17 @@ impl Threads {
     }
 }
 
-/// Returns the subscriber of the caller. Without one, a thread follows the global subscriber, which the program
-/// may install later.
+/// Returns the caller's `tracing` subscriber, for use on a new thread.
+///
+/// Returns `None` if there is none, so that the thread uses the global subscriber if the application installs
+/// one later.
 pub(super) fn subscriber() -> Option<Dispatch> {
     dispatcher::get_default(|current| {
         Some(current).filter(|current| !current.is::<tracing::subscriber::NoSubscriber>()).cloned()
     })
 }
 
-/// Starts a thread that logs to the subscriber of the caller.
+/// Starts a thread that logs to the caller's `tracing` subscriber.
 fn spawn(host: &dyn Host, name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<()> {
     let subscriber = subscriber();
     let work = move || {
@@ -122,7 +131,8 @@ fn spawn(host: &dyn Host, name: &str, work: impl FnOnce() + Send + 'static) -> i
 }
 
 impl Shared {
-    /// The main thread.
+    /// The body of the main thread. Runs the event loop until it stops or panics, and then shuts the server
+    /// down.
     fn serve(&self, running: Running, wake: &Sender<Duration>, look: Duration) {
         let runtime = running.runtime.handle().clone();
         let _context = runtime.enter();
@@ -157,25 +167,27 @@ impl Shared {
         }
     }
 
-    /// Locks the driver for the main thread.
+    /// Locks the driver for the main thread, asking the standby thread to release it if necessary.
     fn reclaim(&self) -> Guard<'_> {
         let mut guard = self.running.try_lock();
         loop {
             if let Some(guard) = guard {
                 return guard;
             }
-            // If this thread gets no processor for a while, the standby thread takes over once more.
+            // Notify on every attempt. If this thread isn't scheduled for a while, the standby thread may
+            // release the driver and then take it again.
             self.returned.notify_one();
             guard = self.running.try_lock_for(RETRY_INTERVAL);
         }
     }
 
-    /// The standby thread. It ends with the main thread, or with the loop.
+    /// The body of the standby thread. Returns when the main thread exits or the event loop stops.
     fn stand_by(&self, woken: &Receiver<Duration>) {
         let mut seen = 0;
         loop {
             self.is_asleep.store(true, SeqCst);
-            // A call that has begun before the flag was set has sent no message.
+            // A call that started before `is_asleep` was set sent no wake-up message, so check for one before
+            // sleeping.
             let look = if self.calls.load(SeqCst) == seen { woken.recv().ok() } else { Some(POLL_INTERVAL) };
             let Some(look) = look else { return };
             let mut idle = 0;
@@ -198,10 +210,11 @@ impl Shared {
         }
     }
 
-    /// Runs the turns until the call returns. Returns `false` if the loop has ended instead.
+    /// Runs the event loop until the current call returns. Returns `false` if the loop stopped instead.
     fn take_over(&self, mut guard: Guard<'_>) -> bool {
         let Some(Running { driver, runtime, .. }) = &mut *guard else { return false };
-        // The main thread has left its turns, and is about to close the driver.
+        // If no call is running, the lock was free because the main thread left its loop and is about to
+        // close the driver.
         if !driver.engine.is_lent() {
             return true;
         }
@@ -215,29 +228,30 @@ impl Shared {
         let ended = catch_unwind(AssertUnwindSafe(|| runtime.block_on(turns)));
         let ended = ended.unwrap_or_else(|panic| Some(ServerError::Panicked(panic_message(&*panic))));
         let Some(reason) = ended else { return true };
-        // The call may never return, so the shutdown does not wait for it.
+        // Shut down from this thread, because the call on the main thread may never return.
         end(guard, &reason);
         false
     }
 }
 
-/// Fails if the standby thread has ended the loop.
+/// Returns the driver and its runtime, or an error if the standby thread has already shut the server down.
 fn running<'a>(guard: &'a mut Guard<'_>) -> Result<&'a mut Running, ServerError> {
     guard.as_mut().ok_or(ServerError::ShutDown)
 }
 
-/// Closes the driver and the runtime, unless the other thread has.
+/// Closes the driver and its runtime, unless the other thread already did.
 fn end(mut guard: Guard<'_>, reason: &ServerError) {
     let Some(Running { driver, runtime, sockets }) = guard.take() else { return };
     drop(guard);
     let report = driver.report.clone();
-    // After a panic the engine may not even have a status.
+    // After a panic, the engine may be too inconsistent even to produce a status, so skip the orderly close.
     if matches!(reason, ServerError::Panicked(_)) {
         drop(driver);
     } else {
         runtime.block_on(driver.close(reason));
     }
-    // That frees the address at which the server has listened. A name lookup is not worth waiting for.
+    // Stopping the runtimes drops the listener and releases its address. Don't wait for blocking tasks such
+    // as DNS lookups.
     runtime.shutdown_background();
     sockets.stop();
     announce_end(&report, reason);

@@ -1,9 +1,9 @@
-//! The storage thread. It recovers the state, then writes batches, publishes snapshots and compacts the log,
-//! in the order of its jobs.
+//! The storage thread, which recovers the stored state and then writes log batches, publishes snapshots and
+//! compacts the log. Jobs run in the order in which they were submitted.
 //!
-//! A full disk is the only error that does not end it. Then a write that finds no space is returned to the
-//! engine, and a snapshot waits to be published. The thread checks once a second whether there is space
-//! again.
+//! Any storage error stops the thread, except for a full disk (D5). When the disk is full, the thread returns
+//! a failed write to the engine, and postpones publishing and compaction. It then checks for free space once
+//! a second.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -23,11 +23,11 @@ use crate::ServerError;
 use crate::opening::Opening;
 use crate::worker::{Done, Due, Worker};
 
-/// Interval between two checks for free space, and between two attempts of an operation that found none.
+/// How often to check a full disk for free space, and to retry the operations that failed for lack of space.
 pub(crate) const SPACE_INTERVAL: Duration = Duration::from_secs(1);
-/// Interval between two reports of the space while it is tight, and the thread has jobs.
+/// How often a busy storage thread reports the disk usage while the disk is nearly full.
 const TIGHT_INTERVAL: Duration = Duration::from_millis(50);
-/// Interval between two looks for missing files.
+/// The minimum interval between periodic checks for missing or corrupt files.
 const CORRUPTION_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A job for the storage thread.
@@ -39,15 +39,18 @@ pub(crate) enum Job {
     Space(SpaceTask),
     BeginRepair,
     FinishRepair,
-    /// Looks for missing files now. The sender is dropped after the report.
+    /// Checks for missing or corrupt files immediately. The sender is dropped once any finding has been
+    /// reported.
     FindCorruption(oneshot::Sender<()>),
-    /// Sets the data aside, and opens the empty storage.
+    /// Moves the stored data aside and reopens the now empty storage, so that the server can rejoin the
+    /// cluster.
     SetAside(Opening),
     /// Writes the [`SEAL`]. No other write may follow.
     Seal(oneshot::Sender<Result<(), StorageError>>),
-    /// Tells a new engine whether there is space.
+    /// Reports whether the disk has free space, for an engine that replaced the previous one.
     ReportSpace,
-    /// Sets the histogram of later writes. Its label is known only once the server listens.
+    /// Sets the histogram that records write latencies. The histogram can't be created earlier because its
+    /// label contains the server's address, which is only known once the server is listening.
     Measure(Histogram),
 }
 
@@ -68,27 +71,26 @@ pub(crate) fn start(
     })
 }
 
-/// State of the storage thread.
 struct StorageLoop {
     host: Arc<dyn Host>,
     storage: Box<dyn Storage>,
     done: UnboundedSender<Done>,
-    /// Snapshots that wait to be published, because there was no space.
+    /// Snapshots that couldn't be published yet because the disk was full.
     waiting: VecDeque<SnapshotMeta>,
-    /// Index up to which the log may be compacted, if there was no space for the compaction.
+    /// The index through which to compact the log, if a compaction was postponed because the disk was full.
     compactable: Option<Index>,
-    /// Whether a write found no space since the last check. Then the disk counts as full, even if
-    /// [`Storage::has_room`] returns true.
+    /// Whether a write failed for lack of space since the last check. If so, the next check reports a full
+    /// disk even if [`Storage::has_room`] returns `true`.
     refused: bool,
-    /// Whether there was space, as last reported to the engine.
+    /// Whether the disk has free space, as last reported to the engine.
     room: bool,
-    /// Time of the last check.
+    /// When the thread last checked for free space.
     last_check: LocalTime,
-    /// Time at which the space is reported next.
+    /// When to report the disk usage next.
     next_space: LocalTime,
-    /// Time of the next look for missing files.
+    /// When to check for missing or corrupt files next.
     next_corruption_check: LocalTime,
-    /// Durations of writes, each until it is durable.
+    /// Records how long each write takes to become durable.
     syncs: Histogram,
 }
 
@@ -111,20 +113,24 @@ impl StorageLoop {
         }
     }
 
-    /// Handles a job, if there is one. The first call has none: if the server starts on a full disk, the
-    /// engine must know at once.
+    /// Runs `job`, if there is one, and then any periodic checks that are due.
+    ///
+    /// The worker also calls this method without a job when it starts, so the engine learns immediately if
+    /// the disk is already full.
     fn work(&mut self, job: Option<Job>) -> Due {
         if let Some(job) = job {
             self.carry_out(job)?;
         }
-        // The engine answers a full disk with a snapshot, and must know the space by then.
+        // Report the disk usage before checking for a full disk. The engine reacts to a full disk by taking a
+        // snapshot, and needs the current usage for that.
         if self.host.now() >= self.next_space {
             self.report_space();
         }
         if self.host.now() >= self.next_corruption_check {
             self.find_corruption();
         }
-        // While there is space, check after every job: one second of writes could use up the reserve.
+        // While there is free space, check after every job, because one second of writes could use up the
+        // reserved space.
         if self.room || self.host.now() >= self.last_check + SPACE_INTERVAL {
             self.check_space()?;
         }
@@ -138,7 +144,7 @@ impl StorageLoop {
         }
     }
 
-    // Implements D5 of protocol/disks.md.
+    // Implements D5 of protocol/disks.md: a full disk is tolerated, but any other storage error is fatal.
     fn carry_out(&mut self, job: Job) -> Result<(), StorageError> {
         match job {
             Job::Write(token, batch) => {
@@ -154,7 +160,8 @@ impl StorageLoop {
                         debug!(detail, "no space left for a write");
                         self.refused = true;
                         self.report(Input::NotWritten(token, batch));
-                        // Lets the storage refill its reserve, if possible.
+                        // Call `has_room` only for its side effect, which lets the storage refill its
+                        // reserved space.
                         self.storage.has_room()?;
                         self.report_disk_space(false);
                     }
@@ -201,7 +208,7 @@ impl StorageLoop {
             Job::Compact(through) => {
                 self.compactable = Some(through);
                 self.compact()?;
-                // The compaction may have freed space for a snapshot that waits.
+                // The compaction may have freed enough space to publish a postponed snapshot.
                 self.publish()?;
             }
         }
@@ -224,7 +231,7 @@ impl StorageLoop {
         Ok(())
     }
 
-    /// Publishes waiting snapshots in order, as far as there is space.
+    /// Publishes the waiting snapshots in order, and stops at the first one that doesn't fit.
     fn publish(&mut self) -> Result<(), StorageError> {
         while let Some(meta) = self.waiting.front() {
             match self.storage.publish(meta) {
@@ -240,8 +247,10 @@ impl StorageLoop {
         Ok(())
     }
 
-    /// Repeats operations that found no space, checks for space, and reports a change. After a refused write
-    /// it always reports, because the engine then repeats the write.
+    /// Retries postponed operations, checks for free space, and tells the engine if the result changed.
+    ///
+    /// After a write failed for lack of space, this method reports a full disk even if that isn't a change,
+    /// because the report prompts the engine to retry the write.
     fn check_space(&mut self) -> Result<(), StorageError> {
         self.compact()?;
         self.publish()?;

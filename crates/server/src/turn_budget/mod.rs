@@ -1,4 +1,7 @@
-//! Chooses the events of one turn. The disk and other servers come first, and clients get a limited share.
+//! Chooses which events one event loop iteration (a *turn*) handles.
+//!
+//! Results from the disk and frames from other servers come first. Clients get a limited share of each turn,
+//! so that a flood of requests can't delay consensus.
 
 use std::time::Duration;
 
@@ -10,33 +13,35 @@ use tokio::sync::mpsc::UnboundedReceiver;
 
 use crate::worker::Done;
 
-/// Maximum number of events of all kinds in one turn.
+/// The maximum number of events in one turn, from all sources together.
 const EVENTS: usize = 512;
-/// After this many frames of clients, a turn takes no further event of a client.
+/// A turn accepts no more client events once it has handled this many frames from clients.
 const CLIENT_FRAMES: usize = 2048;
-/// The same limit as a time, counted from the turn's first event of a client.
+/// A turn accepts no more client events once this much time has passed since its first one.
 const CLIENT_TIME: Duration = Duration::from_millis(2);
 
-/// An event that wakes the loop.
+/// An event for the event loop to handle.
 pub(crate) enum Event {
     Link(LinkEvent),
     Done(Done),
-    /// The input that begins a graceful stop.
+    /// Starts a graceful shutdown with the given engine input.
     ShutDown(Input),
 }
 
-/// The events that one turn has taken so far.
+/// Tracks how much of its budget the current turn has used.
 #[derive(Default)]
 pub(crate) struct TurnBudget {
-    /// The event that woke the loop.
+    /// The event that woke the loop, until `next` returns it.
     first: Option<Event>,
     events: usize,
     client_frames: usize,
+    /// When this turn took its first client event.
     clients_since: Option<LocalTime>,
-    /// The link of the last event, unless it was taken as a preferred one. Its frames may have shown a
-    /// member.
+    /// The connection whose frames `next` just returned, unless they came from the preferred queue. The
+    /// frames may have completed a handshake, so before it takes another event, `next` checks whether the
+    /// connection belongs to a cluster member or a relay.
     candidate: Option<u64>,
-    /// Whether the turn has reached a limit, so that events may be left.
+    /// Whether the turn reached a limit, in which case more events may be waiting.
     pub(crate) is_full: bool,
 }
 
@@ -45,7 +50,8 @@ impl TurnBudget {
         TurnBudget { first, ..TurnBudget::default() }
     }
 
-    /// Returns the next event of this turn. The engine must have handled the previous one.
+    /// Returns the turn's next event, or `None` if none is ready or the budget is used up. The engine must
+    /// already have handled the previous event.
     pub(crate) fn next(
         &mut self,
         host: &dyn Host,
@@ -56,7 +62,8 @@ impl TurnBudget {
         if let Some(link) = self.candidate.take() {
             match engine.link_use(LinkId(link)) {
                 LinkUse::Member => links.prefer(link),
-                // The clients of one relay must not share one limit of incomplete frames.
+                // The relay already limits partially received frames for each of its clients. Applying the
+                // limit here would make all of them share one allowance.
                 LinkUse::Relayed => links.exempt(link),
                 LinkUse::Relaying | LinkUse::Other => {}
             }
@@ -83,7 +90,7 @@ impl TurnBudget {
         Some(self.count(host, engine, event))
     }
 
-    /// Counts an event for the share of clients, unless it carries frames of a member.
+    /// Charges an event to the clients' share of the turn, unless it contains frames from a cluster member.
     fn count(&mut self, host: &dyn Host, engine: &Engine, event: LinkEvent) -> Event {
         if let LinkEvent::Frames(link, frames) = &event {
             self.candidate = Some(*link);

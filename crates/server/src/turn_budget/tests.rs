@@ -1,4 +1,4 @@
-//! The share of a turn that each kind of link gets.
+//! Tests how much of an event loop iteration each type of connection can use.
 
 use std::sync::Arc;
 
