@@ -1,17 +1,16 @@
-//! Detects time that the machine, and its boot clock, may have missed.
+//! Detects pauses that the machine's boot clock may have missed.
 //!
-//! A paused virtual machine can't notice the pause, because its clocks stand still as well. When its wall
-//! clock is corrected afterwards, that clock jumps ahead of the boot clock by the length of the pause. The
-//! generation id of a virtual machine is no help: it changes when a machine is restored or copied, but not
-//! when it is paused.
+//! A paused virtual machine can't notice the pause, because its clocks stop too. When its wall clock is
+//! corrected afterward, it jumps ahead of the boot clock by the length of the pause. The VM generation ID
+//! can't be used instead, because it changes only when a machine is restored or cloned.
 
 use std::sync::OnceLock;
 use std::time::Duration;
 
 use tokio::sync::watch;
 
-/// Total time that the boot clock may have missed since the process started. After a suspend, receivers are
-/// notified without a change of the value.
+/// The total time that the boot clock may have missed since the first `Jumps::watch` call. Resuming from a
+/// suspend also notifies the receivers, but doesn't add the suspended time.
 static MISSED: OnceLock<watch::Sender<Duration>> = OnceLock::new();
 
 /// Reports forward jumps of the wall clock, which can mean that the machine's boot clock missed some time.
@@ -26,7 +25,7 @@ pub struct Jumps {
 }
 
 impl Jumps {
-    /// Begins to watch. Only Linux reports jumps of the wall clock.
+    /// Starts watching the system's wall clock. Jumps are only detected on Linux.
     pub(crate) fn watch() -> Self {
         let missed = MISSED.get_or_init(|| {
             let missed = watch::Sender::new(Duration::ZERO);
@@ -71,12 +70,14 @@ mod linux {
     };
     use tokio::sync::watch;
 
-    /// Waits in a separate thread, because the program's runtime may not support file descriptors.
+    /// Starts a thread that adds each forward jump to `missed`. A task wouldn't do, because the application's
+    /// runtime may not have I/O enabled.
     pub(super) fn watch(missed: watch::Sender<Duration>) {
         let wait = move || {
             let Ok(timer) = timerfd_create(TimerfdClockId::Realtime, TimerfdFlags::CLOEXEC) else { return };
             let mut before = ahead();
-            // The timer never fires. The kernel cancels it when the wall clock jumps, and after a suspend.
+            // The timer is set so far ahead that it never fires. The kernel cancels it when the wall clock is
+            // set, and when the machine resumes from a suspend.
             while arm(&timer).is_ok() && io::read(&timer, &mut [0; 8]) == Err(Errno::CANCELED) {
                 let now = ahead();
                 missed.send_modify(|missed| *missed += now.saturating_sub(before));

@@ -1,11 +1,12 @@
-//! The memory of this process: its limit, and the return of what is free.
+//! Reads the process's memory limit, and releases unused memory to the operating system.
 
 use std::path::Path;
 
-/// The first version of cgroups shows a number near 2 to the power of 63 for no limit.
+/// Limits of this size or more mean "unlimited", which cgroup v1 reports as a number close to 2^63.
 const UNLIMITED: u64 = 1 << 62;
 
-/// Returns the lowest memory limit of this process's cgroup and of those above it. `read` returns a file's text.
+/// Returns the lowest memory limit among this process's cgroup and its ancestors. `read` returns the contents
+/// of a file.
 pub(crate) fn limit(read: &dyn Fn(&Path) -> Option<String>) -> Option<u64> {
     let groups = read(Path::new("/proc/self/cgroup"))?;
     let limit_of = |line: &str| {
@@ -17,7 +18,8 @@ pub(crate) fn limit(read: &dyn Fn(&Path) -> Option<String>) -> Option<u64> {
         } else {
             return None;
         };
-        // A container may see the host's name of its group, and have that group mounted as the root.
+        // Try every ancestor, including the root. A container may see the host's path for its cgroup even
+        // though that cgroup is mounted as the root.
         let groups = Path::new(group.trim_start_matches('/')).ancestors();
         let texts = groups.filter_map(|group| read(&Path::new(root).join(group).join(file)));
         texts.filter_map(|text| text.trim().parse::<u64>().ok()).min()
@@ -25,7 +27,8 @@ pub(crate) fn limit(read: &dyn Fn(&Path) -> Option<String>) -> Option<u64> {
     groups.lines().filter_map(limit_of).min().filter(|bytes| *bytes < UNLIMITED)
 }
 
-/// Returns the free pages of the heap to the system. By itself, glibc only does so at the end of a heap.
+/// Releases free heap pages to the operating system. On its own, glibc only releases those at the top of a
+/// heap.
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 #[expect(unsafe_code, reason = "std has no call that trims the heap")]
 pub(crate) fn release() {
@@ -37,7 +40,7 @@ pub(crate) fn release() {
     malloc_trim(0);
 }
 
-/// Other allocators have no such call.
+/// Does nothing, because `malloc_trim` is specific to glibc.
 #[cfg(not(all(target_os = "linux", target_env = "gnu")))]
 pub(crate) fn release() {}
 

@@ -1,11 +1,11 @@
-//! Identifies the program that this process runs. Servers compare states only with servers that run the same
-//! program.
+//! Identifies the executable that this process runs. Servers use the result to tell whether they run the same
+//! code when they compare their copies of a custom resource.
 
 use std::fs::File;
 use std::io::{self, Read};
 use std::sync::OnceLock;
 
-/// Bytes that are read at once.
+/// The size of the read buffer.
 const BLOCK: usize = 1 << 20;
 
 /// Returns a hash of this process's executable, or zero if it can't be read.

@@ -16,11 +16,11 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Maximum number of symbolic links that are followed, as in Linux.
+/// The maximum number of symbolic links to follow, which is the same as on Linux.
 const LINKS: usize = 40;
-/// The file that each data directory has, once a server or a restore has used it.
+/// The name of the lock file, which exists in every data directory that a server or a restore has used.
 const LOCK: &str = "lock";
-/// Words in each text of [`obstacle()`].
+/// A phrase that appears in every message from [`obstacle()`], so that `is_explained` can recognize them.
 const RUNS_AS: &str = "this process runs as";
 
 /// The type of access that a process needs to a path.
@@ -60,7 +60,8 @@ pub fn obstacle(path: &Path, need: Need) -> Option<(PathBuf, String)> {
 /// cause.
 #[must_use]
 pub fn explain(error: &dyn Display, path: &Path, need: Need) -> Option<String> {
-    // `EPERM` and `EACCES` have these numbers on every Unix.
+    // The error is only available as text, so look for the messages of `EPERM` (1) and `EACCES` (13). These
+    // numbers are the same on every Unix.
     let text = error.to_string();
     let is_denied =
         [1, 13].iter().any(|code| text.contains(&io::Error::from_raw_os_error(*code).to_string()));

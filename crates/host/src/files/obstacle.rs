@@ -1,4 +1,5 @@
-//! Finds the file or directory whose owner or mode has made the operating system refuse.
+//! Explains a permission error by finding its *obstacle*: the file or directory whose owner or mode denies
+//! access.
 
 use std::fs::{self, Metadata};
 use std::io::ErrorKind;
@@ -15,13 +16,14 @@ use super::{LINKS, LOCK, Need, RUNS_AS, follow_links, is_data_directory};
 const READ: Access = Access::READ_OK;
 const WRITE: Access = Access::WRITE_OK;
 const ENTER: Access = Access::EXEC_OK;
-/// In a directory with this bit, only the owner of a file can replace it.
+/// The sticky bit. In a directory with this bit, only root and the owner of the file or the directory can
+/// replace a file.
 const STICKY: u32 = 0o1000;
 
-/// An obstacle, and a text with cause and remedy.
+/// The obstacle's path and a message with the cause and the fix, or `None` if there is no obstacle.
 type Found = Option<(PathBuf, String)>;
 
-/// The process whose access is examined.
+/// The process whose permissions are being checked. Tests substitute another user.
 pub(super) struct Process {
     pub(super) user: u32,
     pub(super) is_denied: fn(&Path, Access) -> bool,
@@ -29,13 +31,13 @@ pub(super) struct Process {
 
 impl Process {
     pub(super) fn current() -> Self {
-        // The kernel decides, so groups, access control lists and capabilities count.
+        // Ask the kernel, so that groups, access control lists and capabilities are taken into account.
         let is_denied =
             |path: &Path, access| accessat(CWD, path, access, AtFlags::EACCESS) == Err(Errno::ACCESS);
         Process { user: rustix::process::geteuid().as_raw(), is_denied }
     }
 
-    /// Describes an obstacle. `remedy` is for one that belongs to another user.
+    /// Describes the obstacle at `path`. Suggests `chmod` if the process owns it, and `remedy` otherwise.
     fn report(&self, path: &Path, more: &str, access: Access, remedy: &str) -> Found {
         let found = fs::metadata(path).ok()?;
         let (shown, own, mode) = (brief(path.display()), user(self.user), found.mode() & 0o7777);
@@ -84,7 +86,7 @@ pub(super) fn find(path: &Path, need: Need, process: &Process) -> Found {
     }
 }
 
-/// Returns the first directory on the way to a path that the process can't enter.
+/// Returns the outermost ancestor of `path` that the process can't enter, following symbolic links.
 fn inaccessible_ancestor(path: &Path, process: &Process, links: usize) -> Option<PathBuf> {
     let ancestors = Vec::from_iter(path.ancestors().skip(1));
     let closed = ancestors.into_iter().rev().find(|ancestor| (process.is_denied)(ancestor, ENTER))?;
@@ -113,7 +115,8 @@ fn in_directory(directory: &Path, need: Need, process: &Process) -> Found {
     let access = if need == Need::WriteDirectory { READ | WRITE } else { READ };
     let listed = fs::read_dir(directory).into_iter().flatten().flatten();
     let mut files = Vec::from_iter(listed.map(|item| item.path()).filter(|file| file.is_file()));
-    // Advice to change the owner must not hit a directory that was named by mistake, such as /var/lib.
+    // Only suggest `chown -R` for a data directory or one that looks empty. The user may have specified a
+    // directory such as `/var/lib` by mistake.
     let is_for_data = is_data_directory(directory) || is_empty_or_unreadable(directory);
     files.retain(|file| is_for_data && (process.is_denied)(file, access));
     files.sort_by_key(|file| (!file.ends_with(LOCK), file.clone()));
@@ -136,13 +139,15 @@ fn in_directory(directory: &Path, need: Need, process: &Process) -> Found {
             "it contains files that don't belong to a server, so choose a directory for the server alone"
                 .into()
         }
-        // A server could not use its directory after a change of the owner.
+        // Don't suggest `chown` to a process that only reads, because the directory's server could then no
+        // longer use it.
         _ => format!("run it as {owner}"),
     };
     process.report(first, &more, access, &remedy)
 }
 
-/// Returns whether this process finds nothing in a directory but what a new file system has.
+/// Returns whether the directory can't be listed, or contains nothing but `lost+found`, as a new file system
+/// does.
 fn is_empty_or_unreadable(directory: &Path) -> bool {
     fs::read_dir(directory).into_iter().flatten().flatten().all(|item| item.file_name() == "lost+found")
 }

@@ -1,4 +1,4 @@
-//! Passes owner, group and permissions of a file on to the file that replaces it.
+//! Copies a file's owner, group and permissions to the file that will replace it.
 
 use std::fs::{self, File, Metadata, Permissions};
 use std::io::{self, ErrorKind};
@@ -9,11 +9,14 @@ use super::users::{group, user};
 
 const GROUP_BITS: u32 = 0o070;
 const OTHER_BITS: u32 = 0o007;
-/// The sticky bit, and the right of all users to write.
+/// The mode bits of a directory such as `/tmp`: sticky and world-writable.
 const PUBLIC_DIRECTORY: u32 = 0o1002;
 
-/// Returns whether any user may have put a file or link at its place, in a directory such as `/tmp`. Such a
-/// user must not choose who reads a key or a backup. Linux has the same rule, as `fs.protected_symlinks`.
+/// Returns whether an untrusted user could have planted this file or link in a shared directory such as
+/// `/tmp`.
+///
+/// Such a user must not get to choose who can read a key or a backup. Linux applies the same rule with
+/// `fs.protected_symlinks`.
 pub(super) fn is_planted(path: &Path, found: &Metadata) -> bool {
     let Ok(directory) = fs::metadata(path.with_file_name(".")) else { return false };
     let trusted = [0, directory.uid(), rustix::process::geteuid().as_raw()];
@@ -41,11 +44,12 @@ pub(super) fn inherit(new: &File, path: &Path) -> io::Result<Option<String>> {
     if keeps_group {
         copy_access_list(new, path)?;
     } else {
+        // The new file belongs to a different group, which must get no more access than other users.
         mode = mode & !GROUP_BITS | as_others;
     }
-    // A file system without modes, such as FAT, refuses this.
+    // Tolerate a rejection, because some file systems, such as FAT, don't support modes.
     is_done(new.set_permissions(Permissions::from_mode(mode)))?;
-    // The owner comes last, because a process may be unable to change a file that it has given away.
+    // Change the owner last, because the process may not be allowed to modify the file afterward.
     let keeps_owner = made.uid() == old.uid() || is_done(fchown(new, Some(old.uid()), None))?;
     let own = || user(made.uid());
     Ok(if !keeps_owner {
@@ -60,8 +64,9 @@ pub(super) fn inherit(new: &File, path: &Path) -> io::Result<Option<String>> {
     })
 }
 
-/// Returns false if this user or this file system can't make the change. A user namespace refuses an id that
-/// it does not map as invalid.
+/// Returns whether a change succeeded, or `Ok(false)` if this user or file system can't make it.
+///
+/// `InvalidInput` is included because a user namespace returns it for an ID that it doesn't map.
 fn is_done(change: io::Result<()>) -> io::Result<bool> {
     use ErrorKind::{InvalidInput, PermissionDenied, Unsupported};
     match change {
@@ -70,19 +75,21 @@ fn is_done(change: io::Result<()>) -> io::Result<bool> {
     }
 }
 
-/// With an access control list, the group's bits of the mode are its mask. The mode alone would give them to
-/// the file's group.
+/// Copies the POSIX access control list (ACL) of `old` to `new`.
+///
+/// If a file has an ACL, the group bits of its mode are the ACL's mask. Copying only the mode would grant
+/// those permissions to the file's group.
 #[cfg(target_os = "linux")]
 fn copy_access_list(new: &File, old: &Path) -> io::Result<()> {
     use rustix::fs::{XattrFlags, fremovexattr, fsetxattr, getxattr};
     const NAME: &str = "system.posix_acl_access";
-    /// Maximum size of an extended attribute.
+    /// The maximum size of an extended attribute.
     const BYTES: usize = 64 << 10;
     let mut list = vec![0; BYTES];
     match getxattr(old, NAME, &mut list[..]) {
         Ok(length) => Ok(fsetxattr(new, NAME, &list[..length], XattrFlags::empty())?),
         Err(_) => {
-            // The new file may have got a list from its directory.
+            // The old file has no readable ACL, so remove any that the new file inherited from its directory.
             let _ = fremovexattr(new, NAME);
             Ok(())
         }

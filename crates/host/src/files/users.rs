@@ -1,13 +1,13 @@
-//! Names of users and groups, for messages.
+//! Looks up user and group names for error messages.
 
 use std::fs;
 
-/// Returns the name of a user, or else its number. `chown` takes both.
+/// Returns a user's name, or the numeric ID if the name is unknown. `chown` accepts either.
 pub(super) fn user(id: u32) -> String {
     name_in("/etc/passwd", id)
 }
 
-/// Returns the name of a group, or else its number.
+/// Returns a group's name, or the numeric ID if the name is unknown.
 pub(super) fn group(id: u32) -> String {
     name_in("/etc/group", id)
 }
