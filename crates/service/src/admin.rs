@@ -1,4 +1,7 @@
-//! The admin address. It has a thread of its own, so it neither delays consensus nor waits for callers of the API.
+//! Serves health checks and metrics on the `admin` address.
+//!
+//! This HTTP server has a dedicated thread, so it neither delays consensus nor has to wait for requests to
+//! the HTTP API.
 
 use std::io;
 use std::net::SocketAddr;
@@ -15,14 +18,15 @@ use crate::error::Result;
 use crate::health::{Health, PROBES};
 use crate::http::bind_flag;
 
-/// The name of this module in the log, by which operators filter.
+/// The log target for this module. It differs from the module path, but operators' log filters depend on it.
 const LOG_TARGET: &str = "atomix_cli::admin";
 
-/// Maximum number of connections. A further one replaces the oldest, so that silent connections can't keep a probe out.
+/// The maximum number of connections. At the limit, a new connection replaces the one that has been idle the
+/// longest, so idle connections can't block a health check.
 const CONNECTIONS: usize = 64;
-/// Maximum time in which a caller takes no byte of a response.
+/// How long to wait for a caller that has stopped reading a response.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Maximum size of a request head.
+/// The maximum size of a request line and its headers.
 const REQUEST_BYTES: usize = 16 << 10;
 
 /// The HTTP server that serves health checks and metrics on the `admin` address.
@@ -51,7 +55,8 @@ impl Admin {
         let health = health.clone();
         let answer = async move |method: Method, uri: Uri| health.answer(&method, uri.path());
         let builder = Server::builder(listener).name("admin").limits(limits);
-        // Here, a request for metrics gives way to a new connection too. So slow readers keep no scrape out.
+        // Treat `/metrics` as a probe too, so that new connections can replace one with a pending response.
+        // Slow readers then can't block a scrape.
         let builder = builder.probe("/metrics");
         let builder = PROBES.into_iter().fold(builder, |builder, path| builder.probe(path));
         let _entered = threads("atomix-admin", 1)?.enter();
@@ -61,7 +66,7 @@ impl Admin {
     }
 }
 
-/// Starts threads that run until the process ends.
+/// Starts a runtime with `count` threads, and leaks it so that it runs until the process exits.
 pub(crate) fn threads(name: &str, count: usize) -> io::Result<&'static Runtime> {
     let runtime = Builder::new_multi_thread().worker_threads(count).thread_name(name).enable_all().build()?;
     Ok(Box::leak(Box::new(runtime)))

@@ -1,4 +1,4 @@
-//! The start of a service.
+//! Starts a service from its settings.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -94,7 +94,8 @@ impl ServiceBuilder {
         let ValidSettings { listen, data_dir, tls, https, flags, origin, .. } = *settings;
         let health = Health::new();
         if origin.line.is_none() {
-            // The program may serve `/metrics` among its own routes.
+            // An embedded server always installs the recorder if it can, because the application may serve
+            // `/metrics` through `Service::routes`.
             _ = Health::record();
         }
         let admin = flags.admin.as_deref().map(|address| Admin::start(address, &health)).transpose()?;
@@ -110,7 +111,7 @@ impl ServiceBuilder {
         let replica = if !flags.seeds.is_empty() {
             replica.start(&flags.seeds).await?
         } else if flags.join.is_empty() {
-            // A slow resolver must not delay the start.
+            // Check in the background, so that slow DNS lookups don't delay startup.
             tokio::spawn(warn_of_aliases(parse_addresses(&flags.bootstrap)?));
             replica.bootstrap(&flags.bootstrap).await?
         } else {
@@ -138,7 +139,8 @@ impl fmt::Debug for ServiceBuilder {
     }
 }
 
-/// Listens at the HTTP address, if there is one. It answers probes while the server recovers.
+/// Starts listening on the `http` address, if one is configured, so that health checks get a response while
+/// the server loads its data.
 fn start_http(
     args: &Flags,
     tls: Option<TlsFiles>,
@@ -150,15 +152,15 @@ fn start_http(
     if tls.is_none() {
         http::check_exposure(&listener, "the HTTP API", args.require_auth)?;
     }
-    // A program with its own recorder serves its metrics itself.
+    // Ignore the error. An application that installed its own recorder serves its metrics itself.
     _ = Health::record();
     let certificates = Certificates::open(tls, https)?;
     Ok(Some((Http::start(listener, certificates.as_ref(), health)?, certificates)))
 }
 
 fn gateway(replica: &Replica, args: &Flags) -> Gateway {
-    // Each caller takes up to two descriptors: both ends of a connection to this server. So does a session that is
-    // bound to this server, and the limit of callers bounds those too.
+    // Each caller uses up to two file descriptors, one for each end of its connection to this server. The
+    // same goes for a session that needs its own connection, and the caller limit also bounds those.
     let max = ConnectionLimits::default().usable_connections() / 2;
     let mut limits = Limits::default();
     limits.callers = limits.callers.min(max);
@@ -180,7 +182,8 @@ async fn warn_of_data_in_memory(data_dir: PathBuf) {
     }
 }
 
-/// Warns if `bootstrap` lists a server under two names. The servers would wait for the second one for ever.
+/// Warns if `bootstrap` lists the same server under two names, in which case the cluster would wait forever
+/// for the second one.
 async fn warn_of_aliases(listed: Vec<Address>) {
     let mut names = BTreeMap::new();
     for name in &listed {
@@ -210,7 +213,8 @@ fn configure(builder: ReplicaBuilder, args: &Flags) -> ReplicaBuilder {
     let builder = set(builder, args.wanted, ReplicaBuilder::member_kind);
     let builder = set(builder, args.priority, ReplicaBuilder::priority);
     let builder = set(builder, args.voters.map(usize::from), ReplicaBuilder::voters);
-    // The gateway for etcd's clients reads its server's copy.
+    // The etcd gateway reads its own server's copy of the data, so by default every member that isn't a voter
+    // must be a standby.
     let all = args.etcd_listen.is_some().then_some(usize::MAX);
     let builder = set(builder, args.standbys.or(all), ReplicaBuilder::standbys);
     let builder = set(builder, args.hand_over_timeout, ReplicaBuilder::hand_over_timeout);

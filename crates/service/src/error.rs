@@ -1,4 +1,4 @@
-//! Why a service did not start, or did not stop cleanly.
+//! The error type for a service that fails to start or to stop cleanly.
 
 /// An error that prevented a service from starting or from stopping cleanly.
 ///
@@ -26,7 +26,7 @@ impl From<std::io::Error> for ServiceError {
 
 pub(crate) type Result<T = (), E = ServiceError> = std::result::Result<T, E>;
 
-/// Creates a [`ServiceError::Settings`] with a formatted text.
+/// Creates a [`ServiceError::Settings`] from a format string.
 macro_rules! invalid {
     ($($text:tt)+) => {
         $crate::ServiceError::Settings(format!($($text)+))

@@ -1,4 +1,4 @@
-//! The answers at `/metrics`, `/live` and `/ready`.
+//! Responds to requests for `/metrics`, `/live` and `/ready`.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
@@ -12,22 +12,23 @@ use axum::http::{Method, Response, StatusCode};
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 use tokio::sync::watch;
 
-/// The paths that tell whether a server runs, and whether it is ready.
+/// The paths of the liveness and readiness checks.
 pub(crate) const PROBES: [&str; 2] = ["/live", "/ready"];
-/// Time after which the recorder sorts new samples into their buckets, and frees their memory.
+/// How often the recorder moves new histogram samples into their buckets, which frees the samples' memory.
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(1);
-/// Upper ends of the buckets of durations.
+/// The upper bounds of the histogram buckets for durations, in seconds.
 const SECONDS: &[f64] = &[
     1e-4, 2.5e-4, 5e-4, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1., 2.5, 5., 10., 30., 60.,
 ];
 
-/// The metrics of this process. Not set if the program has its own recorder, or if no address serves metrics.
+/// The process's metrics recorder, once `Health::record` has installed it. Remains unset if the application
+/// installed its own recorder first.
 static METRICS: OnceLock<PrometheusHandle> = OnceLock::new();
 
 /// Tracks whether this process is ready, and responds to health checks and requests for metrics.
 #[derive(Debug, Default)]
 pub struct Health {
-    /// Not set while the servers recover.
+    /// The servers that determine readiness. Unset while they are loading their data.
     servers: OnceLock<Servers>,
     is_stopping: watch::Sender<bool>,
 }
@@ -35,7 +36,7 @@ pub struct Health {
 #[derive(Debug)]
 enum Servers {
     Fixed(Vec<watch::Receiver<Status>>),
-    /// Those of `atomix dev`, which the dashboard kills and restarts.
+    /// The servers of `atomix dev`, which the dashboard can kill and restart.
     Controlled(Controls),
 }
 
@@ -45,7 +46,8 @@ impl Health {
         Arc::default()
     }
 
-    /// From now on, the process is not ready, so that load balancers send it no more requests.
+    /// Marks the process as stopping. It then reports that it isn't ready, so that load balancers stop
+    /// sending it requests.
     pub(crate) fn note_stop(&self) {
         self.is_stopping.send_replace(true);
     }
@@ -132,20 +134,22 @@ fn queue_gauges() -> String {
     recorder.handle().render()
 }
 
-/// Returns why a server is not ready.
+/// Returns why a server isn't ready, or `None` if it is.
 fn obstacle(status: &Status) -> Option<String> {
     if status.passes_probe() {
         return None;
     }
     let notice = if status.notice.is_empty() { "no leader is known" } else { status.notice.as_str() };
-    // A wildcard works within one machine, so it keeps no server from being ready by itself.
+    // A wildcard address works within one machine, so it is only mentioned as a possible cause when the
+    // server isn't ready anyway.
     Some(match wildcard_advice(status.address.as_str()) {
         Some(advice) => format!("{notice}; {advice}"),
         None => notice.into(),
     })
 }
 
-/// Returns cause and remedy if a server advertises an address such as `0.0.0.0`.
+/// Returns a message that explains the problem and its fix if `advertised` is a wildcard address such as
+/// `0.0.0.0`.
 pub(crate) fn wildcard_advice(advertised: &str) -> Option<String> {
     let address: SocketAddr = advertised.parse().ok()?;
     address.ip().to_canonical().is_unspecified().then(|| {

@@ -1,4 +1,5 @@
-//! The address of the HTTP API and the dashboard. It has threads of its own, so it never delays consensus.
+//! Serves the HTTP API and the dashboard on the `http` address. This HTTP server has dedicated threads, so
+//! that requests don't hold up the consensus thread.
 
 use std::net::TcpListener;
 use std::num::NonZero;
@@ -24,25 +25,26 @@ use crate::admin::threads;
 use crate::error::{Result, invalid};
 use crate::health::{Health, PROBES};
 
-/// The name of this module in the log, by which operators filter.
+/// The log target for this module. It differs from the module path, but operators' log filters depend on it.
 const LOG_TARGET: &str = "atomix_cli::http";
 
-/// Maximum number of threads for requests. They get half of the processors.
+/// The maximum number of request threads. Below this limit, there is one thread for every two cores.
 const THREADS: usize = 8;
 
-/// The files of a certificate for HTTPS, and of its key.
+/// The paths of an HTTPS certificate and its private key.
 pub(crate) type Identity = (PathBuf, PathBuf);
 
 /// The TLS certificates that the `http` address uses to serve HTTPS.
 #[derive(Clone, Debug)]
 pub struct Certificates {
-    /// It reads the same files as the server's transport, which exists only after the recovery.
+    /// A separate TLS transport that reads the same files as the server's own, which doesn't exist until the
+    /// server has loaded its data.
     cluster: Option<TlsTransport>,
     https: Https,
 }
 
 impl Certificates {
-    /// Reads and checks the files. Returns `None` for plain HTTP.
+    /// Reads and validates the certificate files. Returns `None` if the address serves plain HTTP.
     pub(crate) fn open(cluster: Option<TlsFiles>, identity: Option<Identity>) -> Result<Option<Self>> {
         let inner = plain_transport()?;
         let cluster = cluster.map(|files| TlsTransport::new(inner, files)).transpose().map_err(usage)?;
@@ -67,7 +69,7 @@ impl Certificates {
     }
 }
 
-/// Returns TCP without TLS.
+/// Returns a TCP transport without TLS.
 pub(crate) fn plain_transport() -> Result<Arc<dyn Transport>> {
     Ok(Credentials::new().transport()?)
 }
@@ -84,8 +86,10 @@ pub struct Http {
     site: &'static Site,
 }
 
-/// What the address serves. It lives until the process ends, so that the end of the server closes no session
-/// of a caller: what a caller holds must stay its own until the validity has passed.
+/// The health state and the API that the `http` address serves.
+///
+/// This value is deliberately leaked, so that stopping the HTTP server doesn't close the callers' sessions. A
+/// caller must keep its locks for as long as it was told that they are valid.
 #[derive(Debug)]
 struct Site {
     health: Arc<Health>,
@@ -180,7 +184,8 @@ async fn answer(State(site): State<&'static Site>, request: Request) -> Response
     let api = site.api.get();
     if PROBES.contains(&path) {
         let probe = site.health.answer(request.method(), path);
-        // A caller sends its first request when it sees `ready`, so the API must be open by then.
+        // Callers start sending requests as soon as `/ready` succeeds, so it must not succeed before the API
+        // is available.
         let is_early = path == "/ready" && probe.status().is_success() && api.is_none();
         if !is_early {
             return probe.into_response();

@@ -1,4 +1,4 @@
-//! A running service, and its stop.
+//! A running service and its graceful shutdown.
 
 use std::future::pending;
 use std::io;
@@ -19,10 +19,12 @@ use crate::health::{Health, PROBES};
 use crate::http::{Certificates, Http};
 use crate::{ServiceBuilder, ServiceError, Settings};
 
-/// The name in the log, by which operators of `atomix serve` filter.
+/// The log target for the service. It differs from the module path, but the log filters of `atomix serve`
+/// operators depend on it.
 pub(crate) const LOG_TARGET: &str = "atomix_cli::serve";
 
-/// Maximum time of a clean end, beyond the wait for the successor of a vote.
+/// How long a graceful shutdown can take, in addition to the time spent waiting for another server to take
+/// over the vote.
 const SHUTDOWN: Duration = Duration::from_secs(5);
 
 /// A running [`Replica`] with health checks, metrics and graceful shutdown.
@@ -36,7 +38,8 @@ pub struct Service {
     pub(crate) http: Option<Http>,
     pub(crate) certificates: Option<Certificates>,
     pub(crate) _admin: Option<Admin>,
-    /// The task that tells the clients of a signal, from the first call of [`Service::stopping`] on.
+    /// The task that notifies the replica's clients of SIGTERM or SIGINT. The first call to
+    /// [`Service::stopping`] starts it.
     pub(crate) signal_task: OnceLock<JoinSet<()>>,
 }
 
@@ -81,7 +84,8 @@ impl Service {
     /// # Panics
     /// Panics if it is called outside a tokio runtime that has I/O enabled.
     pub fn stopping(&self) -> impl Future<Output = ()> + Send + use<> {
-        // `main` may still wait for late peers, and would then never poll the future.
+        // Watch for signals in a separate task as well. The application may still be waiting for its first
+        // session, in which case it isn't polling the returned future yet.
         self.signal_task.get_or_init(|| {
             let signal = stop_signal();
             let notify = self.replica.stop_notifier();
@@ -187,7 +191,8 @@ impl Service {
     }
 }
 
-/// Waits for a signal. If the system has refused the handler, the signal keeps its usual effect.
+/// Waits for a signal. If its handler couldn't be installed, this never completes, and the signal keeps its
+/// default behavior.
 async fn arrival(signal: io::Result<Signal>) {
     match signal {
         Ok(mut signal) => _ = signal.recv().await,

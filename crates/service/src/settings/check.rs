@@ -1,4 +1,4 @@
-//! Finds missing and contradictory settings, without using the network or opening the storage.
+//! Checks for missing and conflicting settings, without using the network or opening the storage.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -15,22 +15,23 @@ use crate::ServiceError;
 use crate::error::Result;
 use crate::http::{Identity, plain_transport};
 
-/// Settings that contradict `bootstrap`.
+/// The settings for joining an existing cluster, which conflict with `bootstrap`.
 pub(super) const FOR_JOINING: [&str; 3] = ["join", "as", "priority"];
-/// Settings that need `seeds`.
+/// The settings that require `seeds`.
 pub(super) const FOR_SEEDS: [&str; 7] =
     ["voters", "standbys", "hand-over-timeout", "zone", "replace-after", "expect-cluster", "ephemeral-disk"];
 /// The names of the settings that configure the cluster's TLS.
 pub const TLS: [&str; 3] = ["tls-ca", "tls-cert", "tls-key"];
 /// The names of the settings that configure a separate certificate for the `http` address.
 pub const HTTPS: [&str; 2] = ["http-cert", "http-key"];
-/// The settings for TLS at etcd's address: its own certificate, and then its clients.
+/// The TLS settings of the etcd gateway. The first two configure its certificate, and the last two configure
+/// how it identifies clients.
 const ETCD_TLS: [&str; 4] = ["etcd-cert", "etcd-key", "etcd-client-ca", "etcd-default-client"];
-/// Maximum number of servers that form a cluster.
+/// The maximum number of servers that can form a cluster together.
 const VOTERS: usize = 7;
-/// Minimum session timeout that a server grants.
+/// The minimum session timeout that a server allows.
 const SESSION_TIMEOUT_MIN: Duration = Duration::from_millis(200);
-/// A size without a unit that is below this was probably meant as megabytes or gigabytes.
+/// A smaller size without a unit was probably meant to be in megabytes or gigabytes.
 const PLAUSIBLE_BYTES: u64 = 1 << 20;
 
 /// A complete and consistent set of settings that a server can start with.
@@ -71,7 +72,7 @@ impl Layers {
         }
         self.check_times(&settings)?;
         let tls = self.tls(&settings, own)?;
-        // The server decides about a host name when it listens.
+        // Only IP addresses can be checked here. The server checks a host name when it starts listening.
         let is_exposed = |address: SocketAddr| !address.ip().to_canonical().is_loopback();
         let open =
             [("listen", &settings.listen), ("http", &settings.http), ("etcd-listen", &settings.etcd_listen)]
@@ -119,7 +120,8 @@ impl Layers {
         directory.check_shell_syntax()
     }
 
-    /// Returns a warning for a size such as `512`. A refusal would stop a server that has run with the setting so far.
+    /// Returns a warning for a suspiciously small size without a unit, such as `512`. This isn't an error,
+    /// because an existing server may already be running with that value.
     fn missing_unit_warning(&self, setting: Setting) -> Option<String> {
         let name = setting.name();
         let (source, text) = self.find(name).filter(|_| setting.unit() == "BYTES")?;
@@ -137,7 +139,8 @@ impl Layers {
         self.refuse(needed_by, &format!("`{name}` is missing: {advice}"))
     }
 
-    /// Checks the settings of the HTTP address. Returns the files of its own certificate, if it has one.
+    /// Checks the settings of the `http` address, and returns its certificate and key files if it has
+    /// separate ones.
     fn http(&self, settings: &Flags) -> Result<Option<Identity>> {
         let Some(address) = &settings.http else {
             let dependent = ["http-host", HTTPS[0], HTTPS[1]];
@@ -177,7 +180,7 @@ impl Layers {
                 the two settings";
             return Err(self.refuse(&["etcd-default-client", "require-auth"], problem));
         }
-        // The check of the cluster's own files reports their problems.
+        // Ignore problems with the cluster's TLS files here, because `Layers::tls` reports them.
         let files = settings.tls_ca.as_ref().zip(settings.tls_cert.as_ref().zip(settings.tls_key.as_ref()));
         let files = files.map(|(ca, (certificate, key))| TlsFiles::new(ca).identity(certificate, key));
         let transport = plain_transport()?;
@@ -207,7 +210,7 @@ impl Layers {
             }
         }
         self.check_etcd_tls(settings)?;
-        // In etcd, zero turns these off.
+        // In etcd, zero has a special meaning for both settings, so reject it instead of taking it literally.
         let zeros = [
             ("etcd-quota", settings.etcd_quota == Some(0)),
             ("etcd-retention", settings.etcd_retention == Some(Duration::ZERO)),

@@ -1,4 +1,4 @@
-//! Reads a file of settings.
+//! Reads settings from a TOML configuration file.
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -9,7 +9,7 @@ use super::layers::{LayerValue, Setting};
 use super::sources::read_text;
 use crate::error::{Result, invalid};
 
-/// Returns the settings in a file, in the order of its lines.
+/// Returns the settings in a configuration file, in the order in which they appear.
 pub(super) fn read(path: &Path) -> Result<Vec<LayerValue>> {
     let text = read_text(path).map_err(|problem| invalid!("{}: {problem}", path.display()))?;
     let place = |offset| {
@@ -52,6 +52,8 @@ pub(super) fn read(path: &Path) -> Result<Vec<LayerValue>> {
     Ok(layer)
 }
 
+/// Looks up the setting for a key, ignoring case and treating `_` as `-`. The error suggests a similar name
+/// if there is one.
 fn find(key: &str) -> Result<Setting, String> {
     let name = key.to_lowercase().replace('_', "-");
     let likeness = |setting: &Setting| strsim::jaro_winkler(&name, setting.name());
@@ -64,7 +66,8 @@ fn find(key: &str) -> Result<Setting, String> {
     }
 }
 
-/// Returns a value as its flag would have it.
+/// Converts a TOML value into the argument for the equivalent flag. Relative paths are resolved against the
+/// directory that contains `file`.
 fn as_text(setting: Setting, value: &DeValue<'_>, file: &Path) -> Result<OsString, String> {
     match (value, setting.unit()) {
         (DeValue::String(text), _) if text.contains('\u{fffd}') => {

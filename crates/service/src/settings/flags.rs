@@ -1,4 +1,4 @@
-//! The list of all settings, as the flags of `atomix serve`.
+//! Defines all server settings, in the form of the flags of `atomix serve`.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use super::values::{
     address, addresses, command_size, duration, etcd_address, http_address, kind, limit, range, size,
 };
 
-/// Kinds of members that a server can join as.
+/// The roles that a server can request when it joins a cluster.
 const KINDS: [MemberKind; 3] = [MemberKind::Voter, MemberKind::Learner, MemberKind::Reserve];
 
 /// All settings of a server. Each flag is also a key of the file, a variable, and a row in
@@ -251,7 +251,8 @@ fn limit_flag(each: &Limit) -> Arg {
         .long(each.name())
         .value_name(if is_size { "BYTES" } else { "NUMBER" })
         .value_parser(move |text: &str| {
-            // A later layer can lift a quota with the word that stands for its default.
+            // Accept `none` for a limit that is off by default, so that a variable or flag can remove a quota
+            // that the configuration file sets.
             let is_lifted = max == u64::MAX && text.trim().eq_ignore_ascii_case("none");
             if is_lifted { Ok(u64::MAX) } else { limit(text, is_size) }
         })

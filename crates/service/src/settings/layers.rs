@@ -1,7 +1,8 @@
-//! The settings of a server: defaults, then a TOML file, then the environment, then flags.
+//! Merges a server's settings from several *layers*. In increasing order of precedence, these are the
+//! defaults, a TOML file, environment variables and command-line flags.
 //!
-//! The flags of [`Flags`] are the only list of settings. Each layer yields texts, and the parser of the
-//! flags reads all of them.
+//! [`Flags`] is the only definition of the settings. Each layer produces strings, which are converted into
+//! flags so that the same parser handles all of them.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -65,7 +66,7 @@ impl Setting {
 pub(super) struct LayerValue {
     pub(super) setting: Setting,
     pub(super) texts: Vec<OsString>,
-    /// File and line, variable, or flag.
+    /// Where the value came from, for error messages: a file and line, a variable or a flag.
     pub(super) source: String,
 }
 
@@ -126,10 +127,11 @@ impl Layers {
         origin.file = origin.file.or_else(|| from_environment("config").map(PathBuf::from));
         let in_file = origin.file.as_deref().map(file::read).transpose()?.unwrap_or_default();
         let line = origin.line.clone();
-        // The flags belong to the innermost command.
+        // The server's flags are in the matches of the innermost subcommand.
         let flags = iter::successors(line.as_ref(), |outer| Some(outer.subcommand()?.1)).last();
         let mut layers = Layers { origin, ..Layers::default() };
         layers.add(in_file)?;
+        // `ATOMIX_TOKEN` takes precedence over a `token-file` in the configuration file.
         if from_environment("token").is_some() {
             layers.given.remove("token-file");
         }
@@ -155,7 +157,10 @@ impl Layers {
         Some((&given.source, given.texts.join(OsStr::new(",")).to_string_lossy().into_owned()))
     }
 
-    /// Lays settings over the earlier ones. A way into the cluster replaces the other way.
+    /// Adds a layer that overrides the previous ones.
+    ///
+    /// `seeds`, `bootstrap` and `join` are alternatives, so setting one of them also discards the conflicting
+    /// settings of the previous layers.
     fn add(&mut self, layer: Vec<LayerValue>) -> Result {
         for given in &layer {
             given.check()?;

@@ -1,4 +1,4 @@
-//! The settings of a server, from a file and the environment.
+//! Reads and validates a server's settings from a configuration file, environment variables and flags.
 
 pub(crate) mod check;
 pub mod data_dir;
@@ -77,7 +77,7 @@ impl Settings {
     }
 }
 
-/// Warns of the settings and variables that only the program `atomix` reads.
+/// Warns about settings and variables that only the `atomix` command uses.
 fn warn_of_command_line_settings(layers: &Layers) {
     for name in ["log", "log-format"] {
         if let Some((source, _)) = layers.find(name) {
@@ -97,7 +97,8 @@ fn warn_of_command_line_settings(layers: &Layers) {
     }
 }
 
-/// Shows a warning also without a log. A user who sets `ATOMIX_LOG` often does so because there is none.
+/// Logs a warning, or prints it to standard error if no subscriber would record it. Users often set
+/// `ATOMIX_LOG` precisely because they see no log output, so they would miss a logged warning.
 fn warn(warning: String) {
     if tracing::event_enabled!(tracing::Level::WARN) {
         tracing::warn!("{warning}");

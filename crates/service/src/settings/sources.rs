@@ -10,7 +10,7 @@ use atomix::host::files::{self, Need};
 
 use crate::error::{Result, invalid};
 
-/// Maximum size of a file.
+/// The maximum size of a file that `read_text` accepts.
 const FILE_BYTES: u64 = 1 << 20;
 
 /// Reads a UTF-8 or UTF-16 text file, removing any byte order mark and converting line endings to `\n`.
@@ -30,7 +30,7 @@ pub fn read_text(path: &Path) -> Result<String, String> {
     let text = match bytes[..] {
         [0xff, 0xfe, ..] | [_, 0, ..] => utf16(u16::from_le_bytes),
         [0xfe, 0xff, ..] | [0, ..] => utf16(u16::from_be_bytes),
-        // Another encoding does no harm in a comment.
+        // Decode lossily, because text in another encoding is harmless if it only appears in a comment.
         _ => String::from_utf8_lossy(&bytes).into_owned(),
     };
     Ok(text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n"))
@@ -50,7 +50,8 @@ pub fn from_environment(name: &str) -> Option<OsString> {
 pub fn token(file: Option<&Path>) -> Result<Option<AccessToken>> {
     let (place, text) = match (file, from_environment("token")) {
         (Some(file), _) => {
-            // A user may have given the secret instead of a path.
+            // The user may have passed the token itself by mistake, so only show the value if it looks like a
+            // path.
             let is_path = file.exists() || file.to_string_lossy().contains(['/', '.']);
             let place =
                 if is_path { format!("the token file {}", file.display()) } else { "the token file".into() };

@@ -11,16 +11,16 @@ use super::layers::{Layers, Setting};
 use super::sources::{from_environment, variable};
 
 const PREFIX: &str = "ATOMIX";
-/// Maximum number of characters of a name that a warning shows.
+/// The maximum number of characters of a variable's name to include in a warning.
 const MAX_SHOWN: usize = 100;
-/// Maximum number of warnings of one process.
+/// The maximum number of warnings that `warnings` returns.
 const WARNINGS: usize = 20;
 
-/// Variables of clients, without the prefix.
+/// The variables that clients read, without the `ATOMIX_` prefix.
 const CLIENT_VARIABLES: [&str; 8] =
     ["CLUSTER", "CLUSTER_NAME", "LABEL", "TLS_CA", "TLS_CERT", "TLS_KEY", "TOKEN", "TOKEN_FILE"];
-/// Variables that commands give to their jobs, and that of HTTP callers. A job may start a server or a
-/// client.
+/// The variables that `atomix` commands set for their child processes, plus `URL` for HTTP callers. They
+/// aren't mistakes, because such a child process may itself start a server or a client.
 const OTHERS: [&str; 21] = [
     "ELECTION_PATH",
     "EPOCH",
@@ -44,7 +44,7 @@ const OTHERS: [&str; 21] = [
     "TASK_TOKEN",
     "URL",
 ];
-/// Names that other products use, with the variable that is meant.
+/// Names that other products use, each paired with the Atomix variable that the user probably meant.
 const SYNONYMS: [(&str, &str); 13] = [
     ("ADDRESS", "LISTEN"),
     ("BIND", "LISTEN"),
@@ -60,7 +60,7 @@ const SYNONYMS: [(&str, &str); 13] = [
     ("QUOTA", "MAX_STATE_MEMORY"),
     ("QUOTA_BACKEND_BYTES", "MAX_STATE_MEMORY"),
 ];
-/// Variables that users expect for flags of clients.
+/// Client options that users may expect to be variables, each paired with the flag to use instead.
 const ONLY_FLAGS: [(&str, &str); 2] = [("TIMEOUT", "--timeout"), ("SESSION_TIMEOUT", "--session-timeout")];
 
 /// The type of program that reads the environment, which determines the variables that have an effect.
@@ -110,7 +110,8 @@ pub fn warning(reader: Reader, name: &str, value: &str, is_set: &dyn Fn(&str) ->
     let meant = nearest(rest, &Vec::from_iter(known));
     let flag = ONLY_FLAGS.iter().find(|(only, _)| *only == rest);
     let advice = match (meant, flag) {
-        // The variable may be that of another product.
+        // With a different prefix, the variable may belong to another product, so only warn if the rest of
+        // its name matches exactly.
         _ if prefix != PREFIX && meant != Some(rest) => return None,
         (_, Some((_, flag))) if reader == Reader::Client => format!("use {flag}"),
         (Some(meant), _) if reader != Reader::Client || !is_set(meant) => {
@@ -127,7 +128,8 @@ pub fn void(layers: &Layers) -> Vec<String> {
     let is_set = |name: &str| std::env::var_os(name).is_some_and(|value| !value.is_empty());
     let source = |setting: &str| layers.given.get(setting).map(|given| &*given.source);
     let mut warnings = Vec::new();
-    // A flag that overrides `ATOMIX_JOIN` is meant to override these too.
+    // If `ATOMIX_JOIN` is set, the user overrode it with `--bootstrap` and presumably meant to override these
+    // variables too.
     if let Some(bootstrap) = source("bootstrap").filter(|_| !is_set("ATOMIX_JOIN")) {
         for name in ["ATOMIX_AS", "ATOMIX_PRIORITY"].into_iter().filter(|name| is_set(name)) {
             warnings.push(format!(
@@ -147,7 +149,7 @@ pub fn void(layers: &Layers) -> Vec<String> {
     warnings
 }
 
-/// Returns the known name that a user has probably meant.
+/// Returns the known name that the user most likely meant, if any is close enough.
 fn nearest<'a>(name: &str, known: &[&'a str]) -> Option<&'a str> {
     const MIN_SIMILARITY: f64 = 0.83;
     if let Some((_, meant)) = SYNONYMS.iter().find(|(synonym, _)| *synonym == name) {
@@ -161,7 +163,8 @@ fn nearest<'a>(name: &str, known: &[&'a str]) -> Option<&'a str> {
         .filter(|best| likeness(best) > MIN_SIMILARITY)
 }
 
-/// Returns whether Kubernetes sets such a variable for a service whose name begins with `atomix`.
+/// Returns whether a variable looks like one that Kubernetes sets automatically for a service whose name
+/// starts with `atomix`.
 fn is_set_by_kubernetes(name: &str, value: &str) -> bool {
     let words = Vec::from_iter(name.split('_'));
     let is_link =
