@@ -1,4 +1,4 @@
-//! An operation that was submitted, and the decoding of its reply.
+//! The future for a submitted operation, which waits for the reply and decodes it.
 
 use std::fmt;
 use std::pin::Pin;
@@ -20,7 +20,7 @@ use crate::encoding::EncodingError;
 use crate::error::ResourceError;
 use crate::wire::fencing as wire;
 
-/// Returns the error of a reply that does not decode.
+/// Converts a failure to decode a reply into the error that the caller sees.
 fn unreadable(error: EncodingError) -> ResourceError {
     if error.is_beyond_limit() {
         ResourceError::Done(format!("done, but the reply can't be decoded: {error}"))
@@ -29,7 +29,7 @@ fn unreadable(error: EncodingError) -> ResourceError {
     }
 }
 
-/// What the servers answer to an operation of a resource that was deleted.
+/// Returns the response that the servers would send for an operation on a deleted resource.
 pub(crate) fn deleted() -> Outcome {
     Outcome { index: Index::ZERO, body: codec::to_bytes(&OperationStatus::Deleted) }
 }
@@ -41,22 +41,23 @@ pub(crate) fn deleted() -> Outcome {
 #[must_use = "the operation was submitted, but only awaiting this returns its outcome"]
 pub struct Call<T> {
     pub(crate) untyped: UntypedCall,
-    /// Decoder of the reply, in the encoding of the kind.
+    /// Decodes the reply, using the resource type's encoding.
     pub(crate) decode: fn(&[u8]) -> Result<T, EncodingError>,
 }
 
-/// The part of a [`Call`] that is compiled once, and not for each type of reply.
+/// The non-generic part of a [`Call`], which is compiled once instead of once per reply type.
 pub(crate) struct UntypedCall {
-    /// An error if the operation could not be encoded.
+    /// The pending outcome, or the error if the operation couldn't be encoded.
     pub(crate) completion: Result<Completion, EncodingError>,
     pub(crate) kind: &'static str,
     pub(crate) operation: u16,
     /// Set if the command has an idempotency key.
     pub(crate) attempt: Option<Attempt>,
-    /// Set if the closure of a transaction or of an update has made this write.
+    /// Set if the write is attributed to a transaction or update closure.
     pub(crate) own_write: Option<Arc<OwnWrite>>,
-    /// Keeps the instance open: a query could arrive behind the operation that closes it.
-    /// A deferred instance also knows why the call did not get to its resource.
+    /// Keeps the instance open during the call, because a query could otherwise reach the server after the
+    /// command that closes the instance. A deferred instance also supplies the error if the call never
+    /// reached the resource.
     pub(crate) instance: Option<Arc<OpenInstance>>,
 }
 
@@ -70,7 +71,7 @@ impl<T: DeserializeOwned> Call<T> {
     }
 }
 
-/// Decodes a reply, and keeps it.
+/// A callback that decodes a reply and stores it for the caller.
 type Keep<'a> = dyn FnMut(Index, &[u8]) -> Result<(), EncodingError> + 'a;
 
 impl UntypedCall {
@@ -88,7 +89,7 @@ impl UntypedCall {
         if outcome == Err(SessionError::NotDone(NotDone::UnknownKind))
             && let Some(deferred) = self.instance.as_ref().and_then(|instance| instance.deferred.as_ref())
         {
-            // No server has seen the key, so the request may retry.
+            // No server saw the idempotency key, so free the key for a retry of the request.
             self.attempt
                 .iter()
                 .for_each(|attempt| _ = attempt.settle(Err(SessionError::NotDone(NotDone::Busy))));
@@ -118,7 +119,8 @@ impl<T: DeserializeOwned> Future for Call<T> {
     }
 }
 
-/// Returns what the resource itself has replied to an operation, or why the operation did not reach it.
+/// Extracts the resource's own reply from a response body. Returns an error if the servers sent a failure
+/// status instead, for example because the resource was deleted.
 pub(crate) fn own_reply(body: &Bytes, kind: &'static str, operation: u16) -> Result<Bytes, ResourceError> {
     match codec::take_from_bytes::<OperationStatus>(body) {
         Ok((OperationStatus::Ok, reply)) => Ok(reply),

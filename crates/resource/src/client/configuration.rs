@@ -1,4 +1,4 @@
-//! Resources that are created with a configuration.
+//! Opens resources that are created with a configuration, and checks that an existing resource is compatible.
 
 use std::fmt::Display;
 use std::sync::Arc;

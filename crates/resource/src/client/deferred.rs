@@ -1,8 +1,9 @@
-//! An opening that waits for the end of an upgrade (M15).
+//! Defers opening a resource until an upgrade enables its type (M15).
 //!
-//! A release may add a kind, and open it at its start. The cluster switches the kind on only after all servers
-//! have that release, and a rollout goes on only after each instance has started. So the program gets its handle
-//! at once. A background task opens the resource later, and calls wait for that in their order.
+//! A new release of an application may add a resource type and open it at startup. The cluster enables the
+//! type only after every server runs that release, but a rolling deployment continues only after each
+//! instance has started. To avoid a deadlock, the application gets its handle right away. A background task
+//! opens the resource later, and the handle's calls wait for that in order.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
@@ -19,32 +20,35 @@ use super::opening::OpenRequest;
 use super::waiting::before;
 use crate::error::ResourceError;
 
-/// Pause between two attempts while a call waits for the opening.
+/// The pause between attempts to open the resource while a call is waiting for it.
 const PAUSE: Duration = Duration::from_millis(250);
-/// That pause while only streams of events wait, or if the leader has not reported the kind as pending.
+/// The pause between attempts while only event streams are waiting. This is also the minimum pause if the
+/// leader didn't report the resource type as pending.
 const LONG_PAUSE: Duration = Duration::from_secs(2);
-/// That pause while nothing waits. A hold may last for days, and a program may have many handles.
+/// The pause between attempts while nothing is waiting. It is long because an upgrade hold can last for days,
+/// and an application may have many handles.
 const IDLE_PAUSE: Duration = Duration::from_secs(30);
 
-/// Gets the open instance, or the reason why it waits no longer.
+/// A waiter's callback, which receives either the open instance or the reason why the wait failed.
 type Then = Box<dyn FnOnce(Result<&Arc<OpenInstance>, NotDone>) + Send>;
 
-/// The opening of a resource in one session, before the cluster has switched its kind on.
+/// A resource that one session will open once the cluster enables its type.
 pub(crate) struct Deferred {
     session: Arc<dyn Session>,
     kind: &'static str,
     result: OnceLock<Result<Arc<OpenInstance>, ResourceError>>,
-    /// Set when all waiters have the result. Until then a new call queues behind them.
+    /// Set once all waiters have received the result. Until then, new calls queue behind them to preserve the
+    /// order of calls.
     is_drained: watch::Sender<bool>,
     queue: Mutex<Queue>,
-    /// Wakes the task for the first waiter, and for a call that can't wait.
+    /// Wakes the background task early, when a new waiter needs a shorter pause or a call was just rejected.
     wanted: Arc<Notify>,
     task: OnceLock<Subscription>,
 }
 
 #[derive(Default)]
 struct Queue {
-    /// Number of the latest waiter.
+    /// The number assigned to the most recent waiter.
     last: u64,
     waiters: BTreeMap<u64, Waiter>,
     bytes: usize,
@@ -65,25 +69,26 @@ impl Queue {
 struct Waiter {
     then: Then,
     bytes: usize,
-    /// Pause between two attempts for the sake of this waiter.
+    /// How long the background task may pause between attempts while this waiter is queued.
     pause: Duration,
     _timer: Option<Subscription>,
 }
 
-/// Returns the state of a kind, or `None` if the leader is too old to tell.
+/// Asks whether a resource type or feature is enabled. Returns `None` if the leader is too old to support the
+/// query.
 pub(crate) async fn state_of(session: &dyn Session, kind: &str) -> Result<Option<KindState>, SessionError> {
     let answer = session.query(FindKind { kind: kind.into() }.encode(), Consistency::Linearizable);
     Ok(FindKind::read_answer(&answer.await?.body))
 }
 
-/// Returns whether some server has a kind.
+/// Returns `true` if at least one server is known to support the resource type.
 pub(crate) async fn is_offered(session: &dyn Session, kind: &str) -> bool {
     session.embeds_kind(kind)
         || matches!(state_of(session, kind).await, Ok(Some(KindState::Pending | KindState::On)))
 }
 
 impl Deferred {
-    /// Begins to open a resource in the background.
+    /// Starts a background task that opens the resource.
     pub(crate) fn begin(session: Arc<dyn Session>, request: OpenRequest) -> Arc<Deferred> {
         let deferred = Arc::new(Deferred {
             session: session.clone(),
@@ -99,37 +104,39 @@ impl Deferred {
         deferred
     }
 
-    /// Returns whether the opening has failed, or its session has dropped the task.
+    /// Returns `true` if opening the resource failed or the background task was dropped.
     pub(crate) fn has_failed(&self) -> bool {
         matches!(self.result.get(), Some(Err(_)))
     }
 
-    /// Returns the open instance, once the calls that have waited for it are submitted.
+    /// Returns the open instance, but only after all calls that were waiting for it have been submitted.
     pub(crate) fn opened(&self) -> Option<&Arc<OpenInstance>> {
         self.result.get().filter(|_| *self.is_drained.borrow())?.as_ref().ok()
     }
 
-    /// Returns the error of a call that has not got to the resource.
+    /// Returns the error to report for a call that never reached the resource.
     pub(crate) fn error(&self) -> ResourceError {
         match self.result.get() {
-            // With another reason for *not done*, the call has gone on to a later session.
+            // Ignore a stored *not done* error, such as the end of this session. The call may have moved on
+            // to a later session and failed there.
             Some(Err(error)) if !matches!(error, ResourceError::NotDone(_)) => error.clone(),
             _ => ResourceError::UnknownKind(self.kind),
         }
     }
 
-    /// Lets the task ask again now, so that the retry of a refused call may succeed.
+    /// Wakes the background task for another attempt, so that retrying a rejected call may succeed.
     pub(crate) fn retry_now(&self) {
         self.wanted.notify_one();
     }
 
-    /// Ends the waiting calls, because the session has ended.
+    /// Fails all waiting calls because the session ended.
     pub(crate) fn end(&self) {
         self.finish(Err(ResourceError::NotDone(NotDone::SessionEnded)));
     }
 
-    /// Lets `submit` submit a call of `bytes` when the resource is open. If the timeout of calls passes
-    /// before, the call ends with [`NotDone::UnknownKind`].
+    /// Queues a call of `bytes` bytes, and runs `submit` to send it once the resource is open.
+    ///
+    /// If the operation timeout elapses first, the call fails with [`NotDone::UnknownKind`].
     pub(crate) fn call(
         self: &Arc<Self>,
         kind: CallKind,
@@ -137,7 +144,8 @@ impl Deferred {
         submit: impl FnOnce(&Arc<OpenInstance>) -> Completion + Send + 'static,
     ) -> Completion {
         let (sender, completion) = Completion::new();
-        // A command takes effect even if the program drops its future and its handle.
+        // The waiter keeps `self` alive, because a command must take effect even if the application drops
+        // both its future and its handle.
         let deferred = self.clone();
         let then = move |opened: Result<&Arc<OpenInstance>, NotDone>| match opened {
             Ok(instance) => {
@@ -156,14 +164,14 @@ impl Deferred {
         }
     }
 
-    /// Waits until the resource is open, within the timeout of calls.
+    /// Waits until the resource is open. Fails if the operation timeout elapses first.
     pub(crate) async fn until_open(self: Arc<Self>) -> Result<(), ResourceError> {
         let (sender, opened) = oneshot::channel();
         let then = move |opened: Result<&Arc<OpenInstance>, NotDone>| _ = sender.send(opened.map(drop));
         let _waiter = self.wait(0, self.session.operation_timeout(), PAUSE, Box::new(then));
         match opened.await.unwrap_or(Err(NotDone::SessionEnded)) {
             Ok(()) => {
-                // The calls that have waited come first.
+                // Let the calls that were already queued be submitted first.
                 let _ = self.is_drained.subscribe().wait_for(|is_drained| *is_drained).await;
                 Ok(())
             }
@@ -172,12 +180,13 @@ impl Deferred {
         }
     }
 
-    /// Attaches a sink when the resource is open, before later calls are submitted. It has no timeout.
+    /// Attaches `sink` to the instance once the resource is open, before any later calls are submitted. This
+    /// wait has no timeout.
     pub(crate) fn events(self: &Arc<Self>, sink: EventSink) -> Subscription {
         let (attached, subscription) = oneshot::channel();
         let then = move |opened: Result<&Arc<OpenInstance>, NotDone>| {
             if let Ok(instance) = opened {
-                // The receiver keeps the subscription.
+                // The channel holds the subscription until its receiver is dropped.
                 let _ = attached.send(instance.session.events(instance.id, sink));
             }
         };
@@ -185,7 +194,9 @@ impl Deferred {
         Subscription::new(move || drop((waiter, subscription)))
     }
 
-    /// Queues a waiter until the subscription is dropped.
+    /// Queues a waiter. Dropping the returned subscription removes it from the queue.
+    ///
+    /// If the result is already available or the queue is full, `then` runs immediately instead.
     fn wait(
         self: &Arc<Self>,
         bytes: usize,
@@ -232,7 +243,8 @@ impl Deferred {
         Some(waiter)
     }
 
-    /// Passes the result to the waiters. They run without the lock, because they use the session.
+    /// Stores the result and passes it to all waiters, in order. Their callbacks run outside the lock,
+    /// because they call into the session.
     fn finish(&self, result: Result<Arc<OpenInstance>, ResourceError>) {
         if self.result.set(result).is_err() {
             return;
@@ -263,7 +275,8 @@ impl Deferred {
     }
 }
 
-/// The background task. It ends with the last handle or waiter.
+/// The background task that opens the resource. It is canceled once no handle or waiter refers to the
+/// `Deferred`.
 struct Opener {
     deferred: Weak<Deferred>,
     wanted: Arc<Notify>,
@@ -278,7 +291,7 @@ impl Opener {
 
     async fn open(&self, session: &Arc<dyn Session>, request: &OpenRequest) {
         loop {
-            // A refused opening costs a log entry, and a query costs none.
+            // Check with a query first, because every rejected open request would cost a log entry.
             let state = state_of(&**session, request.kind).await;
             if matches!(state, Ok(Some(KindState::On) | None)) {
                 let result = match session.submit(request.open.clone(), &mut |_| ()).await {
@@ -299,7 +312,7 @@ impl Opener {
 }
 
 impl Drop for Opener {
-    /// The session has ended, or the runtime has dropped this task.
+    /// Fails any remaining waiters, in case the session ended or the runtime dropped the task.
     fn drop(&mut self) {
         if let Some(deferred) = self.deferred.upgrade() {
             deferred.end();

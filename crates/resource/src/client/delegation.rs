@@ -1,4 +1,5 @@
-//! Runs in gateways: sends the commands of delegated sessions, and receives the events that wake polls.
+//! The gateway side of delegated sessions: sends their commands, and receives the events that wake their
+//! polls.
 
 use std::sync::Arc;
 
@@ -30,7 +31,7 @@ use crate::wire::delegation::{Action, Answer, Command, Key, Name, wake_address};
 /// Returns an error if the cluster doesn't respond, or if it is still forming after a short wait.
 pub async fn is_available<R: Resource>(session: &dyn Session) -> Result<bool, ResourceError> {
     let state = async |name| match state_of(session, name).await {
-        // A leader up to 0.1.2 refuses a query that it does not know, if the cluster has rules.
+        // If the cluster has ACL rules, a leader running 0.1.2 or older rejects unknown queries as forbidden.
         Err(SessionError::NotDone(NotDone::Forbidden)) => Ok(None),
         state => state,
     };
@@ -66,7 +67,8 @@ pub fn send(
     session: &dyn Session,
     command: &Command,
 ) -> impl Future<Output = Result<(Index, Answer), ResourceError>> + Send + use<> {
-    // Other requests of the caller share the session, and must not crowd a renewal out.
+    // All of the gateway's requests share one session. Commands that renew or release something use its
+    // reserved capacity, so that other requests can't crowd them out.
     let completion = if command.keeps_or_frees() {
         session.submit_reserved(command.encode(), &mut |_| ())
     } else {

@@ -1,4 +1,4 @@
-//! Text that the API pages of all handles share.
+//! Documentation text that the methods of all handles share.
 
 /// Expands to the standard text that ends the `# Errors` section of a handle's method. Most variants also
 /// explain what happens if the method's future is dropped.
@@ -11,7 +11,7 @@ macro_rules! errors_doc {
         "The call fails if the cluster can't answer it, for example because the session has ended or the resource \
          was deleted. A read changes nothing, so it is safe to retry the call, or to drop its future."
     };
-    // For a write whose method has its own rule for a dropped future.
+    // For a write whose method documents its own cancel safety.
     (effect) => {
         "If the error's `is_not_done()` is true, nothing changed, and a retry is safe. If `is_unknown()` is true, \
          for example because the session ended before the reply, the write may have been applied. If neither is \

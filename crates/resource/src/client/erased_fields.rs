@@ -1,4 +1,4 @@
-//! Runs on clients: warns when a read-modify-write erases fields that the handle's type doesn't have.
+//! Warns when a read-modify-write erases fields that the handle's type doesn't have.
 //!
 //! This happens during a rolling deployment, when an older release of an application updates a value that a
 //! newer release wrote. The write isn't rejected, because applications also remove fields on purpose.

@@ -1,4 +1,7 @@
-//! Runs on clients: the forms of a fenced command, and the announcement that precedes it.
+//! The client side of fenced commands (L16).
+//!
+//! A fenced command is encoded in a form that asks the servers to check its token against the lock. The
+//! servers perform that check only after an *announcement*, which the client submits ahead of the command.
 
 use std::pin::Pin;
 use std::sync::{Mutex, PoisonError};
@@ -35,12 +38,13 @@ pub trait FencedHandle {
     fn fenced(&self, guard: &impl Fencing) -> Self;
 }
 
-/// The form in which a command asks the lock.
+/// How a command asks the servers to check its fencing token against the lock.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Form {
-    /// The command is a [`Fenced`](crate::fencing::Fenced) operation, which has its token.
+    /// The command is a [`Fenced`](crate::fencing::Fenced) operation that already contains its token, so it
+    /// only needs to be marked.
     Marked,
-    /// The command is any other.
+    /// The command has no token of its own, so it is wrapped in an operation that carries this one.
     Wrapped(FencingToken),
 }
 
@@ -54,7 +58,7 @@ impl Form {
     }
 }
 
-/// Whether the servers have accepted the [announcement](wire::announcement) of an open resource.
+/// Tracks whether the servers have accepted an instance's fencing [announcement](wire::announcement).
 #[derive(Default)]
 pub(crate) struct Announcement(Mutex<Progress>);
 
@@ -67,11 +71,14 @@ enum Progress {
 }
 
 impl Announcement {
-    /// Submits the announcement, unless it was accepted or is in progress. Call this before each fenced
-    /// command. The command need not wait for the reply, because it follows the announcement in the log.
+    /// Submits the announcement, unless it was already accepted or is in flight.
     ///
-    /// So the client must not give the announcement up when a server is busy or full: the command behind it
-    /// could pass a moment later, and the servers would apply it without asking the lock.
+    /// Call this method before each fenced command. The command doesn't have to wait for the reply, because
+    /// it follows the announcement in the log.
+    ///
+    /// The announcement uses reserved capacity so that the client doesn't give up on it when a server is busy
+    /// or full. Otherwise, the command could be accepted a moment later, and the servers would apply it
+    /// without checking its token against the lock.
     pub(crate) fn submit(&self, session: &dyn Session, path: &str) {
         let mut progress = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Progress::Sent(reply) = &mut *progress {

@@ -1,4 +1,7 @@
-//! The instance behind a handle: in one session, or in each session of a client that recovers (S14).
+//! Tracks the instance to which a handle sends its operations.
+//!
+//! An *instance* is the servers' record that a session has a resource open, so it is valid for only one
+//! session. If the client uses session recovery, it opens a new instance in each new session (S14).
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -16,25 +19,27 @@ use crate::client::fencing::Announcement;
 use crate::client::unwritten;
 use crate::error::ResourceError;
 
-/// The opening of a resource in one session. Dropping it closes the instance, if handles of this kind can be
-/// closed.
+/// A resource's instance in one session. Dropping this value closes the instance, if the resource type has a
+/// close operation.
 pub(crate) struct OpenInstance {
     pub(crate) session: Arc<dyn Session>,
     pub(crate) id: InstanceId,
     pub(crate) resource: ResourceId,
-    /// Why this session could not open the resource. Then `id` is that of an earlier session.
+    /// Why the resource isn't open in this session. If reopening it failed, `id` and `resource` are left over
+    /// from an earlier session.
     pub(crate) absence: Option<Absence>,
-    /// Set if this only stands for an instance that is opened later. Then its ids are zero.
+    /// Set if this value is a placeholder for an instance that will be opened after an upgrade. A
+    /// placeholder's IDs are zero.
     pub(crate) deferred: Option<Arc<Deferred>>,
-    /// Precedes the fenced commands of this opening.
+    /// The fencing announcement, which must precede this instance's fenced commands.
     pub(crate) announcement: Announcement,
     close: Option<Bytes>,
-    /// Whether the resource was [unwritten] when it was opened. Then servers may remove it between two
-    /// sessions.
+    /// Whether the resource was [unwritten] when it was opened. The servers may remove such a resource
+    /// between two of the client's sessions.
     is_unwritten: bool,
 }
 
-/// Why a resource is not open in a later session.
+/// Why a resource isn't open in a session.
 #[derive(Clone, Copy)]
 pub(crate) enum Absence {
     Deleted,
@@ -42,7 +47,7 @@ pub(crate) enum Absence {
 }
 
 impl OpenInstance {
-    /// `close` is the number of the operation that closes an instance.
+    /// Wraps an instance that the servers opened. `close` is the number of the operation that closes it.
     pub(crate) fn new(
         session: Arc<dyn Session>,
         (instance, resource): (InstanceId, ResourceId),
@@ -63,7 +68,8 @@ impl OpenInstance {
         })
     }
 
-    /// Returns what stands for an instance until the cluster has switched its kind on.
+    /// Starts opening a resource in the background, and returns a placeholder to use until the cluster
+    /// enables the resource type.
     pub(crate) fn deferred(session: Arc<dyn Session>, request: OpenRequest) -> Arc<Self> {
         Arc::new(OpenInstance {
             deferred: Some(Deferred::begin(session.clone(), request)),
@@ -77,7 +83,7 @@ impl OpenInstance {
         })
     }
 
-    /// Returns this instance, or the one that it has stood for.
+    /// Returns the real instance if this is a placeholder whose resource is now open, and `self` otherwise.
     fn resolved(self: &Arc<Self>) -> Arc<Self> {
         self.deferred.as_ref().and_then(|deferred| deferred.opened()).unwrap_or(self).clone()
     }
@@ -90,7 +96,7 @@ impl OpenInstance {
         }
     }
 
-    /// Returns the instance for a later session that could not open the resource.
+    /// Returns a stand-in for this instance in a new session that couldn't reopen the resource.
     fn missing_in(&self, session: &Arc<dyn Session>, why: Absence) -> Arc<Self> {
         let OpenInstance { id, resource, .. } = *self;
         Arc::new(OpenInstance {
@@ -118,17 +124,17 @@ impl Drop for OpenInstance {
     }
 }
 
-/// The instance that the operations of a handle name.
+/// A reference to the instance to which a handle sends its operations.
 #[derive(Clone)]
 pub(crate) enum InstanceRef {
-    /// In one session.
+    /// An instance that is bound to one session.
     Single(Arc<OpenInstance>),
-    /// In each session of a client that recovers.
+    /// An instance that is replaced whenever the client recovers with a new session.
     Recovering(Arc<RecoveringInstance>),
 }
 
 impl InstanceRef {
-    /// The opening in the current session.
+    /// Returns the instance in the current session.
     pub(crate) fn current(&self) -> Arc<OpenInstance> {
         match self {
             InstanceRef::Single(instance) => instance.resolved(),
@@ -136,8 +142,8 @@ impl InstanceRef {
         }
     }
 
-    /// Returns whether this opening reaches the same resource as a later one, now or after the recovery that
-    /// is in progress.
+    /// Returns `true` if this reference points to the same resource as the more recently opened `later`, or
+    /// will do so once the ongoing session recovery completes.
     pub(crate) fn continues_as(&self, later: &InstanceRef) -> bool {
         let instance = self.current();
         let later = later.current();
@@ -151,7 +157,7 @@ impl InstanceRef {
         instance.absence.is_none() && (instance.resource == later.resource || is_created_again)
     }
 
-    /// Returns whether both are clones of one reference.
+    /// Returns `true` if `self` and `other` are clones of the same reference.
     pub(crate) fn is(&self, other: &InstanceRef) -> bool {
         match (self, other) {
             (InstanceRef::Single(one), InstanceRef::Single(other)) => Arc::ptr_eq(one, other),
@@ -168,24 +174,26 @@ impl InstanceRef {
     }
 }
 
-/// What a later session needs to open a resource again.
+/// The information needed to reopen a resource in a new session.
 pub(crate) struct ReopenRequest {
     pub(crate) opening: OpenRequest,
-    /// See [`Resource::IS_REMOVED_UNUSED`](crate::Resource::IS_REMOVED_UNUSED). Then the resource may be
-    /// another one after the recovery, which all clients use from then on.
+    /// See [`Resource::IS_REMOVED_UNUSED`](crate::Resource::IS_REMOVED_UNUSED). If this is set, recovery may
+    /// find a newly created resource at the path, and the handle continues with that one.
     pub(crate) is_removed_unused: bool,
-    /// Checks whether another resource at the path has the requested configuration. Empty if any
-    /// configuration will do.
+    /// Checks that a newly created resource at the path has the configuration that the application asked for.
+    /// Unset if any configuration is acceptable.
     pub(crate) is_as_configured: OnceLock<Check>,
 }
 
-/// Checks the configuration of the resource behind an instance.
+/// A function that returns whether an instance's resource has an acceptable configuration.
 pub(crate) type Check = Box<dyn Fn(Arc<OpenInstance>) -> CheckFuture + Send + Sync>;
 pub(crate) type CheckFuture = Pin<Box<dyn Future<Output = Result<bool, ResourceError>> + Send>>;
 
 impl ReopenRequest {
-    /// Opens in `session` what was open at `last`. Never reaches a later resource at the same path, unless
-    /// servers remove unused ones.
+    /// Reopens the resource of the `last` instance in a new session.
+    ///
+    /// If the path now holds a different resource, the result reports that the original was deleted. The
+    /// exception is a resource that the servers may have removed because it was unused or unwritten.
     async fn open(
         &self,
         session: &Arc<dyn Session>,
@@ -199,8 +207,8 @@ impl ReopenRequest {
         if may_be_removed || exists(session, path).await?.is_some() {
             let open =
                 if last.is_unwritten { unwritten::reopening(open, last.resource) } else { open.clone() };
-            // If the resource is deleted in between, this creates an empty one, which the handle does not
-            // use.
+            // If the resource was deleted after the `exists` check, this request creates an empty one. The
+            // handle doesn't use that resource, because its ID differs.
             let outcome = session.submit(open, &mut |_| ()).await?;
             if let Ok(instance) = self.opening.instance_in(session, &outcome.body) {
                 let is_same_resource = instance.resource == last.resource;
@@ -220,7 +228,7 @@ impl ReopenRequest {
     }
 }
 
-/// A resource that its client opens again in each later session.
+/// Holds a resource's current instance, and reopens the resource in each new session of the client.
 pub(crate) struct RecoveringInstance {
     client: Arc<dyn Session>,
     current: Mutex<Arc<OpenInstance>>,
@@ -228,7 +236,8 @@ pub(crate) struct RecoveringInstance {
 }
 
 impl RecoveringInstance {
-    /// Returns `None` if the client has a later session than that of `instance`.
+    /// Registers `instance` to be reopened in future sessions. Returns `None` if the client has already
+    /// replaced the session of `instance`.
     pub(crate) fn new(
         client: Arc<RecoveringSession>,
         instance: Arc<OpenInstance>,
@@ -255,10 +264,12 @@ impl Renewal for RecoveringInstance {
     fn renew(self: Arc<Self>, session: Arc<dyn Session>) -> Renewing {
         let request = self.request.clone();
         let last = self.current().resolved();
-        // The program may drop its handles meanwhile, and with them the client.
+        // Use a weak reference, so that this task doesn't keep the client alive if the application drops its
+        // handles during recovery.
         let recovering = Arc::downgrade(&self);
         Box::pin(async move {
-            // The calls that have waited in the last session must have ended before the client repeats them.
+            // Fail any calls that are still waiting for a deferred open in the old session, so that the
+            // client can repeat them in the new one.
             last.deferred.iter().for_each(|deferred| deferred.end());
             let mut backoff = Backoff::default();
             while !session.state().is_final() {
@@ -271,7 +282,7 @@ impl Renewal for RecoveringInstance {
                 let Some(recovering) = recovering.upgrade() else { return };
                 if let Ok(instance) = outcome {
                     let last = std::mem::replace(&mut *recovering.current(), instance);
-                    // Dropping an instance uses its session, so the lock is released first.
+                    // Dropping an instance calls into its session, so do it only after the lock is released.
                     drop(last);
                     return;
                 }

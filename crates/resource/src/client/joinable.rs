@@ -1,4 +1,4 @@
-//! A future without an error, for which a program without async code can wait.
+//! A wrapper that lets synchronous code block on a future whose output isn't a `Result`.
 
 use std::fmt;
 use std::pin::{Pin, pin};
@@ -50,8 +50,8 @@ impl<F: Future> Joinable<F> {
         let (sender, mut wakes) = mpsc::channel(1);
         let waker = Waker::from(Arc::new(Unblock(sender)));
         let mut future = pin!(self.future);
-        // The first poll also follows a wake. So a call in async code always panics, and not only when it has
-        // to wait.
+        // Queue a wakeup so that `blocking_recv` runs before the first poll. Calling `join` from async code
+        // then always panics, even if the future is already ready.
         waker.wake_by_ref();
         loop {
             wakes.blocking_recv();
@@ -76,12 +76,12 @@ impl<F> fmt::Debug for Joinable<F> {
     }
 }
 
-/// Wakes the thread that waits in [`Joinable::join`].
+/// A waker that unblocks the thread in [`Joinable::join`].
 struct Unblock(mpsc::Sender<()>);
 
 impl Wake for Unblock {
     fn wake(self: Arc<Self>) {
-        // A full channel has a wake already.
+        // If the channel is full, a wakeup is already pending.
         let _ = self.0.try_send(());
     }
 }

@@ -143,7 +143,7 @@ pub fn no_op(
     session: &Arc<dyn Session>,
     path: &str,
 ) -> impl Future<Output = Result<Index, ResourceError>> + Send + use<> {
-    // Servers of all releases log a query that comes as a command, and apply nothing.
+    // If a query is submitted as a command, servers of every release log it without changing any state.
     let logged = session.submit(Envelope::Exists(path.into()).encode(), &mut |_| ());
     async move { Ok(logged.await?.index) }
 }

@@ -1,7 +1,7 @@
-//! Runs on clients: what the handle of a resource is written with.
+//! The client-side building blocks for resource handles.
 //!
 //! A [`Handle`](crate::Handle) opens a resource, submits its operations and receives its events. If the
-//! client recovers, the handle opens the resource again in each later session.
+//! client uses session recovery, the handle reopens the resource in each new session.
 
 pub(crate) mod call;
 pub(crate) mod configuration;

@@ -1,4 +1,4 @@
-//! A resource that is being opened.
+//! The future that opens a resource and creates its handle.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -22,10 +22,11 @@ use crate::state::resource::{CodecOf, Resource, is_user_defined};
 use crate::wire::marks::marked_opening;
 use crate::wire::path::{full_path, is_valid_path};
 
-/// How long a client retries to open a resource whose kind has no level yet. After a cluster has formed
-/// or was upgraded, it takes a moment to commit the levels of its kinds.
+/// How long a client keeps trying to open a resource whose type isn't enabled yet. A cluster that has just
+/// formed or been upgraded needs a moment to enable its resource types.
 pub(crate) const KIND_SUPPORT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Interval at which the client asks meanwhile. It does not grow, because a new cluster's first calls wait for it.
+/// The pause between attempts while a resource type isn't enabled. There is no backoff, because that would
+/// delay the first calls to a new cluster.
 pub(crate) const KIND_SUPPORT_PAUSE: Duration = Duration::from_millis(20);
 
 type PendingHandle = Pin<Box<dyn Future<Output = Result<UntypedHandle, ResourceError>> + Send>>;
@@ -40,15 +41,15 @@ pub struct Opening<R> {
     state: PhantomData<fn() -> R>,
 }
 
-/// The part of an [`Opening`] that is compiled once, and not for each kind.
+/// The non-generic part of an [`Opening`], which is compiled once instead of once per resource type.
 struct UntypedOpening {
     path: Arc<str>,
-    /// `None` after the opening has ended.
+    /// `None` once the future has completed.
     handle: Option<PendingHandle>,
     session: Option<Arc<dyn Session>>,
 }
 
-/// The constants of a [`Resource`] that an opening needs.
+/// The properties of a [`Resource`] type that are needed to open it.
 #[derive(Clone, Copy)]
 struct Kind {
     name: &'static str,
@@ -59,8 +60,10 @@ struct Kind {
 }
 
 impl<R: Resource> Opening<R> {
-    /// Submits the request immediately. While the kind has no level, the future repeats the request until
-    /// `timeout` has passed. Then it [defers](defer) the opening, or fails.
+    /// Immediately submits the request to open the resource.
+    ///
+    /// If the resource type isn't enabled yet, the future retries until `timeout` elapses. After that, it
+    /// either [defers](defer) opening the resource or fails.
     pub(crate) fn new(
         session: &Arc<dyn Session>,
         path: &str,
@@ -82,7 +85,8 @@ impl<R: Resource> Opening<R> {
 }
 
 impl UntypedOpening {
-    /// `configuration` encodes the configuration, up to a maximum number of bytes.
+    /// Submits the request to open the resource. `configuration` is a function that encodes the
+    /// configuration, given a size limit in bytes.
     fn new(
         session: &Arc<dyn Session>,
         path: &str,
@@ -125,7 +129,7 @@ impl UntypedOpening {
             };
             let opening = OpenRequest { open, ..request };
             let request = ReopenRequest { opening, is_removed_unused, is_as_configured: OnceLock::new() };
-            // The session may have ended meanwhile, and another one may have followed.
+            // Registration fails if the client replaced the session while the resource was being opened.
             let recovering = RecoveringInstance::new(client.clone(), instance, request);
             let recovering = recovering.ok_or(ResourceError::NotDone(NotDone::Recovering))?;
             Ok(UntypedHandle::new(InstanceRef::Recovering(recovering), Some(client), path, sharing))
@@ -142,8 +146,8 @@ impl UntypedOpening {
     }
 }
 
-/// The request is in progress, so the servers will open an instance. The client waits for it in the background,
-/// and closes it.
+/// The request was already submitted, so the servers will open an instance even if the future is dropped. A
+/// background task waits for that instance and closes it.
 impl Drop for UntypedOpening {
     fn drop(&mut self) {
         let (Some(mut handle), Some(session)) = (self.handle.take(), self.session.take()) else { return };
@@ -159,10 +163,11 @@ fn encode_opening(path: &str, kind: Kind, configuration: Bytes, sharing: Sharing
     if kind.is_removed_unwritten { marked_opening(open) } else { Envelope::Open(open).encode() }
 }
 
-/// Returns an instance whose calls wait for the end of an upgrade, if that will switch the kind on (M15).
+/// Defers opening a resource until an upgrade enables its type (M15). Returns a placeholder instance whose
+/// calls wait until then.
 ///
-/// The handles of Atomix's own kinds are left out. They ask their resource when they are opened, or fall back to
-/// an earlier kind.
+/// This works only for a custom resource type that some server supports. Built-in types are excluded, because
+/// their handles either query the resource while they open it or fall back to an older type.
 async fn defer(session: Arc<dyn Session>, request: OpenRequest) -> Result<Arc<OpenInstance>, ResourceError> {
     let unknown = ResourceError::UnknownKind(request.kind);
     if !is_user_defined(request.kind) || !is_offered(&*session, request.kind).await {
@@ -191,7 +196,7 @@ pub(crate) struct OpenRequest {
 }
 
 impl OpenRequest {
-    /// Returns the instance that the reply names.
+    /// Decodes the servers' reply to this request, and returns the instance that they opened.
     pub(crate) fn instance_in(
         &self,
         session: &Arc<dyn Session>,

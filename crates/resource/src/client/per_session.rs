@@ -1,4 +1,5 @@
-//! What a handle attaches to its open resource: a subscription, waiting calls, streams.
+//! Client-side state that a handle recreates in each session, such as subscriptions, waiting calls and
+//! streams.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -29,7 +30,7 @@ impl<T> PerSession<T> {
         let new = Arc::new(attach());
         let last = attached.replace((instance, new.clone()));
         drop(attached);
-        // It may use its session when it is dropped.
+        // Drop the old state outside the lock, because its destructor may call into its session.
         drop(last);
         new
     }

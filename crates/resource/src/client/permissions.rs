@@ -1,4 +1,4 @@
-//! The handle of the permissions.
+//! The handle for managing a cluster's ACL rules and access tokens.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use crate::wire::permissions::{
     Add, AddToken, Clear, List, Listing, PermissionRefusal, Remove, RemoveToken, Rule, hash,
 };
 
-/// Minimum length of a token in bytes. A shorter one could be guessed.
+/// Minimum length of an access token in bytes. A shorter token could be guessed.
 const MIN_TOKEN: usize = 16;
 
 /// A handle for reading and changing a cluster's ACL rules and access tokens.

@@ -1,4 +1,4 @@
-//! Runs on clients: gives the key of a request to the write of a handle or a transaction.
+//! Attaches a request's idempotency key to a handle's write or to a transaction's commit (M11).
 
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -60,7 +60,7 @@ struct Shared {
 #[derive(Default)]
 struct Progress {
     note: Bytes,
-    /// Whether a write of this request may have a receipt.
+    /// Whether a write of this request is in flight or may have left an idempotency record.
     is_taken: bool,
     finding: Option<Finding>,
 }
@@ -117,7 +117,7 @@ impl KeyedRequest {
         }
     }
 
-    /// Begins a write.
+    /// Starts a write, and claims the key for it unless an earlier write already has.
     pub(crate) fn attempt(&self) -> Attempt {
         let mut progress = self.progress();
         let is_allowed = !std::mem::replace(&mut progress.is_taken, true);
@@ -135,7 +135,7 @@ impl fmt::Debug for KeyedRequest {
     }
 }
 
-/// Returns `None` if the verdict leaves the key open.
+/// Converts the servers' verdict into a `Finding`. Returns `None` if the key remains unused.
 fn finding_of(verdict: Verdict) -> Option<Finding> {
     match verdict {
         Verdict::Recorded => Some(Finding::Recorded),
@@ -148,16 +148,18 @@ fn finding_of(verdict: Verdict) -> Option<Finding> {
     }
 }
 
-/// One write of a request.
+/// One write that is made on behalf of a `KeyedRequest`.
 #[derive(Clone)]
 pub(crate) struct Attempt {
     request: KeyedRequest,
-    /// `false` if an earlier write may have a receipt. This one would get the reply of that one.
+    /// `false` if an earlier write may have left an idempotency record. This write must then not be sent,
+    /// because it would receive the earlier write's reply.
     is_allowed: bool,
 }
 
 impl Attempt {
-    /// Submits an encoded operation or commit immediately. `path` is any path that the client has open.
+    /// Immediately submits an encoded operation or commit with the idempotency key. `path` can be any path
+    /// that the client has open.
     pub(crate) fn submit(&self, session: &dyn Session, path: &str, command: Bytes) -> Completion {
         if !self.is_allowed {
             let reason = "a key covers one write, and this request has made another one";
@@ -168,7 +170,9 @@ impl Attempt {
         session.submit(Keyed { key, fingerprint, note, command: Some(command) }.encode(path), &mut |_| ())
     }
 
-    /// Records the finding. Returns the outcome of the inner command, or why it has none (M11).
+    /// Records what the servers found for the key, and returns the outcome of the wrapped command (M11).
+    ///
+    /// The outer error means that the servers didn't run the command, for example because the key was reused.
     pub(crate) fn settle(
         &self,
         outcome: Result<Outcome, SessionError>,
@@ -180,7 +184,7 @@ impl Attempt {
                 (finding_of(verdict), result.map(Ok))
             }
             Ok(Outcome { ref body, .. }) if ReplyTooLarge::decode(body).is_some() => return Ok(outcome),
-            // The client itself has answered that the resource is deleted.
+            // The client generated this outcome itself, because it knows that the resource was deleted.
             Ok(Outcome { index: Index::ZERO, .. }) => (None, Ok(outcome)),
             Ok(_) | Err(SessionError::NotDone(NotDone::UnknownKind)) => {
                 (Some(Finding::Unsupported), Err(ResourceError::NotUnderstood { kind: LEVEL, operation: 1 }))

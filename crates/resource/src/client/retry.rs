@@ -1,4 +1,5 @@
-//! The one retry policy of handles: which errors pass, and how long to pause before the next attempt.
+//! The retry policy that all handles share: which errors are temporary, and how long to pause between
+//! attempts.
 
 use std::time::Duration;
 
@@ -34,10 +35,11 @@ impl Backoff {
     }
 }
 
-/// Pauses after an attempt that took `attempt` has collided with others `conflicts` times.
+/// Pauses before retrying an operation that has conflicted `conflicts` times.
 ///
-/// Such attempts get in each other's way for as long as they take, so the pause is a random multiple of that
-/// time. `salt` tells the callers within one session apart.
+/// `attempt` is how long the last attempt took. Competing attempts can collide for as long as they run, so
+/// the pause is a random multiple of that duration, from a range that doubles with each conflict. `salt`
+/// gives different pauses to callers that share a session.
 pub(crate) async fn pause_after_conflict(
     session: &dyn Session,
     attempt: Duration,
@@ -50,13 +52,14 @@ pub(crate) async fn pause_after_conflict(
     }
 }
 
-/// Returns a random share of a time. It needs no source of randomness, so a simulator can repeat it.
+/// Returns a pseudorandom fraction of `time`. The seed comes from the session's ID and clock, so that
+/// simulations are reproducible.
 fn share_of(time: Duration, session: &dyn Session, salt: u64) -> Duration {
     let seed = session.id().0.rotate_left(40) ^ salt.rotate_left(20) ^ session.now().0;
     time * Xoshiro256PlusPlus::seed_from_u64(seed).next_u32() / u32::MAX
 }
 
-/// Returns whether a later attempt may succeed, in this session or in a later one.
+/// Returns `true` if a retry may succeed, either in this session or in a later one.
 pub(crate) fn is_retryable(error: &ResourceError) -> bool {
     error.is_transient() || is_between_sessions(error)
 }

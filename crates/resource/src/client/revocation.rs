@@ -1,4 +1,4 @@
-//! Runs on clients: an operator's calls.
+//! The calls with which an operator revokes a grant or ends another client's session (L19).
 
 use std::fmt;
 use std::sync::Arc;
@@ -17,7 +17,8 @@ use crate::wire::millis;
 use crate::wire::path::{full_path, is_valid_path};
 use crate::wire::revocation::{Holding, Order, OrderReply, Progress, Selection};
 
-/// First pause between two queries for the progress. Most holders let go at once, so it is short, and grows.
+/// The initial pause between queries for a revocation's progress. It is short because most holders release
+/// their grants immediately, and it grows with each query.
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
 const MAX_PAUSE: Duration = Duration::from_millis(250);
 
@@ -292,7 +293,7 @@ fn holder_of(Holding { session, client, through, grace_ms, timeout_ms }: Holding
     }
 }
 
-/// Immediately submits an order.
+/// Immediately submits an operator's command, and returns a future for the decoded reply.
 fn submit(
     operator: &dyn Session,
     path: &str,

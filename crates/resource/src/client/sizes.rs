@@ -1,4 +1,4 @@
-//! Listing resources with their sizes.
+//! Lists resources along with their sizes.
 
 use std::sync::Arc;
 

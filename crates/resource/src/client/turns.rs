@@ -1,4 +1,7 @@
-//! Runs on clients: the updates of a key, which wait for each other and for their turn.
+//! Reduces conflicts between concurrent read-modify-write updates of the same key.
+//!
+//! Within one client, updates of a key wait in a local queue and run one at a time. Across clients, an update
+//! of a contended key asks the servers for a reservation, which the code calls a *turn*.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -23,12 +26,13 @@ use crate::state::resource::Resource;
 use crate::state::turns::MAX_HOLD_MS;
 use crate::wire::turns::{KeyHash, Turn, TurnRequest};
 
-/// Time for which an update keeps others waiting. At the servers, it doubles with each failed write.
+/// How long an update may keep other updates waiting, in milliseconds. For a reservation on the servers, the
+/// requested time doubles after each failed write.
 const HOLD_MS: u32 = 500;
-/// Time without a connection after which an update no longer waits for earlier ones. Otherwise their time
-/// limits would add up.
+/// How long the client can be disconnected before an update stops waiting for earlier ones. Without this
+/// limit, the timeouts of all queued updates would add up during an outage.
 const OUTAGE: Duration = Duration::from_secs(2);
-/// Maximum number of doublings of a turn.
+/// The maximum number of times that a reservation's duration is doubled.
 const MAX_DOUBLINGS: u32 = 7;
 
 /// A resource whose clients can reserve a contended key before they update it. The resource keeps the
@@ -51,17 +55,17 @@ struct Queues {
     turn_support: TurnSupport,
 }
 
-/// The updates of one key. The first one runs, and the others wait.
+/// The queued updates of one key. The first one is running, and the others are waiting.
 #[derive(Debug)]
 struct Queue {
-    /// The updates by ticket. Dropping the sender lets an update run.
+    /// The updates in ticket order. Each waiting update has a sender, which is dropped to let it run.
     updates: BTreeMap<u64, Option<oneshot::Sender<()>>>,
-    /// When the first update began to run.
+    /// When the first update started running.
     since: LocalTime,
 }
 
 impl Queues {
-    /// Removes an update, if it is there. If it was the first one, the next one runs.
+    /// Removes an update from the key's queue. If it was the first one, wakes the next update.
     fn remove(&mut self, key: KeyHash, ticket: u64, now: LocalTime) {
         let Some(queue) = self.keys.get_mut(&key) else { return };
         queue.updates.remove(&ticket);
@@ -74,8 +78,8 @@ impl Queues {
         }
     }
 
-    /// Lets the second update run beside the first one, if that takes too long. Its future may not be polled
-    /// any more.
+    /// Lets the second update start if the first one has run for too long. The application may have stopped
+    /// polling the first update's future.
     fn overtake(&mut self, key: KeyHash, now: LocalTime) {
         let overdue = self.keys.get(&key).filter(|queue| queue.since + hold() <= now);
         if let Some(first) = overdue.and_then(|queue| queue.updates.keys().next().copied()) {
@@ -95,7 +99,7 @@ impl Updates {
         Self::at(&**handle.session(), handle.path())
     }
 
-    /// As [`Updates::of`], for the resource at a path.
+    /// Like [`Updates::of`], but identifies the resource by its path.
     pub(crate) fn at(session: &dyn Session, path: &str) -> Arc<Self> {
         match session.locals() {
             Some(locals) => locals.get_or_create(&path.into(), |_| true, Arc::default),
@@ -163,13 +167,13 @@ pub struct Update<'a> {
     session: &'a Arc<dyn Session>,
     key: KeyHash,
     ticket: u64,
-    /// Number of reads so far. The write after each of them has failed.
+    /// The number of attempts started so far. An update tries again only if its write failed.
     attempts: u32,
-    /// When the last attempt began.
+    /// When the latest attempt started.
     attempted_at: LocalTime,
-    /// Ends the turn, or withdraws its request.
+    /// Dropping this ends the reservation, or cancels the request for one.
     turn: Option<Subscription>,
-    /// What the program's closure has read and written.
+    /// The log of what the application's closure read and wrote.
     closure: Arc<ClosureLog>,
 }
 
@@ -247,7 +251,8 @@ impl Update<'_> {
         self.closure.enter(call)
     }
 
-    /// Notes the read of the next attempt, unless the closure has made the last one fail.
+    /// Records the read for the next attempt. Fails if the closure's own write caused the previous attempt to
+    /// fail, or may have.
     fn note_read<R: Resource>(&self, handle: &Handle<R>, get: &impl Operation) -> Result<(), ResourceError> {
         self.closure.allow_retry(None)?;
         let read = handle.read_of_update(get);
@@ -293,8 +298,10 @@ impl Update<'_> {
         self.updates.queues().turn_support.note_refusal(now);
     }
 
-    /// Waits for a turn. Returns `false` if there will be none. If an error is the reason, the following read
-    /// or write reports it.
+    /// Requests a reservation and waits for it to start. Returns `false` if the update has to continue
+    /// without one.
+    ///
+    /// Errors aren't returned here, because the read or write that follows will report them.
     async fn take_turn<R: TakesTurns>(&mut self, handle: Handle<R>) -> bool {
         let sequence = Arc::new(OnceLock::new());
         let (sender, begun) = oneshot::channel();
@@ -303,7 +310,7 @@ impl Update<'_> {
         let sink = move |_: Index, event: &Bytes| {
             let is_own = codec::from_bytes::<Sequence>(event).is_ok_and(|event| own.get() == Some(&event));
             if let Some(sender) = sender.take_if(|_| is_own) {
-                // The update may have been dropped.
+                // The receiver is gone if the update was dropped.
                 let _ = sender.send(());
             }
         };
@@ -330,7 +337,8 @@ impl Update<'_> {
     }
 }
 
-/// Waits for the event that begins a turn. Returns `false` after the end of the session, or in an outage.
+/// Waits for the event that starts a reservation. Returns `false` if the session ends, or if the client stays
+/// disconnected for `OUTAGE`.
 async fn await_turn(session: &dyn Session, mut begun: oneshot::Receiver<()>) -> bool {
     let mut connected_at = session.now();
     while session.now() < connected_at + OUTAGE {
@@ -351,7 +359,7 @@ async fn await_turn(session: &dyn Session, mut begun: oneshot::Receiver<()>) -> 
 
 impl Drop for Update<'_> {
     fn drop(&mut self) {
-        // The next update must not find this turn.
+        // End the reservation first, so that the next update doesn't find the key still reserved.
         self.end_turn();
         let now = self.session.now();
         self.updates.queues().remove(self.key, self.ticket, now);

@@ -1,4 +1,9 @@
-//! Runs on clients: the openings of a recovery, and the replies to marked openings.
+//! Builds the requests that reopen a resource during session recovery, and decodes the replies to open
+//! requests.
+//!
+//! An *unwritten* resource is one that was created but never written, which the servers remove when its last
+//! instance is closed. A *marked* request has an extra byte that older servers ignore. The `wire::unwritten`
+//! module describes the protocol.
 
 use atomix_protocol::envelope::{Envelope, OpenReply, OpenResource, Sharing};
 use atomix_protocol::feature::Feature;
@@ -9,7 +14,7 @@ use bytes::Bytes;
 use crate::wire::marks::marked_opening;
 use crate::wire::unwritten::Note;
 
-/// Returns the opening that continues `open` in a later session, where `resource` was unwritten.
+/// Converts `open` into a request that reopens the unwritten `resource` in a new session.
 pub(crate) fn reopening(open: &Bytes, resource: ResourceId) -> Bytes {
     let Ok(Envelope::Open(open)) = Envelope::decode(open) else {
         unreachable!("a handle keeps the opening that it has encoded")
@@ -17,8 +22,10 @@ pub(crate) fn reopening(open: &Bytes, resource: ResourceId) -> Bytes {
     marked_opening(OpenResource { configuration: codec::to_bytes(&resource), ..open })
 }
 
-/// Decodes the reply to an opening of `path`, and whether the resource is unwritten. Submits the announcement
-/// if the servers ask for it.
+/// Decodes the reply to a request to open `path`, and also returns whether the resource is unwritten.
+///
+/// If the servers are still waiting for the announcement that lets them remove unwritten resources, this
+/// function submits it.
 pub(crate) fn read_reply(session: &dyn Session, path: &str, reply: &Bytes) -> Option<(OpenReply, bool)> {
     let (reply, rest) = codec::take_from_bytes::<OpenReply>(reply).ok()?;
     if rest.is_empty() {
@@ -33,8 +40,8 @@ pub(crate) fn read_reply(session: &dyn Session, path: &str, reply: &Bytes) -> Op
     Some((reply, true))
 }
 
-/// Returns the opening that continues `open` in a later session, and leaves the configuration as it is: see
-/// [`Hooks::opened_unused`](crate::Hooks::opened_unused).
+/// Converts `open` into a request that reopens the resource in a new session without changing its
+/// configuration. See [`Hooks::opened_unused`](crate::Hooks::opened_unused).
 pub(crate) fn reopening_as_is(open: &Bytes) -> Bytes {
     let Ok(Envelope::Open(open)) = Envelope::decode(open) else {
         unreachable!("a handle keeps the opening that it has encoded")

@@ -1,4 +1,4 @@
-//! The client side of a watch: the current value first, and then each later one.
+//! The client side of a watch that yields a resource's current value, followed by each new value.
 
 use std::fmt;
 use std::future::poll_fn;
@@ -37,31 +37,32 @@ pub enum WatchEvent<T> {
 #[must_use = "dropping it ends the watch"]
 pub struct ValueWatch<T> {
     values: Values<T>,
-    /// Whether the [`Stream`] has returned its last item.
+    /// Whether the [`Stream`] implementation has yielded its last item.
     is_over: bool,
     resubscribe: Resubscribe<T>,
 }
 
-/// Makes a stream that continues the values of a watch with later watches.
+/// Converts a watch's values into a stream that registers a new watch whenever the current one is lost.
 type Resubscribe<T> = Box<dyn FnOnce(Values<T>) -> Resubscribing<T, StreamEnd> + Send + Sync>;
 
-/// The values of one watch.
+/// The stream of values from one registered watch.
 struct Values<T> {
-    /// The value when the watch was registered, until it is returned.
+    /// The value at the time the watch was registered. `None` once it has been returned, or if there is none.
     first: Option<T>,
-    /// Events up to this index are older than `first`.
+    /// The log index at which the watch was registered. Events up to this index predate the watch and are
+    /// skipped.
     since: Index,
     changes: EventStream<(Index, Result<T, Stop>)>,
-    /// The watch, or why it has ended.
+    /// The registered watch, or the reason why it ended.
     watch: Result<Watch, Stop>,
 }
 
-/// Why a watch has ended.
+/// Why a watch ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stop {
-    /// Another watch may succeed.
+    /// The watch lagged or its event stream closed, so registering a new watch may succeed.
     Lost(StreamEnd),
-    /// The resource has sent its last event.
+    /// The resource sent its last event.
     Finished,
 }
 
@@ -99,7 +100,7 @@ impl<T> Values<T> {
     }
 }
 
-// No value is ever pinned.
+// The values are never pinned, so `Values` can be `Unpin` even if `T` isn't.
 impl<T> Unpin for Values<T> {}
 
 impl<T> Stream for Values<T> {
@@ -193,7 +194,7 @@ impl<T: Send + 'static> ValueWatch<T> {
         Self::begin::<R, W, U>(handle, watch, read, |()| None)
     }
 
-    /// Registers the watch. `first` makes the first value of the reply, if there is one.
+    /// Registers the watch. `first` extracts the initial value, if there is one, from the reply to `watch`.
     fn begin<R, W, U>(
         handle: &Handle<R>,
         watch: &W,
@@ -221,17 +222,17 @@ impl<T: Send + 'static> ValueWatch<T> {
     }
 }
 
-/// All that is needed to register a watch again. Its command has the reply `P`.
+/// Everything needed to register a watch again. `P` is the reply type of the watch command.
 struct WatchSpec<R: Resource, P, T> {
-    /// The command is kept encoded, because its type need not be `Clone`, `Send` or `'static`.
+    /// The command is stored in encoded form, because its type may not be `Clone`, `Send` or `'static`.
     command: Result<Bytes, ResourceError>,
     register: Register<R, P>,
     read: fn(R::Event) -> WatchEvent<T>,
-    /// Makes the first value of the reply, if there is one.
+    /// Extracts the initial value, if there is one, from the command's reply.
     first: fn(P) -> Option<T>,
 }
 
-/// Calls [`Watch::begin`] with an encoded command.
+/// A function that decodes the stored command and passes it to [`Watch::begin`].
 type Register<R, P> = fn(&Handle<R>, &Bytes, Subscription) -> Result<(Watch, Call<P>), EncodingError>;
 
 impl<R: Resource, P: DeserializeOwned + Send + 'static, T: Send + 'static> WatchSpec<R, P, T> {
@@ -260,7 +261,8 @@ impl<R: Resource, P: DeserializeOwned + Send + 'static, T: Send + 'static> Watch
         let events = handle.sized_events(move |index, event, bytes| match event.map(read) {
             Ok(WatchEvent::Value(value)) => feed.push_sized((index, Ok(value)), bytes),
             Ok(WatchEvent::Nothing) => {}
-            // The gap may concern only an earlier watch of this instance.
+            // Queue the lag with its index instead of ending the stream. If it predates this watch, it
+            // belongs to an older watch on the same instance and will be skipped.
             Err(ResourceError::Lagged) => feed.push((index, Err(Stop::Lost(StreamEnd::Lagged)))),
             Ok(WatchEvent::End) => {
                 feed.push((index, Err(Stop::Finished)));
@@ -280,16 +282,17 @@ impl<R: Resource, P: DeserializeOwned + Send + 'static, T: Send + 'static> Watch
     }
 }
 
-/// A registered watch. Dropping it ends the watch.
+/// A registered watch. Dropping this value cancels the watch.
 pub(crate) struct Watch {
-    /// Sends the command that ends the watch. Fields drop in order, so this precedes the end of the events.
+    /// Sends the command that cancels the watch. Fields are dropped in order, so this happens before the
+    /// event subscription ends.
     _end: Subscription,
     _events: Subscription,
 }
 
 impl Watch {
-    /// Immediately registers a watch with the command `watch`. `events` is the subscription that receives its
-    /// events. The command `U` ends the watch.
+    /// Immediately submits the `watch` command to register a watch. `events` is the subscription that
+    /// receives the watch's events, and `U` is the command that cancels it.
     pub(crate) fn begin<R, W, U>(
         handle: &Handle<R>,
         watch: &W,

@@ -1,4 +1,4 @@
-//! Waits for the first of two futures, or until a deadline.
+//! Helpers for waiting until a deadline, or for the first of two futures.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use atomix_session::Session;
 use futures_lite::future::or;
 use futures_util::FutureExt as _;
 
-/// Without a deadline, this never resolves.
+/// Sleeps until `deadline` on the session's clock, or forever if there is no deadline.
 pub(crate) async fn sleep_until(session: Arc<dyn Session>, deadline: Option<LocalTime>) {
     match deadline {
         Some(deadline) => session.sleep_until(deadline).await,
@@ -16,9 +16,10 @@ pub(crate) async fn sleep_until(session: Arc<dyn Session>, deadline: Option<Loca
     }
 }
 
-/// Returns the output of `future`, or `None` if `other` is ready before it.
+/// Returns the output of `future`, or `None` if `other` completes first.
 ///
-/// This is no `async fn`, because that would keep room for each future twice: as an argument, and while it runs.
+/// This isn't an `async fn`, because the resulting future would store each argument twice: once as a
+/// parameter, and once while it is being polled.
 pub(crate) fn before<T>(
     future: impl Future<Output = T>,
     other: impl Future<Output = ()>,

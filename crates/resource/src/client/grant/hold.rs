@@ -1,4 +1,4 @@
-//! A grant that this process holds.
+//! Tracks a grant that this process holds: whether it is still valid (L2), and when to release it.
 
 use std::fmt;
 use std::future::pending;
@@ -36,25 +36,26 @@ use crate::wire::fencing::FencingToken;
 #[must_use = "dropping it gives the grant back"]
 pub struct Hold {
     grant: Arc<Grant>,
-    /// Whether the server may still count the grant.
+    /// Whether the servers may still consider the grant held, in which case dropping the hold must release
+    /// it.
     held: bool,
 }
 
-/// The part of a [`Hold`] that a [`WeakHold`] can reach.
+/// The state that a [`Hold`] shares with each [`WeakHold`].
 struct Grant {
     requests: Arc<dyn AnyRequests>,
     request: Sequence,
     index: Index,
-    /// All grants up to this index are revoked.
+    /// The index up to which grants are revoked. This grant is revoked once the value reaches `index`.
     revoked: watch::Receiver<Index>,
-    /// Keeps `revoked` up to date, if the resource revokes single grants.
+    /// Keeps `revoked` up to date if the resource revokes grants individually.
     _revocable: Option<Revocable>,
-    /// The grant is lost, or was reported as lost.
+    /// Set once the grant is found to be lost, or is released, so that it never becomes valid again.
     over: AtomicBool,
-    /// Whether a [`WeakHold`] has given the grant back.
+    /// Whether a [`WeakHold`] has released the grant.
     is_given_back: AtomicBool,
-    /// Keeps the client from opening its next session (S14). Otherwise the program could go on as if it still
-    /// held the grant.
+    /// Prevents the client from opening a new session (S14). Otherwise, the application could carry on as if
+    /// it still held the grant.
     guard: Mutex<Option<Guard>>,
 }
 
@@ -222,7 +223,7 @@ impl Grant {
         }
         let session = self.requests.session();
         let void = self.is_revoked() || session.state().is_final();
-        // The deadline is read before the clock: the time between the two counts against the grant.
+        // Read the deadline before the clock, so that any delay between the two reads shortens the result.
         let valid_until = session.valid_until();
         let left = if void { Duration::ZERO } else { valid_until.since(session.now()) };
         if left.is_zero() {
@@ -232,8 +233,8 @@ impl Grant {
     }
 
     fn is_revoked(&self) -> bool {
-        // The event sink changes `revoked` with the session's lock held. So the session is not called while
-        // it is borrowed.
+        // The event callback updates `revoked` while it holds the session's lock. To avoid a deadlock, never
+        // call into the session while `revoked` is borrowed.
         *self.revoked.borrow() >= self.index
     }
 
@@ -286,7 +287,7 @@ impl WeakHold {
     pub fn give_up_if_lost(&self) {
         let Some(grant) = self.lost() else { return };
         grant.give_back();
-        // Nothing that can panic runs while the lock is held.
+        // Poisoning can be ignored, because nothing that runs under this lock can panic.
         let guard = grant.guard.lock().unwrap_or_else(PoisonError::into_inner).take();
         drop(guard);
     }
@@ -309,7 +310,8 @@ impl WeakHold {
     /// task.
     #[doc(hidden)]
     pub async fn wait_for_loss(self) {
-        // The wait must not keep the grant, because that would delay the client's next session.
+        // Don't keep a strong reference to the grant while waiting, because its guard would delay the
+        // client's next session.
         let (session, mut revocations, index) = match self.0.upgrade() {
             Some(grant) => (grant.requests.session().clone(), grant.revoked.clone(), grant.index),
             None => return,
@@ -317,7 +319,8 @@ impl WeakHold {
         let mut states = session.states();
         let expired = async {
             while self.is_valid() {
-                // A session that is being closed ends before its time is up.
+                // Also wake up on state changes, because closing the session invalidates the grant before its
+                // deadline.
                 let changed = async {
                     if states.changed().await.is_err() {
                         pending().await
@@ -348,7 +351,7 @@ impl WeakHold {
 
 impl Drop for Hold {
     fn drop(&mut self) {
-        // A second release changes nothing, so one that was refused or lost is sent again.
+        // Releasing is idempotent (L5), so it is safe to send again if an earlier release wasn't confirmed.
         if self.held {
             self.grant.requests.leave_detached(self.grant.request);
         }
@@ -370,7 +373,7 @@ impl fmt::Debug for Hold {
     }
 }
 
-/// Resolves when the session has ended.
+/// Waits until the session has ended.
 pub(super) async fn ended(session: &dyn Session) {
     let mut states = session.states();
     if states.wait_for(|state: &SessionState| state.is_final()).await.is_err() {

@@ -1,4 +1,8 @@
-//! Runs on clients: a request from its call until its grant, and the grant until it is given back.
+//! The client side of *grants*, such as locks, permits, leaderships and tasks.
+//!
+//! These modules track a request until the resource decides it, and then track the grant until it is
+//! released. The resource's decision, or *verdict*, arrives in the command's reply, or in a later event if
+//! the request has to wait.
 
 pub(crate) mod hold;
 pub(crate) mod pending;

@@ -1,5 +1,7 @@
-//! Requests as their callers hold them: [`Pending`] until the grant, and [`Queued`] once the resource has the
-//! request.
+//! The values that a caller holds while it waits for a grant.
+//!
+//! [`Pending`] is a future for the grant itself, and [`Queued`] represents a request that the resource has
+//! accepted.
 
 use std::fmt;
 use std::future::ready;
@@ -19,7 +21,7 @@ use super::waiters::Decision;
 #[must_use = "the request was submitted, but only awaiting this returns the grant"]
 pub struct Pending<G>(pub(super) Pin<Box<dyn Future<Output = GrantResult<G>> + Send>>);
 
-/// The grant and its data.
+/// The result of a request: the hold on the grant, and the data that the resource returned with it.
 pub(super) type GrantResult<G> = Result<(Hold, G), Denied>;
 
 impl<G> Future for Pending<G> {
@@ -36,7 +38,8 @@ impl<G> fmt::Debug for Pending<G> {
     }
 }
 
-/// The reply to a request. `None` if the request waits for an event.
+/// The decision in the reply to a request. `None` means that the request was queued, and that the decision
+/// will arrive in an event.
 pub(super) type Reply<G> = Option<Decision<G>>;
 
 /// A request for a grant that the resource has accepted into its queue.

@@ -1,4 +1,4 @@
-//! One request for a grant in one session, from its command until its verdict (L4).
+//! Tracks a single request for a grant within one session, from its submission until its verdict (L4).
 
 use std::future::pending;
 use std::panic::Location;
@@ -19,23 +19,27 @@ use crate::client::waiting::{before, sleep_until};
 use crate::error::ResourceError;
 use crate::wire::grant::Refusal;
 
-/// A request without a verdict. Dropping it ends the request on the server too, which gives back a grant that
-/// is on the way.
+/// A request that is waiting for its verdict.
+///
+/// Dropping this value cancels the request on the servers, which also releases the grant if it was already
+/// issued.
 pub(super) struct Request<G> {
     pub(super) requests: Arc<dyn AnyRequests>,
-    /// `None`: there is nothing to end on the server.
+    /// The request's sequence number, or `None` if there is nothing to cancel on the servers.
     pub(super) request: Option<Sequence>,
-    /// The event that brings the verdict if the request waits. `None` if the request was not submitted.
+    /// Receives the verdict if the request has to wait. `None` if the request wasn't submitted.
     pub(super) event: Option<oneshot::Receiver<Decision<G>>>,
-    /// Passes to the grant, if the resource revokes single grants.
+    /// Moves into the `Hold` when the request is granted. Set only if the resource revokes grants
+    /// individually.
     pub(super) revocable: Option<Revocable>,
-    /// The program's call, by which logs and errors name the grant.
+    /// The source location of the application's call, which identifies the grant in logs and errors.
     pub(super) location: &'static Location<'static>,
 }
 
 impl<G> Request<G> {
-    /// Waits for the reply, or for the event that follows it. After a lost connection, the event can arrive
-    /// before the reply.
+    /// Waits for the verdict, which arrives either in the reply or in an event.
+    ///
+    /// Both are awaited concurrently, because the event can arrive before the reply after a reconnect.
     async fn decision(
         &mut self,
         reply: impl Future<Output = Reply<G>>,
@@ -45,7 +49,7 @@ impl<G> Request<G> {
         let session = self.requests.session().clone();
         let told = async {
             match self.event.take() {
-                // The sender is dropped only after the session has ended.
+                // The sender is dropped without a verdict only after the session has ended.
                 Some(event) => event.await.unwrap_or_else(|_| Err(session_ended())),
                 None => pending().await,
             }
@@ -68,7 +72,7 @@ impl<G> Request<G> {
         decided
     }
 
-    /// Waits for a grant that the resource does not keep.
+    /// Waits for a one-time grant that doesn't need to be released, such as permission to pass a barrier.
     pub(super) async fn pass(
         mut self,
         reply: impl Future<Output = Reply<G>>,
@@ -81,7 +85,7 @@ impl<G> Request<G> {
         Ok(passed)
     }
 
-    /// Waits for a grant that the resource keeps, until it is valid.
+    /// Waits for a grant that must be released later, and then until the application can safely rely on it.
     pub(super) async fn grant(
         mut self,
         reply: impl Future<Output = Reply<G>>,
@@ -92,8 +96,9 @@ impl<G> Request<G> {
         let session_ended = || Denied::Resource(requests.session_ended());
         let mut time_up = pin!(sleep_until(session.clone(), until));
         let (index, grant) = self.decision(reply, time_up.as_mut(), session_ended).await?;
-        // The program has not seen the grant yet. So a drop during this wait must still cancel the request: a
-        // hold would give the grant back as used, which costs an item one of its attempts.
+        // Create the `Hold` only after this wait. The application hasn't seen the grant yet, so dropping the
+        // future must still cancel the request. Dropping a `Hold` would release the grant as if it had been
+        // used, which costs a queue item one of its attempts.
         match before(is_valid(&**session), time_up).await {
             Some(true) => {}
             Some(false) => return Err(session_ended()),
@@ -103,14 +108,16 @@ impl<G> Request<G> {
         Ok((Hold::new(self.requests.clone(), request, index, self.revocable.take(), self.location), grant))
     }
 
-    /// After an unknown outcome, the request may still be in the queue. Then dropping this ends it.
+    /// Handles a failed request. If the outcome is unknown, the request may still be queued on the servers,
+    /// so it is left for `Drop` to cancel.
     pub(super) fn failed(&mut self, error: &Denied) {
         if !error.is_unknown() {
             self.decided();
         }
     }
 
-    /// There is nothing to end on the server any more. Returns the request, if there was one.
+    /// Stops tracking the request, so that dropping `self` won't cancel it. Returns its sequence number if it
+    /// was still being tracked.
     pub(super) fn decided(&mut self) -> Option<Sequence> {
         let request = self.request.take()?;
         self.requests.forget(request);
@@ -126,10 +133,10 @@ impl<G> Drop for Request<G> {
     }
 }
 
-/// Waits until a grant of this session has a known validity. Returns false if the session ends before.
+/// Waits until it is safe to rely on a grant in this session. Returns `false` if the session ends first.
 ///
-/// There is none right after the session was opened or was out of contact, or after the servers' data was
-/// restored.
+/// A wait can be necessary right after the session was opened, after the client lost contact with the
+/// cluster, or after the servers were restored from a backup.
 async fn is_valid(session: &dyn Session) -> bool {
     let settled_at = session.settled_at();
     if settled_at > session.now() {

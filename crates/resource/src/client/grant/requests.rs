@@ -1,4 +1,4 @@
-//! Requests for a grant, from the call until the grant is there or the call has ended (L4).
+//! Submits requests for grants, and routes the resource's verdicts and revocations to them (L4).
 
 use std::fmt;
 use std::panic::Location;
@@ -83,10 +83,10 @@ pub struct Requests<S: Granting> {
     present: PerSession<InSession<S>>,
 }
 
-/// The requests and grants of one session. They end with it.
+/// The requests and grants of one session, none of which survive that session.
 struct InSession<S: Granting> {
     _events: Subscription,
-    /// Follows which revocations are an operator's.
+    /// Receives the notices that identify a revocation as coming from an operator.
     _notices: Subscription,
     handle: Handle<S>,
     waiting: Arc<Waiters<S::Grant>>,
@@ -94,7 +94,7 @@ struct InSession<S: Granting> {
 }
 
 impl<S: Granting> InSession<S> {
-    /// Follows the events of the resource.
+    /// Subscribes to the resource's events and revocation notices in the session of `handle`.
     fn new(handle: Handle<S>) -> Self {
         let waiting = Arc::new(Waiters::new());
         let revocations = Arc::<Revocations>::default();
@@ -110,15 +110,15 @@ impl<S: Granting> InSession<S> {
                 }
             }
             Ok(Some(GrantEvent::Revoked { through })) => told.revoke(through),
-            // A program's own verdict may have been too large for a frame. The requests would then wait for
-            // ever.
+            // The missing event may have been a custom resource's verdict that was too large for a frame.
+            // Fail all waiting requests, because one of them might otherwise wait forever.
             Err(ResourceError::Lagged) if is_user_defined(S::KIND) => {
                 let reason = "an event is missing, which may have been a large grant";
                 told.fail(&ResourceError::Unknown(reason.into()).into());
             }
-            // Otherwise a slow client misses only optional events. Verdicts are not optional.
+            // For built-in resources, the servers drop only optional events, which never include verdicts.
             Ok(None) | Err(ResourceError::Lagged) => {}
-            // The verdict of any request can be missing.
+            // The event that couldn't be decoded may have been the verdict for any of the waiting requests.
             Err(error) => told.fail(&error.into()),
         });
         let noted = waiting.clone();
@@ -165,7 +165,8 @@ impl<S: Granting> Requests<S> {
     /// each call.
     #[doc(hidden)]
     pub async fn wait_to_recover(&self, denied: &Denied, backoff: &mut Backoff) -> bool {
-        // A program that does not recover learns of an outage from this error.
+        // Without session recovery, this error is how the application learns about an outage, so report it
+        // instead of retrying.
         let ends_with_outage = denied.is_unknown() && self.handle.session().client().is_none();
         !ends_with_outage && self.wait_to_retry(denied, backoff).await
     }
@@ -230,8 +231,10 @@ impl<S: Granting> Requests<S> {
         Pending(Box::pin(self.across_sessions(command, deadline, Repetition::Always, attempt)))
     }
 
-    /// Makes an attempt immediately, or after a deferred opening. If calls wait for a recovery, makes it again in the next session, as far
-    /// as `repetition` allows.
+    /// Runs `attempt` immediately, or once the resource is open if opening it was deferred.
+    ///
+    /// If the session ends and calls wait for recovery, `repetition` determines whether the attempt is
+    /// repeated in the next session.
     fn across_sessions<O, T, F, A>(
         self: &Arc<Self>,
         command: &O,
@@ -252,7 +255,7 @@ impl<S: Granting> Requests<S> {
         };
         let waiting_client = self.handle.waiting_client().filter(may_repeat).cloned();
         let is_deferred = self.handle.is_deferred();
-        // An operation need not be `Clone`, but it can be encoded.
+        // Keep the command in encoded form for later attempts, because its type may not be `Clone`.
         let keep = || {
             Some((
                 self.clone(),
@@ -357,7 +360,7 @@ impl<S: Granting> Requests<S> {
             let (request, reply) = requests.submit(command, Location::caller());
             request.pass(reply, deadline)
         };
-        // The future is large, and programs join several of them.
+        // Box the future, because it is large and applications often join several of them.
         Box::pin(self.across_sessions(command, deadline, repetition, attempt))
     }
 
@@ -443,17 +446,19 @@ impl<S: Granting> Requests<S> {
     }
 }
 
-/// Which requests go on in the next session.
+/// Whether a request that failed because its session ended is repeated in the next session.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Repetition {
-    /// Each one that the end of its session has ended. Its grant would have ended too.
+    /// Repeat the request even if its outcome is unknown, because any grant would have ended with the
+    /// session.
     Always,
-    /// Only one that was certainly not done, and that no guard may have protected.
+    /// Repeat the request only if it was definitely *not done*, and the client held no guard that the request
+    /// may have relied on.
     AsWrite,
     Never,
 }
 
-/// `None` if the request waits.
+/// Converts a verdict into the request's result, or `None` if the request is still waiting.
 fn decided<G>(index: Index, verdict: Verdict<G>) -> Reply<G> {
     match verdict {
         Verdict::Granted(grant) => Some(Ok((index, grant))),
@@ -462,25 +467,25 @@ fn decided<G>(index: Index, verdict: Verdict<G>) -> Reply<G> {
     }
 }
 
-/// Requests to any resource, in one session.
+/// A type-erased interface to one session's requests to a resource.
 pub(super) trait AnyRequests: Send + Sync {
     fn session(&self) -> &Arc<dyn Session>;
-    /// Returns the error of an operation that was not done because the session has ended.
+    /// Returns the error for an operation that was *not done* because the session ended.
     fn session_ended(&self) -> ResourceError;
     /// See [`Handle::hold_back_recovery_from`].
     fn guard(&self, location: &'static Location<'static>) -> Option<Guard>;
     fn resource(&self) -> ResourceId;
-    /// All grants up to this index are revoked.
+    /// Returns a receiver for the index up to which all grants are revoked.
     fn revoked(&self) -> watch::Receiver<Index>;
-    /// An operator has revoked the grants up to this index.
+    /// Returns the index up to which an operator revoked the grants.
     fn revoked_by_operator(&self) -> Index;
-    /// Ends a grant, or the wait for one.
+    /// Releases a grant or cancels a waiting request, and returns a future for the confirmation.
     fn leave(&self, request: Sequence) -> Pin<Box<dyn Future<Output = Result<(), ResourceError>> + Send>>;
-    /// The same from a `Drop`.
+    /// Like `leave`, but doesn't wait for the reply, so that it can be called from `Drop`.
     fn leave_detached(&self, request: Sequence);
-    /// Ends a request whose grant the program has not seen.
+    /// Cancels a request whose grant, if any, the application hasn't seen.
     fn cancel(&self, request: Sequence);
-    /// Ignores the verdict on a request.
+    /// Stops waiting for a request's verdict, without notifying the servers.
     fn forget(&self, request: Sequence);
 }
 

@@ -1,4 +1,4 @@
-//! Grants that a resource can take back one by one.
+//! Tracks revocations for resources that revoke grants individually.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -6,16 +6,19 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use atomix_protocol::{Index, Sequence};
 use tokio::sync::watch;
 
-/// The revocable requests and grants of one session. The event sink uses it with the session's lock held.
+/// The revocable requests and grants of one session. The event callback accesses this table while it holds
+/// the session's lock.
 #[derive(Default)]
 pub(super) struct Revocations(Mutex<BTreeMap<Sequence, watch::Sender<Index>>>);
 
-/// The entry of one request in its [`Revocations`]. It lasts from the submission until the grant is dropped,
-/// because a revocation can arrive before the program has seen the grant.
+/// One request's entry in [`Revocations`].
+///
+/// The entry exists from when the request is submitted until the grant is dropped, because a revocation can
+/// arrive before the application has seen the grant.
 pub(super) struct Revocable {
     table: Arc<Revocations>,
     request: Sequence,
-    /// The grant is revoked once this has reached its index.
+    /// Changes from zero to the maximum index when the grant is revoked.
     pub(super) revoked: watch::Receiver<Index>,
 }
 
@@ -33,7 +36,7 @@ impl Revocations {
     }
 
     fn senders(&self) -> MutexGuard<'_, BTreeMap<Sequence, watch::Sender<Index>>> {
-        // No operation leaves the table half changed.
+        // Poisoning can be ignored, because no operation leaves the table partly updated.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

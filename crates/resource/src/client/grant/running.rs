@@ -1,4 +1,4 @@
-//! Runs the program's work under a grant.
+//! Runs application code only for as long as a grant is valid.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -30,7 +30,7 @@ pub async fn run_while_valid<F: Future>(
     let mut lost = pin!(lost);
     let mut work = pin!(work);
     poll_fn(|cx| {
-        // `lost` comes first, because the work may use up the task's budget for tokio's primitives.
+        // Poll `lost` first, because `work` may use up the task's cooperative scheduling budget in tokio.
         if lost.as_mut().poll(cx).is_ready() || !is_valid() {
             return Poll::Ready(Err(Lost));
         }

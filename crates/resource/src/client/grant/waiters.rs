@@ -1,4 +1,4 @@
-//! The requests of this process that wait for a verdict.
+//! The table of one session's requests that are waiting for a verdict from a resource.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -9,18 +9,18 @@ use tokio::sync::{oneshot, watch};
 
 use super::requests::Denied;
 
-/// How a request ended: with a grant and its index, or without one.
+/// The outcome of a request: either the grant's log index and data, or the reason why it was denied.
 pub(super) type Decision<G> = Result<(Index, G), Denied>;
 
-/// Requests that wait for an event, and what was revoked.
+/// The requests that are waiting for an event, and the index up to which grants are revoked.
 ///
-/// The event sink and [`Waiters::join`] run with the session's lock held. So nothing in here calls the
-/// session, and the lock in here is held only for one access to the table.
+/// The event callback and [`Waiters::join`] run while the session's lock is held. This type must therefore
+/// never call into the session, and holds its own lock only for a single access to the table.
 pub(super) struct Waiters<G> {
     requests: Mutex<BTreeMap<Sequence, oneshot::Sender<Decision<G>>>>,
     /// All grants up to this index are revoked.
     revoked: watch::Sender<Index>,
-    /// An operator has revoked the grants up to this index.
+    /// The index up to which an operator revoked the grants.
     revoked_by_operator: AtomicU64,
 }
 
@@ -30,7 +30,7 @@ impl<G> Waiters<G> {
         Waiters { requests: Mutex::default(), revoked, revoked_by_operator: AtomicU64::new(0) }
     }
 
-    /// Adds a request. The receiver gets its verdict.
+    /// Adds a request, and returns a receiver for its verdict.
     pub(super) fn join(&self, request: Sequence) -> oneshot::Receiver<Decision<G>> {
         let (sender, receiver) = oneshot::channel();
         self.requests().insert(request, sender);
@@ -46,12 +46,12 @@ impl<G> Waiters<G> {
     pub(super) fn decide(&self, request: Sequence, decided: Decision<G>) {
         let waiting = self.requests().remove(&request);
         if let Some(waiting) = waiting {
-            // A request that was dropped meanwhile gives the grant back itself.
+            // If the request was dropped in the meantime, its destructor releases the grant.
             let _ = waiting.send(decided);
         }
     }
 
-    /// Ends all requests.
+    /// Fails all waiting requests with `error`.
     pub(super) fn fail(&self, error: &Denied) {
         let waiting = std::mem::take(&mut *self.requests());
         for waiting in waiting.into_values() {
@@ -59,7 +59,7 @@ impl<G> Waiters<G> {
         }
     }
 
-    /// Revokes all grants up to this index, also those that their requests have not received yet.
+    /// Revokes all grants up to the index `through`, even those that haven't reached their requests yet.
     pub(super) fn revoke(&self, through: Index) {
         self.revoked.send_if_modified(|revoked| {
             let is_later = *revoked < through;
@@ -70,7 +70,8 @@ impl<G> Waiters<G> {
         });
     }
 
-    /// Notes that the revocation which follows is an operator's.
+    /// Records that an operator is revoking the grants up to `through`. The revocation itself arrives in a
+    /// separate event.
     pub(super) fn note_operator(&self, through: Index) {
         self.revoked_by_operator.fetch_max(through.0, Ordering::AcqRel);
     }
@@ -84,7 +85,7 @@ impl<G> Waiters<G> {
     }
 
     fn requests(&self) -> MutexGuard<'_, BTreeMap<Sequence, oneshot::Sender<Decision<G>>>> {
-        // No operation leaves the table half changed.
+        // Poisoning can be ignored, because no operation leaves the table partly updated.
         self.requests.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,5 +1,7 @@
-//! How a handle reports to the closures that the library may run again: see
-//! [`own_writes`](crate::client::own_writes).
+//! Connects a handle to the transaction and update closures that use it.
+//!
+//! See [`own_writes`](crate::client::own_writes) for why the client tracks what these closures read and
+//! write.
 
 use super::{Handle, ResourceHandle};
 use crate::client::own_writes::{Enclosing, Moment, SeenRead};
@@ -7,7 +9,7 @@ use crate::state::operation::Operation;
 use crate::state::resource::{CodecOf, Resource};
 
 impl<R: Resource> Handle<R> {
-    /// Returns the closures to which a call of this handle belongs.
+    /// Returns the closures to which a call on this handle is attributed.
     pub(crate) fn enclosing(&self) -> Enclosing {
         self.untyped.enclosing.and_running()
     }
@@ -22,7 +24,7 @@ impl<R: Resource> Handle<R> {
         Enclosing::default().run(|| H::from_handle(self))
     }
 
-    /// Describes the query that an update is about to send.
+    /// Describes the read that an update is about to send, for the log of the update's closure.
     pub(crate) fn read_of_update<O: Operation>(&self, query: &O) -> SeenRead {
         let body = CodecOf::<R>::encode_request(&[], query, self.untyped.encoder.max).ok();
         let keys = body.and_then(|body| (R::HOOKS.keys_read)(O::NUMBER, &body, None));

@@ -1,8 +1,9 @@
-//! The client side of a resource. It encodes operations, waits for their outcome, and decodes the replies.
+//! The client side of a resource, which encodes operations, waits for their outcomes and decodes the replies.
 //!
-//! An operation is submitted when its method is called, not when the future is first polled. So commands take
-//! effect in the order of the calls, and outcomes come in that order. A query may see a later command. If the
-//! future is dropped, the reply is lost, but the operation still takes effect.
+//! An operation is submitted when its method is called, not when its future is first polled. Commands
+//! therefore take effect in the order of the calls, and their outcomes arrive in that order. A query,
+//! however, may see the effect of a command that was submitted after it. Dropping a future discards the
+//! reply, but doesn't cancel the command.
 
 mod closures;
 mod sending;
@@ -272,7 +273,7 @@ impl<R: Resource> Handle<R> {
                     sharing,
                 )))
             };
-            // A handle is configured once.
+            // `open_checked` registers one check per handle, so `set` isn't expected to fail.
             let _ = recovering.request.is_as_configured.set(Box::new(check));
         }
     }
@@ -409,7 +410,7 @@ impl<R: Resource> Handle<R> {
         mut sink: impl FnMut(Index, Result<R::Event, ResourceError>) + Send + 'static,
     ) -> Subscription {
         let decode = move |index: Index, body: &Bytes| {
-            // The servers send empty bytes in place of events that are missing.
+            // The servers send an empty event in place of events that they dropped (E7).
             let error = |_| if body.is_empty() { ResourceError::Lagged } else { ResourceError::Undecodable };
             sink(index, CodecOf::<R>::decode(body).map_err(error));
         };

@@ -1,4 +1,7 @@
-//! How a call gets to a session: at once, or in the next session if calls wait for a recovery.
+//! Routes a handle's calls to a session.
+//!
+//! A call normally goes to the current session immediately. If the client is configured to make calls wait
+//! for session recovery, a call that the ended session didn't carry out is repeated in the next session.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -70,19 +73,22 @@ impl<R: Resource> Handle<R> {
         attempt(self.present()).await
     }
 
-    /// Waits for a deferred opening, within the timeout of calls.
+    /// Waits until the resource is open, if opening it was deferred. Fails if the operation timeout elapses
+    /// first.
     pub(crate) fn until_open(&self) -> impl Future<Output = Result<(), ResourceError>> + Send {
         self.untyped.until_open()
     }
 
-    /// Returns whether the opening waits for the end of an upgrade.
+    /// Returns `true` if opening the resource is deferred until an upgrade is finished (M15).
     pub(crate) fn is_deferred(&self) -> bool {
         self.untyped.is_deferred()
     }
 
-    /// Immediately calls `attach` with the present handle. If calls wait for a recovery that is in progress, it
-    /// is called in the next session instead, before the later calls of the program. If no session opens in
-    /// time, `attach` is dropped.
+    /// Calls `attach` with a handle that is bound to the current session, normally immediately.
+    ///
+    /// If that session has ended and calls wait for recovery, `attach` runs in the next session instead,
+    /// before any calls that the application makes later. If no session opens in time, `attach` is dropped
+    /// without being called.
     pub(crate) fn attach_in_open_session(
         &self,
         attach: impl FnOnce(Self) -> Subscription + Send + 'static,
@@ -100,7 +106,7 @@ impl<R: Resource> Handle<R> {
                 return Completion::ready(Err(SessionError::NotDone(NotDone::SessionEnded)));
             }
             if let Some((attach, attached)) = pending.lock().unwrap_or_else(PoisonError::into_inner).take() {
-                // The receiver keeps the subscription.
+                // The channel holds the subscription until its receiver is dropped.
                 let _ = attached.send(attach(present));
             }
             Completion::ready(Ok(Outcome { index: Index::ZERO, body: Bytes::new() }))
@@ -124,12 +130,12 @@ impl<R: Resource> Handle<R> {
         self.untyped.client.as_ref().is_some_and(|client| client.holds_guards())
     }
 
-    /// Returns the client, if the calls of this handle wait for its next session.
+    /// Returns the recovering client if this handle's calls wait for session recovery.
     pub(crate) fn waiting_client(&self) -> Option<&Arc<RecoveringSession>> {
         self.untyped.waiting_client()
     }
 
-    /// Returns what a transaction keeps of this handle.
+    /// Returns the information about this handle that a transaction needs.
     pub(crate) fn target(&self) -> Target {
         Target {
             instance: self.untyped.instance_ref.clone(),
@@ -142,12 +148,12 @@ impl<R: Resource> Handle<R> {
         }
     }
 
-    /// Returns the token that the commands of this handle carry.
+    /// Returns the fencing token that this handle's commands carry, if any.
     pub(crate) fn fence(&self) -> Option<FencingToken> {
         self.untyped.fence
     }
 
-    /// Describes an operation without its type, and lets `submit` submit it.
+    /// Builds a type-erased `Request` for `operation` and passes it to `submit`.
     pub(super) fn request<O: Operation, T>(operation: &O, submit: impl FnOnce(&Request<'_>) -> T) -> T {
         submit(&Request {
             kind: R::KIND,
@@ -164,7 +170,8 @@ impl<R: Resource> Handle<R> {
     }
 }
 
-/// Returns the outcome of each operation, if the session could not open the resource.
+/// Returns the completion that every operation on `instance` gets if its session couldn't open the resource,
+/// or `None` if the resource is open.
 pub(crate) fn refusal(instance: &OpenInstance) -> Option<Completion> {
     Some(Completion::ready(match instance.absence? {
         Absence::Deleted => Ok(deleted()),
@@ -172,7 +179,7 @@ pub(crate) fn refusal(instance: &OpenInstance) -> Option<Completion> {
     }))
 }
 
-/// Waits until all live clients have the events of the entry at `index`.
+/// Waits until all live clients have received the events of the log entry at `index` (E6).
 pub(crate) async fn delivered(
     session: &dyn Session,
     client: Option<Arc<RecoveringSession>>,
@@ -188,7 +195,7 @@ pub(crate) async fn delivered(
                     "a server runs an older version of Atomix that can't confirm delivery".into(),
                 ));
             }
-            // A client that does not answer may take longer than a query may.
+            // Waiting for an unresponsive client can take longer than the query timeout, so ask again.
             Err(SessionError::NotDone(NotDone::TimedOut)) => {}
             Err(SessionError::NotDone(NotDone::Busy)) => backoff.pause(session).await,
             Err(error) => return Err(ResourceError::Unconfirmed(error.to_string())),
@@ -196,7 +203,7 @@ pub(crate) async fn delivered(
     }
 }
 
-/// Returns whether a call was not done because its session has ended.
+/// Returns `true` if a call was *not done* because its session ended or the client is still recovering.
 pub(crate) fn is_between_sessions(error: &ResourceError) -> bool {
     matches!(error, ResourceError::NotDone(NotDone::SessionEnded | NotDone::Recovering))
 }

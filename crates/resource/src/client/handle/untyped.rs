@@ -1,7 +1,8 @@
-//! The part of a handle that knows no type of resource or operation.
+//! The part of a handle that doesn't depend on the resource type or the operation type.
 //!
-//! A program compiles generic code once for each operation that it uses. So [`Handle`] only describes an
-//! operation as a [`Request`], and the code here, which is compiled once, submits it.
+//! Generic code is compiled once for each operation that an application uses. To keep that code small,
+//! [`Handle`] only describes an operation as a [`Request`], and the non-generic code in this module submits
+//! it.
 //!
 //! [`Handle`]: super::Handle
 
@@ -25,38 +26,40 @@ use crate::error::ResourceError;
 use crate::state::footprint::KeysWritten;
 use crate::wire::fencing::FencingToken;
 
-/// An open resource of any kind.
+/// A handle to an open resource of any type.
 pub(crate) struct UntypedHandle {
     pub(super) instance_ref: InstanceRef,
-    /// The client, if it recovers. With it, errors distinguish whether a retry can help.
+    /// The client, if it uses session recovery and the handle isn't pinned. Errors use the client to report
+    /// whether a retry can help.
     pub(super) client: Option<Arc<RecoveringSession>>,
     pub(super) path: Arc<str>,
     pub(super) encoder: Encoder,
-    /// The token that commands carry.
+    /// The fencing token that this handle's commands carry.
     pub(super) fence: Option<FencingToken>,
-    /// The request whose idempotency key a write carries.
+    /// The request whose idempotency key this handle's write carries.
     pub(super) keyed: Option<KeyedRequest>,
-    /// Whether commands use reserved room.
+    /// Whether commands use the session's reserved capacity, so that backpressure doesn't reject them.
     pub(super) is_reserved: bool,
     pub(super) sharing: Sharing,
-    /// Whether the opening was [deferred](crate::client::deferred). Other handles need not check that for each
-    /// call.
+    /// Whether opening the resource was [deferred](crate::client::deferred) when this handle was created. If
+    /// it wasn't, calls can skip checking the current instance.
     may_be_deferred: bool,
-    /// The closures that have cloned this handle, perhaps for a task that they spawn.
+    /// The transaction and update closures that cloned this handle. Writes through the handle are attributed
+    /// to them, even from a task that they spawned.
     pub(super) enclosing: Enclosing,
 }
 
-/// An operation that is about to be submitted.
+/// A type-erased operation that is about to be submitted.
 pub(super) struct Request<'a> {
     pub(super) kind: &'static str,
     pub(super) number: u16,
-    /// The kind's commands that are no writes of the program.
+    /// The commands that only manage a watch or release something, and so don't count as application writes.
     pub(super) commands_of_readers: &'static [u16],
     pub(super) keys_written: fn(u16, &Bytes) -> KeysWritten,
     pub(super) encode: &'a Encode<'a>,
 }
 
-/// Encodes an operation behind a head. Stops at a maximum number of bytes.
+/// Encodes an operation after the given header bytes. Fails if the output exceeds the given size.
 type Encode<'a> = dyn Fn(&[u8], usize) -> Result<Bytes, EncodingError> + 'a;
 
 impl Request<'_> {
@@ -67,11 +70,11 @@ impl Request<'_> {
 
 /// How a handle submits a command.
 pub(super) enum Submission<'a> {
-    /// In the current session, or in the next one if calls wait for a recovery.
+    /// Submit in the current session, and repeat in the next one if calls wait for session recovery.
     Plain,
-    /// In the current session. The closure gets the command's sequence number.
+    /// Submit in the current session only, and pass the command's sequence number to the callback.
     Numbered(&'a mut dyn FnMut(Sequence)),
-    /// In the current session. The command contains a fencing token.
+    /// Submit in the current session only. The operation itself contains a fencing token.
     Fenced,
 }
 
@@ -129,7 +132,7 @@ impl UntypedHandle {
         }
     }
 
-    /// Returns the client, if the calls of this handle wait for its next session.
+    /// Returns the recovering client if this handle's calls wait for session recovery.
     pub(super) fn waiting_client(&self) -> Option<&Arc<RecoveringSession>> {
         self.client.as_ref().filter(|client| {
             client.lets_calls_wait() && matches!(self.instance_ref, InstanceRef::Recovering(_))
@@ -140,7 +143,7 @@ impl UntypedHandle {
         ResourceInSession::new(&*self.instance_ref.current().session, self.client.as_ref(), &self.path)
     }
 
-    /// Submits a command, which the enclosing closures note as their write.
+    /// Submits a command, and records it as a write of any enclosing closures.
     pub(super) fn command(&self, command: &Request<'_>, submission: Submission<'_>) -> UntypedCall {
         let own_write = self.note(command);
         let is_reserved = self.is_reserved;
@@ -174,7 +177,8 @@ impl UntypedHandle {
 
     pub(super) fn command_detached(&self, command: &Request<'_>) {
         let instance = self.instance_ref.current();
-        // A former holder must still be able to end its watches, and to give back what it has.
+        // Fence only writes, because a former holder must still be able to cancel its watches and release
+        // what it holds.
         let fence = self.fence.filter(|_| command.is_write());
         if instance.deferred.is_some() {
             self.deferred_command(command, fence.map(Form::Wrapped));
@@ -194,7 +198,7 @@ impl UntypedHandle {
         }
     }
 
-    /// Returns whether the opening waits for the end of an upgrade.
+    /// Returns `true` if opening the resource is deferred until an upgrade is finished (M15).
     pub(super) fn is_deferred(&self) -> bool {
         self.may_be_deferred && self.instance_ref.current().deferred.is_some()
     }
@@ -220,7 +224,8 @@ impl UntypedHandle {
         })
     }
 
-    /// As [`UntypedHandle::call`], when the resource is open.
+    /// Like [`UntypedHandle::call`], but waits for the deferred resource to open before it submits the
+    /// operation.
     fn deferred_call(
         &self,
         request: &Request<'_>,
@@ -234,7 +239,9 @@ impl UntypedHandle {
         self.await_reply(request, completion, instance)
     }
 
-    /// Notes a command that is about to be submitted. `None` outside of closures, and if it changes nothing.
+    /// Records a command that is about to be submitted in the logs of the enclosing closures.
+    ///
+    /// Returns `None` if there are no such closures, or if the command changes nothing or can't be encoded.
     fn note(&self, command: &Request<'_>) -> Option<Arc<OwnWrite>> {
         let enclosing = self.enclosing.and_running();
         if enclosing.is_empty() {
@@ -249,7 +256,8 @@ impl UntypedHandle {
         (request.encode)(&head(instance, request.number), self.encoder.max)
     }
 
-    /// Prepares an encoded command that is about to be submitted.
+    /// Converts an encoded command to its fenced `form`, if it has one. The fencing announcement is submitted
+    /// first, so that it precedes the command in the log (L16).
     fn in_form(&self, form: Option<Form>, command: Bytes) -> Bytes {
         let Some(form) = form else { return command };
         self.announce_fencing();
@@ -261,7 +269,7 @@ impl UntypedHandle {
         instance.announcement.submit(&*instance.session, &self.path);
     }
 
-    /// Encodes an operation, and lets `send` submit it in the current session.
+    /// Encodes an operation and calls `send` to submit it in the current session.
     fn call(
         &self,
         request: &Request<'_>,
@@ -275,8 +283,10 @@ impl UntypedHandle {
         self.await_reply(request, completion, instance)
     }
 
-    /// Submits a command with the handle's key. `None` without a key, or if the command is no write of the
-    /// program.
+    /// Submits a command with the handle's idempotency key.
+    ///
+    /// Returns `None` without submitting anything if the handle has no key or the command isn't an
+    /// application write.
     fn keyed_call(&self, command: &Request<'_>, form: Option<Form>) -> Option<UntypedCall> {
         let request = self.keyed.as_ref()?;
         if self.is_reserved || !command.is_write() {
@@ -289,8 +299,8 @@ impl UntypedHandle {
         Some(UntypedCall { attempt: Some(attempt), ..call })
     }
 
-    /// As [`UntypedHandle::call`], and again in the next session if the current one has ended without doing
-    /// the operation.
+    /// Like [`UntypedHandle::call`], but submits the operation again in the next session if the current
+    /// session ends without carrying it out.
     fn call_across_sessions(
         &self,
         client: &Arc<RecoveringSession>,
@@ -341,7 +351,8 @@ impl Clone for UntypedHandle {
     }
 }
 
-/// An operation that may get to another instance than the one for which it was encoded.
+/// An encoded operation whose instance ID may have to be replaced before it is sent, because the resource was
+/// opened later or reopened in a new session.
 #[derive(Clone)]
 struct Encoded {
     kind: CallKind,
@@ -351,7 +362,7 @@ struct Encoded {
 }
 
 impl Encoded {
-    /// Lets `send` submit the operation to an instance, as soon as that is open.
+    /// Calls `send` to submit the operation to `instance`, as soon as that instance is open.
     fn send_to(
         self,
         instance: &OpenInstance,
@@ -376,7 +387,7 @@ impl Encoded {
     }
 }
 
-/// Returns the bytes that precede an operation's own.
+/// Returns the header that precedes an operation's encoded arguments.
 fn head(instance: InstanceId, number: u16) -> Head {
     envelope::Operation { instance, number }.head()
 }

@@ -1,9 +1,11 @@
-//! The closures to which the running code belongs.
+//! Tracks which transaction and update closures the running code belongs to.
 //!
-//! Code belongs to a closure while that closure is called or its future is polled. So closures that are
-//! joined in one task stay apart. Tokio does not tell which code has spawned a task. But a task needs a
-//! handle of its own, so a handle that a closure clones belongs to that closure too. One that it opens does
-//! not: a program may open its handles on first use, and share them among all tasks.
+//! Code belongs to a closure while that closure is being called or its future is being polled. This keeps
+//! closures apart even if they are joined in a single task.
+//!
+//! Tokio doesn't reveal which code spawned a task. However, a spawned task needs its own handle, so a handle
+//! that a closure *clones* also belongs to that closure. A handle that a closure *opens* doesn't, because an
+//! application may open its handles on first use and then share them among all of its tasks.
 
 use std::cell::RefCell;
 use std::sync::{Arc, Weak};
@@ -12,22 +14,23 @@ use super::log::{ClosureLog, OwnWrite, ResourceInSession};
 use crate::state::footprint::KeysWritten;
 
 thread_local! {
-    /// The closures that this thread is running.
+    /// The closures that are currently running on this thread.
     static RUNNING: RefCell<Enclosing> = const { RefCell::new(Enclosing(None)) };
 }
 
-/// A set of closures. A closure leaves it when its transaction or update has ended.
+/// A set of closures, held as weak references to their logs. A closure drops out of the set when its
+/// transaction or update finishes.
 #[derive(Clone, Default)]
 pub(crate) struct Enclosing(Option<Arc<[Weak<ClosureLog>]>>);
 
 impl Enclosing {
-    /// Returns the closures that this thread is running.
+    /// Returns the closures that are currently running on this thread.
     pub(crate) fn running() -> Self {
-        // A destructor may use a handle while its thread ends.
+        // A destructor may use a handle during thread shutdown, after the thread-local has been destroyed.
         RUNNING.try_with(|running| running.borrow().clone()).unwrap_or_default()
     }
 
-    /// Returns these closures and those that this thread is running.
+    /// Returns the union of this set and the closures that are currently running on this thread.
     pub(crate) fn and_running(&self) -> Self {
         self.and(&Self::running())
     }
@@ -61,7 +64,7 @@ impl Enclosing {
         self.0.iter().flat_map(|logs| logs.iter()).filter_map(Weak::upgrade)
     }
 
-    /// Adds a write that is about to be submitted to the log of each closure.
+    /// Adds a write that is about to be submitted to the log of each closure in this set.
     pub(crate) fn note(&self, place: ResourceInSession, keys: KeysWritten) -> Arc<OwnWrite> {
         let write = OwnWrite::new(place, keys);
         for log in self.logs() {
@@ -72,16 +75,16 @@ impl Enclosing {
 }
 
 impl ClosureLog {
-    /// Runs code as a part of this closure.
+    /// Runs `code` as part of this log's closure, in addition to any closures that are already running.
     pub(crate) fn enter<T>(self: &Arc<Self>, code: impl FnOnce() -> T) -> T {
         Enclosing::running().and(&Enclosing(Some([Arc::downgrade(self)].into()))).run(code)
     }
 }
 
 impl Enclosing {
-    /// Runs code as a part of these closures, and of no others.
+    /// Runs `code` as part of exactly these closures, hiding any others that are running on this thread.
     pub(crate) fn run<T>(self, code: impl FnOnce() -> T) -> T {
-        /// Restores the outer closures, also after a panic.
+        /// Restores the previous set of closures when dropped, even after a panic.
         struct Outer(Enclosing);
 
         impl Drop for Outer {

@@ -1,4 +1,4 @@
-//! The reads of a closure, and the writes that it has made outside its transaction.
+//! Records a closure's reads and the writes that it makes outside its transaction, and compares the two.
 
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -11,11 +11,11 @@ use crate::client::transaction::error::Part;
 use crate::error::ResourceError;
 use crate::state::footprint::{Influence, KeysRead, KeysWritten};
 
-/// Maximum memory for the writes in one log. Beyond it, the closure counts as the possible cause of any
-/// conflict.
+/// Maximum memory for the writes in one log. Beyond this limit, new writes aren't recorded, so the closure is
+/// treated as a possible cause of any conflict.
 const WRITE_BYTES: usize = 16 << 20;
 
-/// Orders the reads and the outside writes of this process.
+/// A logical timestamp that orders this process's reads relative to the writes that its closures make.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Moment(u64);
 
@@ -33,12 +33,13 @@ impl Moment {
     }
 }
 
-/// A resource, and the session that uses it.
+/// Identifies a resource, along with the session and client that access it.
 #[derive(Clone)]
 pub(crate) struct ResourceInSession {
     cluster: Option<ClusterId>,
     session: SessionId,
-    /// Address of the client, if that outlasts its sessions.
+    /// The memory address of the recovering client, if there is one. It identifies the client across
+    /// sessions.
     client: Option<usize>,
     path: Arc<str>,
 }
@@ -58,14 +59,14 @@ impl ResourceInSession {
     }
 }
 
-/// A read whose result the closure has got.
+/// A read whose result was returned to the closure.
 pub(crate) struct SeenRead {
     pub(crate) place: ResourceInSession,
-    /// `None` if the result may depend on anything in the resource.
+    /// The keys that the result depends on, or `None` if it may depend on anything in the resource.
     pub(crate) keys: Option<KeysRead>,
-    /// When the client asked for the result.
+    /// When the client requested the result.
     pub(crate) asked_at: Moment,
-    /// `None` for the read of an update.
+    /// The read's part in its transaction, or `None` if the read belongs to an update.
     pub(crate) part: Option<Part>,
 }
 
@@ -85,16 +86,16 @@ impl fmt::Display for SeenRead {
     }
 }
 
-/// A write that a closure has made outside its transaction.
+/// A write that a closure made outside its transaction.
 pub(crate) struct OwnWrite {
     place: ResourceInSession,
     keys: KeysWritten,
-    /// The [`Moment`] by which its session had it.
+    /// The [`Moment`] at which the write was known to be submitted to its session, or `NEVER` until then.
     submitted_at: AtomicU64,
-    /// The [`Moment`] by which its outcome had arrived.
+    /// The [`Moment`] at which the write was known to have taken effect, or `NEVER` until then.
     answered_at: AtomicU64,
     is_not_done: AtomicBool,
-    /// Whether it takes effect only under the conditions that make it harmless.
+    /// Whether the write's commit includes conditions that prevent it from changing the closure's reads.
     is_checked: AtomicBool,
 }
 
@@ -105,7 +106,7 @@ impl OwnWrite {
         Arc::new(OwnWrite { place, keys, submitted_at, answered_at, is_not_done, is_checked })
     }
 
-    /// Notes that its commit has the condition of each [`Influence::Unless`].
+    /// Records that the write's commit includes a condition for each [`Influence::Unless`].
     pub(crate) fn checked(&self) {
         self.is_checked.store(true, Ordering::SeqCst);
     }
@@ -114,7 +115,8 @@ impl OwnWrite {
         self.submitted_at.store(Moment::next().0, Ordering::SeqCst);
     }
 
-    /// Notes the outcome. After an unknown one, the write may take effect at any later time.
+    /// Records the write's outcome. A write with an unknown outcome stays unanswered, because it may still
+    /// take effect at any time.
     pub(crate) fn ended(&self, effect: Effect) {
         match effect {
             Effect::NotDone => self.is_not_done.store(true, Ordering::SeqCst),
@@ -131,7 +133,10 @@ impl OwnWrite {
         Moment(self.answered_at.load(Ordering::SeqCst))
     }
 
-    /// Returns the moment from which the requests of a read see this write.
+    /// Returns the moment from which repeating `read` is guaranteed to see this write.
+    ///
+    /// A session sees its own writes as soon as they are submitted. Another session can rely on seeing a
+    /// write only after it has completed.
     fn visible_at(&self, read: &SeenRead) -> Moment {
         if read.place.session == self.place.session {
             Moment(self.submitted_at.load(Ordering::SeqCst))
@@ -140,7 +145,8 @@ impl OwnWrite {
         }
     }
 
-    /// Returns whether this write has changed the result of a read since the client asked for it.
+    /// Predicts whether this write changes the result of `read`. A write that had no effect, or that the read
+    /// already saw, has no influence.
     fn influence_on(&self, read: &SeenRead) -> Influence {
         let may_follow = self.may_be_done() && self.visible_at(read) > read.asked_at;
         if may_follow { read.influence_of(&self.place, &self.keys) } else { Influence::None }
@@ -151,7 +157,9 @@ impl OwnWrite {
     }
 }
 
-/// The log of one closure, through all its attempts. Lock order: a draft, then this.
+/// The reads and outside writes of one closure, across all of its attempts.
+///
+/// Code that needs both locks must lock the transaction's draft before this log.
 #[derive(Default)]
 pub(crate) struct ClosureLog(Mutex<Entries>);
 
@@ -159,25 +167,27 @@ pub(crate) struct ClosureLog(Mutex<Entries>);
 struct Entries {
     /// The reads of the current attempt.
     reads: Vec<SeenRead>,
-    /// Whether the attempt has submitted its commit, or was abandoned. A later write can't harm it any more.
+    /// Whether the current attempt has submitted its commit or was abandoned. Later writes can no longer make
+    /// it conflict.
     is_attempt_over: bool,
     writes: Vec<Arc<OwnWrite>>,
-    /// Memory of the writes, also of those for which there was no room.
+    /// The memory used by `writes`, plus the size of the writes that were left out because of `WRITE_BYTES`.
     write_bytes: usize,
-    /// Whether a write has left `writes` because it is done.
+    /// Whether a completed write was removed from `writes` at the start of an attempt.
     has_earlier_writes: bool,
-    /// Whether the closure has caused a conflict through another client. Tests stage a conflict that way, so
-    /// the first one counts as that client's.
+    /// Whether the closure already caused a conflict by writing through another client. Application tests do
+    /// this on purpose to provoke a retry, so the first such conflict is treated as an ordinary one.
     has_staged_conflict: bool,
 }
 
 impl ClosureLog {
     fn entries(&self) -> MutexGuard<'_, Entries> {
-        // No code of the program runs under this lock.
+        // Poisoning can be ignored, because no application code runs under this lock.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Begins an attempt. None of its results was asked for before `asked_at`.
+    /// Starts a new attempt, all of whose reads were requested at or after `asked_at`. Writes that completed
+    /// by then can't affect those reads, so they are removed.
     pub(crate) fn begin_attempt(&self, asked_at: Moment) {
         let entries = &mut *self.entries();
         entries.reads.clear();
@@ -204,7 +214,7 @@ impl ClosureLog {
         }
     }
 
-    /// Returns whether a write outside the transaction may have taken effect.
+    /// Returns `true` if any write outside the transaction may have taken effect.
     pub(crate) fn has_written(&self) -> bool {
         let entries = self.entries();
         entries.has_earlier_writes
@@ -212,7 +222,8 @@ impl ClosureLog {
             || entries.writes.iter().any(|write| write.may_be_done())
     }
 
-    /// Returns whether a result lacks a write of the closure, which a new request would see.
+    /// Returns `true` if the result of `read` may be missing one of the closure's writes that a new request
+    /// would see.
     pub(crate) fn has_outdated(&self, read: &SeenRead) -> bool {
         let is_missed = |write: &Arc<OwnWrite>| {
             write.visible_at(read) != Moment::NEVER && write.influence_on(read) != Influence::None
@@ -220,7 +231,10 @@ impl ClosureLog {
         self.entries().writes.iter().any(is_missed)
     }
 
-    /// Calls `found` with each read of the running attempt that a write could change.
+    /// Calls `found` for each read of the running attempt that writing `keys` at `place` could change.
+    ///
+    /// Reads are skipped if the client can't predict the write's influence on them. Reads through a different
+    /// client are skipped until the closure has caused its first conflict that way.
     pub(crate) fn find_affected_reads(
         &self,
         place: &ResourceInSession,
@@ -238,11 +252,13 @@ impl ClosureLog {
         }
     }
 
-    /// Decides after a conflict whether the closure may run again. `changed` is the part that the servers
-    /// have named. They name only the first one, so a certain change of another read counts too (M8).
+    /// Decides whether the closure may run again after a conflict.
+    ///
+    /// `changed` is the part that the servers reported as changed. They report only the first such part, so a
+    /// write that definitely changed any other read also prevents a retry (M8).
     ///
     /// # Errors
-    /// If a write of the closure has caused a conflict, or may have.
+    /// Returns an error if one of the closure's own writes caused a conflict, or may have.
     pub(crate) fn allow_retry(&self, changed: Option<&Part>) -> Result<(), ResourceError> {
         let entries = &mut *self.entries();
         let may_play_rival = !entries.has_staged_conflict;

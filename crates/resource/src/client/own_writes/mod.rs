@@ -1,15 +1,15 @@
-//! Runs on clients: finds out whether a closure has caused its own conflict.
+//! Detects when a closure causes its own conflict (M8).
 //!
-//! The closure of a transaction or of an update runs again after a conflict. If the closure itself has
-//! changed what it had read, by a write outside its transaction, each run would repeat that write and
-//! conflict again. Servers only tell that a read has changed. So the client keeps a log of each closure's
-//! reads and outside writes, and compares them.
+//! The closure of a transaction or update runs again after a conflict. If the closure itself changed
+//! something that it read, by writing outside its transaction, then every run would repeat that write and
+//! conflict again. The servers report only that a read changed, not who changed it. The client therefore logs
+//! each closure's reads and outside writes, and compares them.
 //!
-//! | module | question |
+//! | Module | Question that it answers |
 //! |---|---|
 //! | `enclosing` | Which closures does a write belong to? |
 //! | [`footprint`](crate::state::footprint) | Does this write change the result of that read? |
-//! | `log` | What has a closure read and written, and in which order? |
+//! | `log` | What did a closure read and write, and in what order? |
 
 mod enclosing;
 mod log;

@@ -1,4 +1,4 @@
-//! The events of an instance, as a stream for users.
+//! Exposes the events of a handle's instance to applications as a stream.
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -100,9 +100,9 @@ impl<R: Resource> Handle<R> {
         &self,
         mut sink: impl FnMut(Index, Result<R::Event, ResourceError>, usize) + Send + 'static,
     ) -> Subscription {
-        // Decoding copies the bytes, so a queued event does not keep the buffer of its connection alive.
+        // Decoding copies the bytes, so a queued event doesn't keep the connection's receive buffer alive.
         let decode = move |index: Index, body: &Bytes| {
-            // The servers send empty bytes in place of events that are missing.
+            // The servers send an empty event in place of events that they dropped (E7).
             let error = |_| if body.is_empty() { ResourceError::Lagged } else { ResourceError::Undecodable };
             sink(index, CodecOf::<R>::decode(body).map_err(error), body.len());
         };

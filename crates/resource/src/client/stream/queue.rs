@@ -1,4 +1,4 @@
-//! The queue of a stream, which is bounded in events and in bytes.
+//! The queue behind an event stream, which limits both the number of events and their total size.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -12,7 +12,7 @@ use futures_core::Stream;
 
 use super::StreamEnd;
 
-/// Capacity that an empty queue keeps. The memory of a larger burst is freed.
+/// The capacity that a queue shrinks to when it becomes empty, which frees the memory used by a burst.
 const IDLE_CAPACITY: usize = 64;
 
 /// The sending half of an event stream, created by [`stream`].
@@ -25,28 +25,28 @@ pub struct Feed<T>(Arc<Mutex<Queue<T>>>);
 #[must_use = "dropping it ends the stream"]
 pub struct EventStream<T> {
     queue: Arc<Mutex<Queue<T>>>,
-    /// Whether the [`Stream`] has returned its last item.
+    /// Whether the [`Stream`] implementation has yielded its last item.
     is_over: bool,
 }
 
 struct Queue<T> {
-    /// The waiting events, each with its size.
+    /// The queued events, each with its size in bytes.
     events: VecDeque<(T, usize)>,
-    /// Invariant: the sum of the sizes in `events`.
+    /// The sum of the sizes in `events`.
     bytes: usize,
-    /// Maximum number of waiting events.
+    /// The maximum number of queued events.
     capacity: usize,
     overflow: Overflow<T>,
-    /// The error that follows the waiting events.
+    /// The error to return once the queued events have been read.
     end: Option<StreamEnd>,
     reader: Option<Waker>,
 }
 
-/// What happens to a full queue when an event arrives.
+/// What happens when an event arrives while the queue is full.
 enum Overflow<T> {
-    /// The stream ends as lagged.
+    /// The stream ends with `StreamEnd::Lagged`.
     Lags,
-    /// The oldest events make room. This is the last event that did.
+    /// The oldest events are dropped to make space. The field holds the most recently dropped event.
     DropsOldest(Option<T>),
 }
 
@@ -73,7 +73,7 @@ pub fn stream<T>(capacity: usize) -> (Feed<T>, EventStream<T>) {
 }
 
 impl<T> Queue<T> {
-    /// An empty queue has room for an event of any size.
+    /// Returns `true` if an event of this size fits. An empty queue accepts an event of any size.
     fn has_capacity(&self, bytes: usize) -> bool {
         let fits = self.bytes.saturating_add(bytes) <= limits::STREAM_BYTES;
         self.events.is_empty() || fits && self.events.len() < self.capacity
@@ -108,7 +108,7 @@ impl<T> Queue<T> {
         }
     }
 
-    /// Drops the waiting events, and ends the stream.
+    /// Drops the queued events and ends the stream.
     fn discard(&mut self, end: StreamEnd) {
         self.events = VecDeque::new();
         self.bytes = 0;
@@ -117,7 +117,7 @@ impl<T> Queue<T> {
 }
 
 fn locked<T>(queue: &Mutex<Queue<T>>) -> MutexGuard<'_, Queue<T>> {
-    // The queue is valid at each point where an event is dropped.
+    // Poisoning can be ignored, because the queue is consistent wherever an event's destructor could panic.
     queue.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -164,7 +164,7 @@ impl<T> Feed<T> {
         locked(&self.0).end == Some(StreamEnd::Lagged)
     }
 
-    /// Changes the queue, and wakes the reader.
+    /// Applies `change` to the queue, and wakes the reader after releasing the lock.
     fn change(&self, change: impl FnOnce(&mut Queue<T>)) {
         let mut queue = locked(&self.0);
         change(&mut queue);
@@ -273,7 +273,8 @@ impl<T> Drop for EventStream<T> {
         let events = std::mem::take(&mut queue.events);
         queue.discard(end);
         let reader = queue.reader.take();
-        // An event may use the session when it is dropped, and the session may wait for this queue.
+        // Unlock the queue before dropping the events. An event's destructor may call into the session, which
+        // may be waiting for this lock.
         drop(queue);
         drop((events, reader));
     }

@@ -1,4 +1,4 @@
-//! A stream that subscribes again after a recovery or an overflow.
+//! A stream that subscribes again after session recovery or a queue overflow.
 
 use std::fmt;
 use std::future::poll_fn;
@@ -60,26 +60,28 @@ pub enum Interruption {
 /// This type implements [`Stream`], and yields the error that ended the stream as its last item.
 #[must_use = "dropping the stream ends the subscription"]
 pub struct Resubscribing<T, E> {
-    /// The mutex is never locked. It makes the stream `Sync`.
+    /// The mutex is never locked, and exists only to make the stream `Sync`.
     source: Mutex<Source<T, E>>,
-    /// Whether the [`Stream`] has returned its last item.
+    /// Whether the [`Stream`] implementation has yielded its last item.
     is_over: bool,
 }
 
-/// Polls for the next step. After the end, it repeats the end.
+/// A function that polls for the stream's next step. Once it has returned `Step::End`, it keeps returning
+/// that.
 type Source<T, E> = Box<dyn FnMut(&mut Context<'_>) -> Poll<Step<T, E>> + Send>;
 
 enum Step<T, E> {
-    /// A value, or the error that takes its place.
+    /// A value, or an error that affects only this one value.
     Value(Result<T, E>),
     Gap,
     End(E),
 }
 
-/// The future of [`subscribe_again`].
+/// The boxed future that [`subscribe_again`] returns.
 type Attempts<T, E> = Pin<Box<dyn Future<Output = Result<T, E>> + Send>>;
 
-/// State of the subscription `S`. `A` makes the next one.
+/// The state of a resubscribing stream. `S` is the subscription, and `A` is the function that creates a new
+/// one.
 enum Phase<S, A, E> {
     Reading(S, Option<A>),
     Subscribing(Attempts<(S, A), E>),
@@ -170,7 +172,7 @@ impl<T: 'static, E: 'static> Resubscribing<T, E> {
     }
 }
 
-/// Repeats `subscribe` until it succeeds, or a retry can't help.
+/// Waits for an open session, and then calls `subscribe` until it succeeds or retrying can't help.
 async fn subscribe_again<R, S, A, F, E>(handle: Handle<R>, mut subscribe: A) -> Result<(S, A), E>
 where
     R: Resource,

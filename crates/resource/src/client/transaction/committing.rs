@@ -1,4 +1,4 @@
-//! Runs on clients: submits a draft, and interprets the decision of the servers.
+//! Submits a transaction's draft, and interprets the servers' decision.
 
 use atomix_protocol::{HasEffect, Index};
 use atomix_session::Completion;
@@ -17,14 +17,18 @@ use crate::wire::transaction::{
     Cause, Commit, Condition, Effect, EncodedOperation, Expectation, Failure, Reading, entry_in,
 };
 
-/// Maximum number of requests of one commit that follow a value which has other bytes, but is equal for the program.
+/// How many times one commit may be resubmitted because a stored value equals the expected one but is encoded
+/// differently. See `Draft::accept_equal_value`.
 const MAX_COMPARISONS: usize = 64;
 
-/// A request that is on its way, with its idempotency key.
+/// A request that is in flight, along with its use of the idempotency key, if it has one.
 type Submitted = (Completion, Option<Attempt>);
 
 impl Draft {
-    /// Submits the draft immediately. `None` if there is nothing to ask: the reads were of one state (M8).
+    /// Submits the draft immediately.
+    ///
+    /// Returns `None` if the draft contains only reads. No request is needed then, because the reads already
+    /// reflect one consistent state (M8).
     pub(super) fn submit(&mut self) -> Result<Option<Submitted>, TransactionError> {
         if self.error.is_none() {
             self.protect_enclosing()?;
@@ -108,7 +112,8 @@ impl Draft {
         error
     }
 
-    /// Passes the results on, and waits for other clients if an effect has asked for that.
+    /// Finishes a successful commit. Stores the results of the writes, checks for erased fields, and waits
+    /// for event delivery if a write asked for that.
     async fn complete(
         &mut self,
         index: Index,
@@ -129,7 +134,7 @@ impl Draft {
         Ok(index)
     }
 
-    /// Returns the parts in the order of the request.
+    /// Returns the parts in the order in which they appear in the request.
     fn all_parts(&self) -> impl Iterator<Item = &Part> {
         let reads = self.reads.seen().map(|(read, _)| &read.part);
         let conditions = self.conditions.iter().map(|condition| &condition.part);
@@ -140,8 +145,11 @@ impl Draft {
         own_reply(reply, self.targets.of(call).kind, call.operation.number)
     }
 
-    /// Another release of the program may have stored an equal value with other bytes, for example without a
-    /// field that has a default. Then this makes the condition expect those bytes, and returns `true`.
+    /// Checks whether a value condition failed only because the stored value is encoded differently. If so,
+    /// updates the condition to expect the stored bytes and returns `true`.
+    ///
+    /// This can happen if another release of the application wrote the value, for example without a field
+    /// that has a default.
     fn accept_equal_value(&mut self, Failure { position, cause }: &Failure) -> bool {
         let position = position.checked_sub(self.reads.seen().count());
         if let Some(DraftCondition {

@@ -1,4 +1,4 @@
-//! The result of an effect, which exists only after the commit.
+//! The result of a write in a transaction, which is available only after the commit.
 
 use std::fmt;
 use std::sync::{Arc, OnceLock};
@@ -9,7 +9,7 @@ use super::error::TransactionError;
 use crate::encoding::EncodingError;
 use crate::error::ResourceError;
 
-/// Where the commit puts the reply of an effect.
+/// The cell in which the commit stores a write's reply.
 pub(super) type Slot = OnceLock<Bytes>;
 
 type Decode<T> = Box<dyn Fn(&[u8]) -> Result<T, EncodingError> + Send + Sync>;

@@ -1,4 +1,4 @@
-//! Runs on clients: the parts that a transaction has collected so far.
+//! The *draft*, which holds the reads, conditions and writes that a transaction has collected so far.
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -22,22 +22,23 @@ use crate::error::ResourceError;
 use crate::wire::fencing::FencingToken;
 use crate::wire::transaction::{Condition, EncodedOperation, Expectation, MOST_PARTS};
 
-/// Fewest bytes that a part needs beside its arguments.
+/// The estimated minimum size of an encoded part in bytes, not counting its arguments.
 const PART_BYTES: usize = 8;
 
-/// Encodes a stored value as the program's current type writes it. `None` if it does not decode.
+/// Decodes a stored value as the application's current type and encodes it again. Returns `None` if the value
+/// can't be decoded.
 pub(super) type Reencode = fn(&[u8]) -> Option<Bytes>;
 
-/// Returns the text for the reply with which a resource has refused an effect.
+/// Converts the reply with which a resource rejected a write into an error message.
 pub(super) type Explain = Box<dyn Fn(&[u8]) -> String + Send + Sync>;
 
-/// Looks into a rejection, and may return a more precise message for it.
+/// Investigates a rejected write, and may return a more precise error message.
 pub(super) type Diagnose = Box<dyn Fn(&Refusal) -> BoxFuture<'static, Option<String>> + Send + Sync>;
 
 pub(super) struct DraftCondition {
     pub(super) part: Part,
     pub(super) condition: Condition,
-    /// Only a condition on a value has this.
+    /// Set only for a condition that compares a value.
     pub(super) reencode: Option<Reencode>,
 }
 
@@ -51,13 +52,13 @@ pub(super) struct DraftEffect {
     pub(super) result: Weak<Slot>,
 }
 
-/// What a transaction has done to one resource so far.
+/// The writes that a transaction has added for one resource so far.
 #[derive(Default)]
 pub(super) struct Changes {
     pub(super) has_effects: bool,
-    /// Whether an effect is a command that may not be repeated.
+    /// Whether the transaction already has a custom resource's command that isn't marked as `repeatable`.
     pub(super) has_single_command: bool,
-    /// What the resource's handle keeps, so that reads see the effects.
+    /// The handle's own record of the writes, which it uses to make later reads reflect them.
     pub(super) local: Option<Box<dyn Any + Send>>,
     pub(super) diagnose: Option<Diagnose>,
 }
@@ -70,26 +71,29 @@ pub(super) struct Draft {
     pub(super) read_values: ReadValues,
     pub(super) conditions: Vec<DraftCondition>,
     pub(super) effects: Vec<DraftEffect>,
-    /// By the path, because two handles can have one resource.
+    /// Keyed by path, because several handles can refer to the same resource.
     pub(super) changes: BTreeMap<Arc<str>, Changes>,
     /// The request whose idempotency key the commit carries.
     pub(super) keyed: Option<crate::client::receipts::KeyedRequest>,
-    /// Number of the last part.
+    /// The number of the most recently added part.
     pub(super) parts: usize,
-    /// About the length of the command.
+    /// The approximate size of the encoded commit in bytes.
     pub(super) bytes: usize,
-    /// The first error that dooms the attempt.
+    /// The first error that occurred. Once this is set, the attempt can't commit.
     pub(super) error: Option<TransactionError>,
-    /// Whether the commit waits until other clients have its events.
+    /// Whether the commit waits until all live clients have received its events.
     pub(super) awaits_delivery: bool,
-    /// The task that runs the closure of this attempt. `None` if the program commits by itself.
+    /// Wakes the task that runs this attempt's closure. `None` if the application calls `commit` itself
+    /// instead of using a closure.
     pub(super) runner: Option<Waker>,
-    /// The log of that closure.
+    /// The log of the closure's reads and outside writes.
     pub(super) closure: Weak<ClosureLog>,
     pub(super) nesting: Nesting,
 }
 
-/// A draft, as its transaction and its reads share it. Lock order: the draft, then the session.
+/// A draft that is shared between a transaction and its read futures.
+///
+/// Code that needs both locks must lock the draft before the session.
 #[derive(Clone, Default)]
 pub(super) struct SharedDraft(Arc<Mutex<Draft>>);
 
@@ -99,11 +103,12 @@ impl SharedDraft {
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, Draft> {
-        // No code of the program runs under this lock.
+        // The application's closure never runs under this lock, although a `Scope::local` callback does.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes the draft. Reads that the program has kept fail from then on.
+    /// Takes the draft out, and wakes any read futures that the application still holds. Those reads fail
+    /// from then on.
     pub(super) fn take(&self) -> Draft {
         let error = ResourceError::Declined("not done: the transaction has ended".into()).into();
         let draft = std::mem::replace(&mut *self.lock(), Draft { error: Some(error), ..Draft::default() });
@@ -113,19 +118,21 @@ impl SharedDraft {
 }
 
 impl Draft {
-    /// Numbers the next part.
+    /// Creates a `Part` with the next number.
     pub(super) fn part(&mut self, label: Label, path: Option<Arc<str>>) -> Part {
         self.parts += 1;
         Part::new(self.parts, label, path)
     }
 
-    /// Dooms the attempt, unless an earlier error has. Returns `error`.
+    /// Marks the attempt as failed and returns `error`. If the attempt had already failed, the draft keeps
+    /// the earlier error.
     pub(super) fn fail(&mut self, error: TransactionError) -> TransactionError {
         self.error.get_or_insert_with(|| error.clone());
         error
     }
 
-    /// Returns the call for the number and the encoded arguments of an operation.
+    /// Adds `target` to the transaction, and builds an operation on it from an operation number and encoded
+    /// arguments.
     pub(super) fn call(
         &mut self,
         part: &Part,
@@ -140,7 +147,8 @@ impl Draft {
         Ok(EncodedOperation { operation: Operation { instance, number }, body })
     }
 
-    /// Counts a new part of this many bytes. `max` is the client's limit for a command.
+    /// Counts a new part of `bytes` bytes toward the transaction's limits on its number of parts and its
+    /// size. `max` is the client's size limit for a command.
     pub(super) fn count(&mut self, part: &Part, bytes: usize, max: usize) -> Result<(), TransactionError> {
         let room = MOST_PARTS - self.conditions.len() - self.effects.len();
         if self.reads.len() >= room {
@@ -157,7 +165,7 @@ impl Draft {
         Ok(())
     }
 
-    /// Adds the condition that a guard is held, unless the draft has it.
+    /// Adds the condition that a guard is still held, unless the draft already has that condition.
     pub(super) fn require_held(&mut self, part: Part, condition: Condition) {
         if self.conditions.iter().any(|known| known.condition == condition) {
             return;
@@ -170,14 +178,14 @@ impl Draft {
         }
     }
 
-    /// Removes the effect with this number.
+    /// Removes the write with this part number.
     pub(super) fn withdraw(&mut self, number: usize) {
         if let Ok(position) = self.effects.binary_search_by_key(&number, |effect| effect.part.number()) {
             self.bytes -= self.effects.remove(position).call.body.len() + PART_BYTES;
         }
     }
 
-    /// Returns the draft for the next attempt. It keeps what this one has read.
+    /// Returns the draft for the next attempt, which keeps only this attempt's targets and cached reads.
     pub(super) fn for_next_attempt(self) -> Draft {
         Draft { targets: self.targets, reads: self.reads.for_next_attempt(), ..Draft::default() }
     }

@@ -1,4 +1,4 @@
-//! Why a transaction has no result, and which of its parts is the cause.
+//! Transaction errors, and the types that identify which part of a transaction caused them.
 
 use std::fmt;
 use std::sync::Arc;
@@ -114,7 +114,7 @@ impl TransactionError {
         }
     }
 
-    /// Returns the error of a part that fails for a reason without a variant.
+    /// Returns the error for a part that failed for a reason that has no dedicated error variant.
     pub(super) fn declined(part: Part, reason: impl fmt::Display) -> Self {
         TransactionError::Failed(part, ResourceError::Declined(reason.to_string()))
     }
@@ -198,7 +198,7 @@ impl Part {
         self.0.path.as_deref()
     }
 
-    /// Returns the bytes of the part's key. They are empty if it has none.
+    /// Returns the part's encoded key, or an empty slice if it has no key.
     pub(super) fn encoded_key(&self) -> &[u8] {
         self.0.label.key.as_deref().unwrap_or_default()
     }
@@ -238,12 +238,14 @@ struct Rejection {
     text: String,
     encoding: Encoding,
     reply: Bytes,
-    /// Whether a custom resource chose the text.
+    /// Whether the message came from a custom resource, in which case it isn't matched against built-in
+    /// causes.
     is_custom: bool,
 }
 
 impl Refusal {
-    /// `reply` is what the command has replied.
+    /// Creates a refusal from the rejected command's encoded `reply`, and the message `text` that explains
+    /// it.
     pub(super) fn new(text: String, encoding: Encoding, reply: Bytes, is_custom: bool) -> Self {
         Refusal(Box::new(Rejection { text, encoding, reply, is_custom }))
     }

@@ -1,4 +1,4 @@
-//! Runs on clients: finds the part that a refusal of the servers is about.
+//! Converts a rejection by the servers into an error that identifies the responsible part of the transaction.
 
 use atomix_protocol::Index;
 use atomix_protocol::access::Right;
@@ -11,11 +11,14 @@ use crate::client::call::own_reply;
 use crate::error::ResourceError;
 use crate::wire::transaction::{Cause, Decision, READ_BYTES, RESULT_BYTES, decode_decision};
 
-/// The reason why a cluster refuses all transactions.
+/// The error message for a cluster that hasn't enabled transactions.
 const TRANSACTIONS_UNSUPPORTED: &str = "not done: the cluster doesn't support transactions yet; upgrade all servers, \
                                or finish the upgrade if it is on hold (see `atomix upgrade status`)";
 
-/// Returns the index and the decision in the outcome of a request. `parts` include the `effects`.
+/// Extracts the log index and the servers' decision from a request's outcome.
+///
+/// If the request as a whole was rejected, the error identifies the responsible part where possible. `parts`
+/// must include the parts of `effects`.
 pub(super) fn decision_in<'a>(
     outcome: Result<Outcome, SessionError>,
     targets: &Targets,
@@ -62,7 +65,8 @@ pub(super) fn decision_in<'a>(
     })
 }
 
-/// Returns the error for a cause that any part can have.
+/// Converts the `cause` that the servers reported for `part` into an error. The conversion is the same for
+/// reads, conditions and writes.
 pub(super) fn error_of_cause(part: Option<&Part>, cause: &Cause) -> TransactionError {
     let Some(part) = part.cloned() else {
         return ResourceError::Declined(

@@ -1,4 +1,4 @@
-//! The guards that a transaction can require.
+//! Lets a transaction require that a guard is still held when it commits.
 
 use crate::client::fencing::Fencing;
 use crate::client::grant::hold::Hold;

@@ -1,4 +1,7 @@
-//! Runs on clients: collects the parts of a [transaction](crate::transaction), and commits them.
+//! The client side of a [transaction](crate::transaction), which collects its parts and commits them.
+//!
+//! A *part* is a read, a condition or a write, and writes are also called *effects*. Each attempt at a
+//! transaction collects its parts in a *draft*, which is then submitted as a single request (M7).
 
 mod committing;
 pub(crate) mod deferred;

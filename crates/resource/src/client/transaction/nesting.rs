@@ -1,7 +1,8 @@
-//! Runs on clients: a transaction that commits within the closure of another transaction, or of an update.
+//! Handles a transaction that commits inside the closure of another transaction or of an update (M8).
 //!
-//! The inner transaction takes effect by itself. If it changed what the closure has read, the outer one could
-//! not follow it. So the inner one is refused before it commits.
+//! The inner transaction takes effect independently of the outer one. If it changed something that the
+//! closure read, the outer transaction or update would always conflict. The client therefore rejects such an
+//! inner transaction before it takes effect.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,29 +17,32 @@ use crate::error::ResourceError;
 use crate::state::footprint::{Influence, KeysWritten};
 use crate::wire::transaction::{Condition, EncodedOperation, Expectation, MOST_PARTS};
 
-/// What a draft has to do with the closures around it.
+/// A draft's relationship to the closures that enclose it.
 #[derive(Default)]
 pub(super) struct Nesting {
-    /// The closures that have added effects, or to which the effects' handles belong.
+    /// The closures that added writes to the draft, or that the handles of those writes belong to.
     pub(super) enclosing: Enclosing,
-    /// The errors of the conditions that protect the reads of those closures, by position among the
-    /// conditions.
+    /// The error to report for each condition that protects a read of an enclosing closure, keyed by the
+    /// condition's position in `Draft::conditions`.
     pub(super) refusals: BTreeMap<usize, TransactionError>,
-    /// The effects, as the logs of those closures have them.
+    /// The draft's writes, as recorded in the logs of the enclosing closures.
     pub(super) writes: Vec<Arc<OwnWrite>>,
 }
 
-/// A read of an enclosing closure that an effect could change.
+/// A read of an enclosing closure that one of the draft's writes could change.
 struct ReadAtRisk {
-    /// Names the read.
+    /// Describes the read for the error message.
     read: String,
-    /// The condition under which the effect is harmless, if the servers can check one.
+    /// The condition under which the write leaves the read unchanged, if the servers can check one.
     unless: Option<Condition>,
 }
 
 impl Draft {
-    /// Refuses a commit that would cause a conflict for an enclosing closure. Otherwise notes its effects as
-    /// writes of those closures (M8).
+    /// Rejects a commit that would cause a conflict for an enclosing closure. Otherwise, records the commit's
+    /// writes in the logs of those closures (M8).
+    ///
+    /// If the conflict depends on whether a key is present, this method adds a condition for the servers to
+    /// check.
     pub(super) fn protect_enclosing(&mut self) -> Result<(), TransactionError> {
         let enclosing = self.nesting.enclosing.and_running().without(&self.closure);
         if enclosing.is_empty() {
@@ -65,7 +69,8 @@ impl Draft {
     }
 }
 
-/// Returns one threat for each condition, and one for all reads without a condition.
+/// Returns the reads of the enclosing closures that `effect` could change. The result has one entry per
+/// distinct condition, and at most one for all the reads that no condition can protect.
 fn reads_at_risk(
     enclosing: &Enclosing,
     effect: &DraftEffect,
@@ -91,8 +96,10 @@ fn reads_at_risk(
     reads_at_risk
 }
 
-/// The closure usually returns this error as its own. So it is *not done* only if the closure has written
-/// nothing before.
+/// Builds the error for a rejected nested transaction.
+///
+/// The enclosing closure usually propagates this error as its own result. The error therefore reports *not
+/// done* only if that closure hasn't already written anything.
 fn refusal(effect: &Part, read: &str, has_written: bool) -> TransactionError {
     let reason = format!(
         "this transaction is nested in a closure, and would make that closure conflict by changing {read}; \

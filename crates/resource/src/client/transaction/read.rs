@@ -1,4 +1,4 @@
-//! The future of one read.
+//! The future for a single read in a transaction.
 
 use std::fmt;
 use std::pin::Pin;

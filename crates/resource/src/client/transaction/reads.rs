@@ -1,12 +1,13 @@
-//! Runs on clients: the reads of a transaction, which all show one point in time (M8).
+//! Performs a transaction's reads so that they all reflect one consistent state (M8).
 //!
-//! Each request has the new reads, and repeats all earlier ones with the replies that the client knows. The
-//! answer has the replies that differ. So after each answer, the client has all replies of one state. If the
-//! program has seen a reply that has changed, the attempt has a conflict. The next attempt begins with the
-//! new replies, and so needs no request for them.
+//! Each request contains the new reads, and repeats all earlier reads along with the replies that the client
+//! has cached. The response contains only the replies that are new or have changed. After each response, all
+//! of the cached replies therefore come from a single state. If a reply that the application has already seen
+//! changes, the attempt has a conflict. The next attempt starts with the updated replies, so it doesn't need
+//! to request them again.
 //!
-//! After a few requests, or after such a conflict, the server keeps the state of its answer as a snapshot.
-//! Further requests have only the new reads, until that snapshot is lost (M17).
+//! After a few requests, or after such a conflict, the client asks the server to keep a snapshot of the state
+//! that it read. Later requests then contain only the new reads, for as long as the snapshot exists (M17).
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -30,50 +31,51 @@ use crate::wire::transaction::{
     EncodedOperation, Expectation, Failure, READ_BYTES, Reading, decode_decision,
 };
 
-/// Requests of one attempt after which it asks for a snapshot.
+/// The number of requests that an attempt makes before it asks for a snapshot.
 const REQUESTS_BEFORE_SNAPSHOT: u32 = 3;
 
-/// Identifies a read: the path, and the number and the arguments of the query.
+/// Identifies a read by the resource's path, the query's operation number and the encoded arguments.
 pub(super) type Key = (Arc<str>, u16, Bytes);
 
-/// A read that the program has asked for, in this attempt or in the last one.
+/// A read that the application requested in this attempt or the previous one.
 pub(super) struct Known {
     pub(super) part: Part,
     pub(super) call: EncodedOperation,
-    /// The reply, with the expectation that it stays the same.
+    /// The cached reply, along with the expectation that checks that it hasn't changed.
     reply: Option<(Bytes, Expectation)>,
-    /// Whether this attempt has asked for the read.
+    /// Whether the current attempt requested this read.
     is_wanted: bool,
-    /// Whether this attempt has given the reply to the program.
+    /// Whether the current attempt returned the reply to the application.
     is_seen: bool,
-    /// When this attempt first had a reply for the program.
+    /// When the current attempt first had a reply available to return.
     first_ready_at: Option<Moment>,
 }
 
 #[derive(Default)]
 pub(super) struct Reads {
-    /// Invariant: all replies are of one state.
+    /// All reads. Their cached replies always come from a single state.
     known: BTreeMap<Key, Known>,
-    /// Index of that state.
+    /// The log index of the state that the cached replies come from.
     pub(super) index: Index,
-    /// When the client asked for that state.
+    /// When the client requested the state that the cached replies come from.
     pub(super) asked_at: Moment,
-    /// Whether that state is known to be out of date. The next read then asks for all replies again.
+    /// Whether the cached replies may be stale, in which case the next read refreshes all of them.
     pub(super) is_old: bool,
-    /// The reads that were asked for since the last request, and have no reply.
+    /// The reads to send in the next request to the snapshot. Those that have a reply by then are skipped.
     new: Vec<Key>,
-    /// Bytes of all replies.
+    /// The total size of the cached replies in bytes.
     bytes: usize,
-    /// Number of requests of this attempt.
+    /// The number of requests in this attempt, not counting those that read from an existing snapshot.
     requests: u32,
-    /// The server's note in the last answer. `None` if the server has no snapshots and no turns.
+    /// The note that the server attached to its latest response. `None` if the server doesn't support
+    /// snapshots and reservations.
     pub(super) note: Option<Note>,
-    /// The server's snapshot of that state.
+    /// The server's snapshot of the state that the cached replies come from.
     pub(super) snapshot: Option<Lease>,
     snapshot_policy: SnapshotPolicy,
     request: Option<(Completion, PendingRead)>,
-    /// The tasks that wait for it. Any of them takes the answer, so a read that is not polled delays no
-    /// other.
+    /// The tasks that are waiting for `request`. Any of them can process the response, so a read that is no
+    /// longer being polled doesn't delay the others.
     waiters: Arc<Waiters>,
 }
 
@@ -82,19 +84,19 @@ pub(super) struct Reads {
 enum SnapshotPolicy {
     #[default]
     AfterSomeRequests,
-    /// A read has had a conflict.
+    /// Ask with the next request, because a read already had a conflict.
     AtOnce,
-    /// Snapshots don't help this transaction.
+    /// Don't ask again, because a snapshot was already lost in a transaction that has no closure.
     Never,
 }
 
-/// What the request that is in progress has asked for.
+/// Describes the read request that is in flight.
 struct PendingRead {
-    /// Its reads, in order.
+    /// The reads in the request, in order.
     keys: Vec<Key>,
-    /// The moment before it was sent. `None` if it reads from the snapshot.
+    /// The moment just before the request was sent, or `None` if the request reads from the snapshot.
     at: Option<Moment>,
-    /// Whether it is a [`SupportQuery`].
+    /// Whether the request is a [`SupportQuery`], which older servers don't understand.
     needs_support: bool,
 }
 
@@ -126,7 +128,8 @@ impl Reads {
         self.known.contains_key(key)
     }
 
-    /// Notes that the program asks for a read. The next request has it.
+    /// Records that the application requested a read. Unless its reply is cached, the next request includes
+    /// it.
     pub(super) fn want(&mut self, key: Key, part: Part, call: EncodedOperation) {
         let new = || Known {
             part: part.clone(),
@@ -145,28 +148,30 @@ impl Reads {
         }
     }
 
-    /// Returns the reads that the program has seen, each with the expectation that its reply stays.
+    /// Returns the reads whose replies the application has seen, each with the expectation that its reply is
+    /// unchanged.
     pub(super) fn seen(&self) -> impl Iterator<Item = (&Known, &Expectation)> {
         let seen = self.known.values().filter(|known| known.is_seen);
         seen.filter_map(|known| Some((known, &known.reply.as_ref()?.1)))
     }
 
-    /// Returns the calls of all reads.
+    /// Returns the encoded queries of all reads.
     pub(super) fn calls(&self) -> impl Iterator<Item = &EncodedOperation> {
         self.known.values().map(|known| &known.call)
     }
 
-    /// Wakes all reads that wait.
+    /// Wakes all tasks that are waiting for a read.
     pub(super) fn wake(&self) {
         self.waiters.clone().wake();
     }
 
-    /// Forgets the reads that only the last attempt has asked for.
+    /// Removes the reads that were carried over from the previous attempt but that this one hasn't requested.
     pub(super) fn forget_unwanted(&mut self) {
         self.known.retain(|_, known| known.is_wanted);
     }
 
-    /// Keeps the reads that this attempt has asked for, because the next one will probably do the same.
+    /// Prepares for the next attempt. Keeps the replies to this attempt's reads, because the next attempt
+    /// will probably repeat them.
     pub(super) fn for_next_attempt(mut self) -> Self {
         self.known.retain(|_, known| {
             known.is_seen = false;
@@ -178,7 +183,8 @@ impl Reads {
 }
 
 impl Draft {
-    /// Returns the reply of a read that was asked for. Requests it, if no earlier answer has had it.
+    /// Polls for the reply to a read that was registered with `Reads::want`. Sends a request if no usable
+    /// reply is cached.
     pub(super) fn poll_reply(
         &mut self,
         key: &Key,
@@ -186,7 +192,8 @@ impl Draft {
     ) -> Poll<Result<Bytes, TransactionError>> {
         loop {
             match (&self.error, &self.runner) {
-                // The runner drops the closure's future, so the program never has to handle a conflict.
+                // Stay pending and wake the runner, which drops the closure's future. That way, the
+                // application never has to handle a conflict itself.
                 (Some(TransactionError::Conflict(_)), Some(runner)) => {
                     self.reads.waiters.add(cx.waker());
                     runner.wake_by_ref();
@@ -206,8 +213,8 @@ impl Draft {
         }
     }
 
-    /// Returns the known reply of a read, and notes that the program has seen it. `None` if it needs a
-    /// request.
+    /// Returns a read's cached reply, and marks it as seen by the application. Returns `None` if a request is
+    /// needed first.
     fn show_reply(&mut self, key: &Key) -> Option<Result<Bytes, TransactionError>> {
         let Known { call, reply, is_seen, part, first_ready_at, .. } = self.reads.known.get_mut(key)?;
         let target = self.targets.of(call);
@@ -216,8 +223,9 @@ impl Draft {
             let keys = (target.keys_read)(call.operation.number, &call.body, reply.as_deref().ok());
             let asked_at = self.reads.asked_at;
             let read = SeenRead { place: target.place(), keys, asked_at, part: Some(part.clone()) };
-            // The reply may be from the last attempt, and the closure may have written the key since.
-            // One further request is enough, or a task that keeps writing would delay the read for ever.
+            // The reply may come from the previous attempt, and the closure may have written the key since
+            // then. Refresh the reply only once, because a task that keeps writing could otherwise delay the
+            // read forever.
             if asked_at < *first_ready_at.get_or_insert_with(Moment::now) && closure.has_outdated(&read) {
                 return None;
             }
@@ -227,7 +235,7 @@ impl Draft {
         Some(reply.map_err(|error| TransactionError::Failed(part.clone(), error)))
     }
 
-    /// Submits a request for the new reads alone, if the snapshot can answer them.
+    /// Submits a request for only the new reads, if the snapshot can serve them.
     fn ask_snapshot(&mut self) -> Option<(Completion, PendingRead)> {
         let Reads { known, new, snapshot, is_old, bytes, .. } = &mut self.reads;
         let snapshot = snapshot.as_ref().filter(|_| !*is_old && *bytes <= READ_BYTES)?.id;
@@ -239,13 +247,14 @@ impl Draft {
         if reads.is_empty() || reads.iter().any(|read| is_user_defined(self.targets.of(read).kind)) {
             return None;
         }
-        // Only a closure's own writes are followed. Other programs could miss theirs in an old snapshot.
+        // The client tracks the application's own writes only inside a closure. Without one, a stale snapshot
+        // could hide those writes, so the snapshot must still be current.
         let query = SupportQuery::ReadSnapshot { snapshot, reads, must_be_current: self.runner.is_none() };
         let completion = self.targets.submit(Request::Support(query), self.bytes);
         Some((completion, PendingRead { keys, at: None, needs_support: true }))
     }
 
-    /// Submits a request for all reads in the current state.
+    /// Submits a request that runs all reads against the current state.
     fn ask_all(&mut self) -> (Completion, PendingRead) {
         let reads = &mut self.reads;
         reads.snapshot = None;
@@ -272,7 +281,7 @@ impl Draft {
         (self.targets.submit(request, self.bytes), asked)
     }
 
-    /// Waits for the next answer, and takes its replies.
+    /// Polls for the next response and stores its replies. Sends a request first if none is in flight.
     fn poll_answer(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), TransactionError>> {
         let request = self.reads.request.take().or_else(|| self.ask_snapshot());
         let (mut completion, asked) = request.unwrap_or_else(|| self.ask_all());
@@ -282,7 +291,7 @@ impl Draft {
             self.reads.request = Some((completion, asked));
             return Poll::Pending;
         };
-        // The answer may have arrived before the other tasks were woken.
+        // Wake the other readers, because we may have taken the response before its arrival woke them.
         all.wake();
         Poll::Ready(self.take_answer(outcome, &asked))
     }
@@ -297,7 +306,8 @@ impl Draft {
             && asked.needs_support
             && decode_decision(body).is_none()
         {
-            // The snapshot is lost, or the server has none. The next request has all reads.
+            // The snapshot was lost, or the server doesn't support snapshots. The next request will include
+            // all reads.
             reads.snapshot = None;
             reads.note.take_if(|_| Answer::decode(body).is_none());
             if self.runner.is_none() {
@@ -306,7 +316,8 @@ impl Draft {
             return Ok(());
         }
         if asked.needs_support && outcome == Err(SessionError::NotDone(NotDone::Forbidden)) {
-            // Under rules, a server without snapshots refuses what it does not know. A plain read tells the truth.
+            // If the cluster has ACL rules, a server without snapshot support rejects the unknown query as
+            // forbidden. Retry with a plain read, which shows whether a permission is really missing.
             (reads.snapshot, reads.note) = (None, None);
             return Ok(());
         }
@@ -317,7 +328,8 @@ impl Draft {
         });
         let (index, replies) = match answer {
             Ok(answer) => answer,
-            // The reads of the last attempt may have exceeded a limit. The next request is without them.
+            // The reads carried over from the previous attempt may have made the request exceed a limit, so
+            // retry without them.
             Err(
                 TransactionError::Failed(..)
                 | TransactionError::Resource(ResourceError::NotDone(NotDone::TooLarge)),
@@ -346,13 +358,14 @@ impl Draft {
 }
 
 impl Reads {
-    /// Stores the replies of these reads. Returns the first one that the program has seen with another reply.
+    /// Stores the new and changed replies for `keys`. Returns the first read whose reply changed after the
+    /// application saw it.
     fn take_replies(&mut self, keys: &[Key], replies: impl Iterator<Item = Option<Bytes>>) -> Option<Part> {
         let mut conflict = None;
         for (key, reply) in keys.iter().zip(replies) {
             let Some((known, reply)) = self.known.get_mut(key).zip(reply) else { continue };
             self.bytes += reply.len();
-            // A changed reply for which the answer had no room is empty.
+            // The server sends an empty reply if the changed reply didn't fit in the response.
             known.reply = (!reply.is_empty()).then(|| (reply.clone(), Expectation::same(&reply)));
             if reply.is_empty() {
                 self.new.push(key.clone());

@@ -1,5 +1,5 @@
-//! Runs on clients: tracks the values that a transaction reads and then overwrites, so that a successful
-//! commit can warn about erased fields.
+//! Tracks the values that a transaction reads and then overwrites, so that a successful commit can warn about
+//! erased fields.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,4 +1,4 @@
-//! Runs on clients: the attempts at a closure, until one has no conflict.
+//! Runs a transaction's closure, and retries it until an attempt finishes without a conflict.
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
@@ -18,8 +18,8 @@ use crate::client::retry::pause_after_conflict;
 use crate::client::turns::{Update, Updates};
 use crate::error::ResourceError;
 
-/// Time after which no further attempt begins. It counts from the first conflict, or from the end of the wait
-/// behind the client's other closures.
+/// How long to keep starting new attempts. The time is measured from the first conflict, and restarts after
+/// the closure has waited in the queue behind the client's other closures.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) async fn run<T, E, F>(mut closure: impl FnMut(Transaction) -> F) -> Result<T, E>
@@ -27,7 +27,7 @@ where
     E: From<TransactionError>,
     F: Future<Output = Result<T, E>>,
 {
-    // Programs compile this function once for each closure. So all other steps are in `Attempts`.
+    // This function is compiled once per closure, so as much logic as possible lives in `Attempts`.
     let queue = OnceLock::new();
     let mut attempts = Attempts::new(&queue);
     loop {
@@ -48,20 +48,21 @@ where
     }
 }
 
-/// The line in which the closures of a client wait for each other, and the session that is its clock.
+/// The queue in which one client's conflicting closures wait for each other, and the session to use as its
+/// clock.
 type Queue = OnceLock<(Arc<Updates>, Arc<dyn Session>)>;
 
-/// The state of one closure between its attempts.
+/// The state that one closure keeps across its attempts.
 struct Attempts<'a> {
     /// The draft of the running attempt.
     shared: Option<SharedDraft>,
     log: Arc<ClosureLog>,
     queue: &'a Queue,
-    /// The first place in that line, once the closure has it.
+    /// The closure's place at the front of `queue`, once it has reached it.
     place: Option<Update<'a>>,
     turn: Turn,
     conflicts: Conflicts,
-    /// The draft, while no attempt runs.
+    /// Holds the draft while the closure isn't running.
     draft: Draft,
 }
 
@@ -78,7 +79,7 @@ impl<'a> Attempts<'a> {
         }
     }
 
-    /// Begins an attempt, and returns the argument of its closure.
+    /// Starts an attempt, and returns the `Transaction` to pass to the closure.
     fn begin(&mut self) -> Transaction {
         let mut draft = std::mem::take(&mut self.draft);
         self.log.begin_attempt(draft.reads.asked_at);
@@ -87,7 +88,8 @@ impl<'a> Attempts<'a> {
         Transaction { draft: self.shared.insert(SharedDraft::new(draft)).clone() }
     }
 
-    /// Runs an attempt. `None` if a read has found a conflict, so that the caller drops the attempt.
+    /// Polls the closure's future to completion. Returns `None` early if a read finds a conflict, in which
+    /// case the future is abandoned.
     async fn until_conflict<F: Future>(&mut self, mut attempt: Pin<&mut F>) -> Option<F::Output> {
         poll_fn(move |cx| {
             self.wake_at_conflict(cx.waker());
@@ -112,14 +114,15 @@ impl<'a> Attempts<'a> {
         matches!(self.running().lock().error, Some(TransactionError::Conflict(_)))
     }
 
-    /// Takes the draft back from the attempt. Returns the conflict that one of its reads has found.
+    /// Takes the draft back from the closure. Returns the conflict that one of its reads found, if any.
     fn end(&mut self) -> Option<TransactionError> {
         self.draft = self.running().take();
         self.draft.error.clone().filter(|error| matches!(error, TransactionError::Conflict(_)))
     }
 
     async fn commit(&mut self) -> Result<(), TransactionError> {
-        // No later attempt can use the snapshot, and the wait for one may be long.
+        // Release the snapshot now. If the commit conflicts, the next attempt needs a newer state anyway, and
+        // may not start for a long time.
         self.draft.reads.snapshot = None;
         self.turn.wait_for_reservations(&mut self.draft).await;
         let submitted = self.draft.submit()?;
@@ -127,12 +130,12 @@ impl<'a> Attempts<'a> {
         self.draft.finish(submitted).await.map(drop)
     }
 
-    /// Waits until the next attempt may begin. Fails if none may follow.
+    /// Waits until the next attempt may start. Returns an error if the closure must not be retried.
     async fn prepare_retry(&mut self, conflict: TransactionError) -> Result<(), TransactionError> {
         self.log.end_attempt();
         self.log.allow_retry(conflict.part())?;
-        // Closures of one client that collide wait for each other. Otherwise their attempts would grow with
-        // the square of their number.
+        // After a conflict at commit, queue behind this client's other closures that conflicted on the same
+        // key. Otherwise, the total number of attempts would grow quadratically with the number of closures.
         if self.place.is_none()
             && self.draft.reads.is_old
             && let Some((part, session)) = conflict.part().zip(self.draft.targets.clock())
@@ -151,7 +154,7 @@ impl<'a> Attempts<'a> {
     }
 }
 
-/// Returns the error of a closure whose time for attempts is over.
+/// Returns the error for a closure that is still conflicting when `RETRY_TIMEOUT` elapses.
 fn last_conflict(conflict: TransactionError, log: &ClosureLog) -> TransactionError {
     let Some(part) = conflict.part().filter(|_| log.has_written()) else { return conflict };
     let text = format!(
@@ -162,19 +165,20 @@ fn last_conflict(conflict: TransactionError, log: &ClosureLog) -> TransactionErr
     ResourceError::PartlyDone(text).into()
 }
 
-/// The conflicts of one closure so far.
+/// Tracks one closure's conflicts, in order to pace and limit its retries.
 #[derive(Default)]
 struct Conflicts {
     first: Option<LocalTime>,
-    /// When the last attempt began. `None` for the first one, which has no session at its beginning.
+    /// When the latest attempt started. `None` for the first attempt, which starts before the transaction has
+    /// a session to use as a clock.
     attempted_at: Option<LocalTime>,
     count: u32,
-    /// Number of commits that have had a conflict.
+    /// The number of conflicts that were found by a commit rather than by a read.
     commits: u32,
 }
 
 impl Conflicts {
-    /// Waits until the next attempt may begin. Returns `false` if the time for attempts is over.
+    /// Waits until the next attempt may start. Returns `false` if `RETRY_TIMEOUT` has elapsed.
     async fn wait_to_retry(&mut self, draft: &mut Draft, turn: &mut Turn, part: Option<&Part>) -> bool {
         let Some(clock) = draft.targets.clock() else { return false };
         let now = clock.now();
@@ -182,7 +186,8 @@ impl Conflicts {
             return false;
         }
         let attempt = self.attempted_at.map_or(Duration::ZERO, |begin| now.since(begin));
-        // After a conflict of a read, the draft has the new replies. A pause would only make them old.
+        // Pause only if the commit found the conflict. If a read found it, the draft already has fresh
+        // replies, and pausing would only let them become stale.
         let is_of_commit = draft.reads.is_old;
         self.count += 1;
         self.commits += u32::from(is_of_commit);

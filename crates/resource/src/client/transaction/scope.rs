@@ -1,4 +1,4 @@
-//! Runs on clients: how a handle adds reads, conditions and effects to a transaction.
+//! The interface through which a handle adds reads, conditions and writes to a transaction.
 
 use std::any::Any;
 use std::fmt::{self, Display};
@@ -28,15 +28,15 @@ use crate::state::resource::{CodecOf, Resource, growth, is_user_defined};
 use crate::wire::fencing::{FenceRefusal, FencingToken};
 use crate::wire::transaction::{Condition, Expectation};
 
-/// The error of a read that would miss an effect.
+/// The error message for a read that wouldn't reflect an earlier write in the same transaction.
 const READ_AFTER_EFFECT: &str =
     "this read can't see the transaction's earlier writes to the same resource; read first, and then write";
-/// The error of a second command that is not repeatable.
+/// The error message for a second command to a custom resource when neither command is `repeatable`.
 const SECOND_COMMAND: &str = "the transaction already has a command for this resource, and the two commands \
                               would get the same log index and caller; if this command uses neither value \
                               as an ID, mark it as `repeatable`";
 
-/// The number of an operation, and its encoded arguments.
+/// An operation's number and its encoded arguments.
 type Encoded = (u16, Result<Bytes, EncodingError>);
 
 type Decode<T> = fn(&[u8]) -> Result<T, EncodingError>;
@@ -123,7 +123,8 @@ impl<R: Resource> Scope<'_, R> {
         let local = &mut draft.changes.entry(self.target.path.clone()).or_default().local;
         match local.get_or_insert_with(|| Box::new(L::default())).downcast_mut() {
             Some(local) => access(local),
-            // The path has had resources of two kinds. One was deleted, so the commit fails.
+            // The transaction used two resource types at this path. One of those resources must have been
+            // deleted, so the commit will fail and a throwaway value is enough.
             None => access(&mut L::default()),
         }
     }
@@ -424,7 +425,8 @@ impl<R: Resource> Scope<'_, R> {
         self.transaction.draft.lock().awaits_delivery = true;
     }
 
-    /// `error` returns the text of the command's `Err`, if it can return one.
+    /// Adds a write, in its fenced form if `fence` is set. If the command's reply is a `Result`, `error` must
+    /// convert an encoded `Err` into a message.
     fn add_write<O: Fenceable>(
         &self,
         label: Label,
@@ -447,7 +449,7 @@ impl<R: Resource> Scope<'_, R> {
         self.add_effect(label, command, fence, (success, Box::new(explain)), &Deferred::new(|_| Ok(())))
     }
 
-    /// Adds an effect whose reply must begin with `success`.
+    /// Adds a write that counts as successful only if its reply starts with the bytes in `success`.
     fn add_effect<T>(
         &self,
         label: Label,
@@ -496,17 +498,17 @@ fn encoding_of<R: Resource>() -> Encoding {
     <R::Operations as Operations<R>>::ENCODING
 }
 
-/// Returns the bytes with which a reply begins that has this number of `Ok` inside each other.
+/// Returns the prefix of an encoded reply that consists of `count` nested `Ok` variants.
 fn oks<R: Resource>(count: usize) -> Vec<u8> {
     let ok: &[u8] = match encoding_of::<R>() {
         Encoding::Postcard => &[0],
-        // A map with the one key `Ok`.
+        // The start of a map whose only key is `Ok`.
         Encoding::SelfDescribing => b"\x81\xa2Ok",
     };
     ok.repeat(count)
 }
 
-/// Returns the text of the `Err` in a reply in postcard.
+/// Returns the message of the `Err` in a postcard-encoded reply.
 fn error_in<E: DeserializeOwned + Display>(reply: &[u8]) -> String {
     let error = encoding::decode_postcard::<Result<(), E>>(reply).ok().and_then(Result::err);
     error.map_or_else(unreadable, |error| error.to_string())

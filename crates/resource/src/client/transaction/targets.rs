@@ -1,4 +1,5 @@
-//! The resources of a transaction, and how its requests get to their session.
+//! Tracks the resources that a transaction uses, called its *targets*, and submits its requests to their
+//! session.
 
 use std::sync::Arc;
 
@@ -17,13 +18,13 @@ use crate::state::hooks::KeysReadBy;
 use crate::wire::transaction::support::{Id, SupportQuery};
 use crate::wire::transaction::{Commit, Condition, EncodedOperation, Reading};
 
-/// What a transaction keeps of a handle.
+/// The information that a transaction keeps about a handle.
 #[derive(Clone)]
 pub(crate) struct Target {
     pub(crate) instance: InstanceRef,
-    /// The client, if the handle goes on in its later sessions.
+    /// The client, if it uses session recovery and the handle isn't pinned.
     pub(crate) client: Option<Arc<RecoveringSession>>,
-    /// Whether calls of the handle wait for the next session.
+    /// Whether the handle's calls wait for session recovery.
     pub(crate) waits_for_session: bool,
     pub(crate) path: Arc<str>,
     pub(crate) kind: &'static str,
@@ -37,8 +38,9 @@ impl Target {
     }
 }
 
-/// A request whose calls name the position of their target in place of an instance. A later session has
-/// other instances, so they are filled in only when the request is submitted.
+/// A request whose operations hold a position in `Targets` in place of an instance ID.
+///
+/// Instance IDs change with each session, so the real ones are filled in only when the request is submitted.
 #[derive(Clone)]
 pub(super) enum Request {
     Commit(Commit),
@@ -46,19 +48,20 @@ pub(super) enum Request {
     Support(SupportQuery),
 }
 
-/// The handles that a transaction has used.
+/// The handles that a transaction has used so far.
 #[derive(Clone, Default)]
 pub(super) struct Targets(Vec<Target>);
 
 impl Targets {
-    /// Adds a target, and returns what its calls name as their instance. `None` if it belongs to another
-    /// client than the others.
+    /// Adds a target if it is new, and returns its position for use as a placeholder instance ID. Returns
+    /// `None` if the target belongs to a different client than the others.
     pub(super) fn add(&mut self, target: &Target) -> Option<InstanceId> {
         let known = self.0.iter().position(|known| known.instance.is(&target.instance));
         if known.is_none() {
             if let Some(first) = self.0.first() {
                 let sessions = [first, target].map(|target| target.instance.current().session.clone());
-                // A client has one session at a time.
+                // A client has only one open session at a time, so two different open sessions mean two
+                // clients.
                 let are_open = || sessions.iter().all(|session| !session.state().is_final());
                 if !Arc::ptr_eq(&sessions[0], &sessions[1]) && are_open() {
                     return None;
@@ -73,33 +76,34 @@ impl Targets {
         &self.0[call.operation.instance.0 as usize]
     }
 
-    /// Returns the current session. `None` if the transaction has used no handle.
+    /// Returns the current session, or `None` if the transaction hasn't used a handle yet.
     pub(super) fn session(&self) -> Option<Arc<dyn Session>> {
         Some(self.0.first()?.instance.current().session.clone())
     }
 
-    /// Returns what the handles know as their session. If the client recovers, its clock outlasts a session.
+    /// Returns the session to use for timers. For a recovering client, this is the client itself, whose clock
+    /// keeps working across sessions.
     pub(super) fn clock(&self) -> Option<Arc<dyn Session>> {
         Some(self.0.first()?.instance.session().clone())
     }
 
-    /// Returns the client, if all handles go on in its later sessions.
+    /// Returns the recovering client, or `None` if any of the targets doesn't have one.
     pub(super) fn client(&self) -> Option<Arc<RecoveringSession>> {
         self.0.first()?.client.clone().filter(|_| self.0.iter().all(|target| target.client.is_some()))
     }
 
-    /// Returns the path of a resource that the current session could not open.
+    /// Returns the path of a resource that the current session couldn't open, if there is one.
     pub(super) fn absent(&self) -> Option<Arc<str>> {
         let absent = self.0.iter().find(|target| target.instance.current().absence.is_some());
         absent.map(|target| target.path.clone())
     }
 
-    /// Returns why a resource is not open, if its opening was deferred.
+    /// Returns the error of the first target that isn't open because opening it was deferred.
     pub(super) fn deferred_error(&self) -> Option<ResourceError> {
         self.0.iter().find_map(|target| Some(target.instance.current().deferred.as_ref()?.error()))
     }
 
-    /// Submits a request immediately. There must be a target.
+    /// Submits a request immediately. The transaction must have at least one target.
     pub(super) fn submit(&self, request: Request, bytes: usize) -> Completion {
         let client = self.client();
         let completion = match &client {
@@ -113,7 +117,7 @@ impl Targets {
         completion.of(client)
     }
 
-    /// Submits a commit with an idempotency key immediately. There must be a target.
+    /// Immediately submits a commit with an idempotency key. The transaction must have at least one target.
     pub(super) fn submit_keyed(&self, commit: Request, attempt: &Attempt) -> Completion {
         self.submit_now(commit, Some(attempt)).of(self.client())
     }
@@ -139,7 +143,7 @@ impl Targets {
         }
         let session = &instances[0].session;
         if instances.iter().any(|instance| !Arc::ptr_eq(&instance.session, session)) {
-            // A handle belongs to a session that has ended.
+            // The handles are in different sessions, so at least one of those sessions has ended.
             return Completion::ready(Err(SessionError::NotDone(NotDone::SessionEnded)));
         }
         if let Some(refusal) = instances.iter().find_map(|instance| refusal(instance)) {
@@ -160,7 +164,8 @@ impl Targets {
     }
 }
 
-/// A snapshot or a turn that a server keeps for this client. Dropping it ends that.
+/// A snapshot or reservation that a server keeps for this client. Dropping the lease tells the server to
+/// release it.
 pub(super) struct Lease {
     pub(super) id: Id,
     pub(super) session: Arc<dyn Session>,

@@ -1,4 +1,7 @@
-//! Runs on clients: a closure takes a turn after repeated conflicts, and waits for the turns of others (M17).
+//! Reservations for transaction closures, which the code calls *turns* (M17).
+//!
+//! After repeated conflicts, a closure reserves the keys that it reads. Other closures wait for the
+//! reservation to end before they commit a write to those keys.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,22 +14,23 @@ use crate::client::retry::pause_after_conflict;
 use crate::wire::transaction::EncodedOperation;
 use crate::wire::transaction::support::{Answer, MAX_TURN, SupportQuery};
 
-/// A closure makes this many attempts without a turn, as many with one, and so on. So a closure that plain
-/// writes keep disturbing does not hold up the other closures all the time.
+/// A closure alternates between this many attempts without a reservation and this many with one. A closure
+/// that keeps conflicting with plain writes therefore doesn't block other closures the whole time.
 const ATTEMPTS_PER_PHASE: u32 = 3;
 const MIN_TURN: Duration = Duration::from_millis(500);
-/// A turn lasts this many times as long as the last attempt.
+/// A reservation lasts this many times as long as the last attempt took, but at least `MIN_TURN` and at most
+/// `MAX_TURN`.
 const TURN_FACTOR: u32 = 4;
-/// First pause between two questions about a turn.
+/// The upper bound of the first random pause between queries while waiting for another closure's reservation.
 const FIRST_PAUSE: Duration = Duration::from_millis(2);
-/// Maximum number of times that this pause doubles.
+/// The maximum number of times that `FIRST_PAUSE` is doubled.
 const MAX_DOUBLINGS: u32 = 5;
 
-/// The turn of one closure, and what the closure needs it for.
+/// One closure's reservation, and the resources that it should cover.
 #[derive(Default)]
 pub(super) struct Turn {
     held: Option<Lease>,
-    /// The resources that the closure writes, or at which it has had a conflict.
+    /// The paths of the resources that the closure writes to or has had a conflict on.
     paths: BTreeSet<Arc<str>>,
 }
 
@@ -35,7 +39,8 @@ impl Turn {
         self.held = None;
     }
 
-    /// Takes, renews or ends the turn after this many conflicts. Returns whether the next attempt has it.
+    /// Takes, renews or ends the reservation, depending on the number of `conflicts` so far. Returns `true`
+    /// if the next attempt has a reservation.
     pub(super) async fn follow_conflict(
         &mut self,
         draft: &mut Draft,
@@ -62,12 +67,14 @@ impl Turn {
             (Some(Answer::Turn(id)), Some(session)) => self.held = Some(Lease { id, session }),
             _ => self.end(),
         }
-        // Others may have written until now.
+        // Other clients may have written while we waited for the reservation, so the cached replies may be
+        // stale.
         draft.reads.is_old = true;
         self.held.is_some()
     }
 
-    /// Waits until the effects of a draft disturb no closure that has a turn. A holder never waits.
+    /// Waits until the draft's writes no longer overlap another closure's reservation, for at most
+    /// `MAX_TURN`. A closure that has its own reservation never waits.
     pub(super) async fn wait_for_reservations(&self, draft: &mut Draft) {
         let may_disturb = draft.reads.note.is_some_and(|note| note.has_turns) && !draft.effects.is_empty();
         if may_disturb && self.held.is_none() && draft.error.is_none() {
@@ -77,8 +84,10 @@ impl Turn {
     }
 }
 
-/// Repeats a query while the server answers [`Answer::No`], for the time of the longest turn. After an error,
-/// the closure goes on, and its next request shows whether it can.
+/// Repeats `query` while the server responds with [`Answer::No`], for at most `MAX_TURN`.
+///
+/// Returns `None` on a timeout or an error. The closure then continues anyway, and its next request will
+/// report any persistent error.
 async fn ask_until_allowed(draft: &mut Draft, query: SupportQuery) -> Option<Answer> {
     let clock = draft.targets.clock()?;
     let give_up = clock.now() + MAX_TURN;

@@ -1,4 +1,4 @@
-//! The stream of the changes of a view.
+//! The stream of changes to a view.
 
 use std::fmt;
 use std::future::{poll_fn, ready};
@@ -28,14 +28,15 @@ type Change<R> = ViewChange<<R as Content>::Key, <R as Content>::Value>;
 #[must_use = "dropping it ends the stream"]
 pub struct ViewChanges<R: Content> {
     view: View<R>,
-    /// Number of this stream in the view.
+    /// Identifies this stream's feed in the view's copy.
     number: u64,
     batches: EventStream<Batch<R>>,
-    /// The rest of the last batch.
+    /// The changes in the current batch that haven't been returned yet.
     batch: vec::IntoIter<ViewChange<R::Key, R::Value>>,
-    /// Work of the view that no background task does. The mutex is never locked. It makes the stream `Sync`.
+    /// The future that updates the view if there is no background task. The mutex is never locked, and exists
+    /// only to make the stream `Sync`.
     inline_update: Mutex<Option<Task>>,
-    /// Whether the [`Stream`] has returned its last item.
+    /// Whether the [`Stream`] implementation has yielded its last item.
     is_over: bool,
 }
 
@@ -77,7 +78,7 @@ impl<R: Content> ViewChanges<R> {
             if let Some(change) = self.batch.next() {
                 return Poll::Ready(Ok(change));
             }
-            // Frees the last batch, which may be large, before the wait.
+            // Free the finished batch before waiting, because it may be large.
             self.batch = vec::IntoIter::default();
             self.batch = ready!(self.batches.poll_next(cx))?.into_iter();
         }
@@ -97,7 +98,7 @@ impl<R: Content> ViewChanges<R> {
     }
 }
 
-// No change is ever pinned.
+// The changes are never pinned, so the stream can be `Unpin` even if they aren't.
 impl<R: Content> Unpin for ViewChanges<R> {}
 
 impl<R: Content> Stream for ViewChanges<R> {

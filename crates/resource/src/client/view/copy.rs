@@ -1,4 +1,8 @@
-//! The values of a view, and how events and reads change them.
+//! A view's local copy of the values, and the logic that updates it from reads and events.
+//!
+//! To load the copy, the client registers a watch and then reads the contents page by page. Events that
+//! arrive during the read are collected, and applied on top of the pages at the end. From then on, the
+//! watch's events update the copy directly.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -15,57 +19,59 @@ use crate::client::stream::Feed;
 use crate::error::ResourceError;
 use crate::state::resource::Resource;
 
-/// Maximum bytes that the changes of one clearing or one read count for in a stream. So they alone never make it
-/// lag.
+/// The most that one clear or reload counts toward a change stream's size limit. The cap ensures that such a
+/// batch alone never makes the stream lag.
 const BATCH_BYTES: usize = limits::STREAM_BYTES / 4;
 
-/// Changes that happened at once.
+/// Changes that were applied to the copy together.
 pub(super) type Batch<R> = Vec<ViewChange<<R as Content>::Key, <R as Content>::Value>>;
 
-/// What tasks can wait for.
+/// The state of a copy that tasks can wait on.
 #[derive(Debug)]
 pub(super) struct Status {
     pub(super) freshness: Freshness,
-    /// Number of times that the values have changed.
+    /// The number of times that the values have changed.
     pub(super) version: u64,
 }
 
-/// State of a copy.
+/// Whether a copy is in sync with the resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Freshness {
-    /// Changes may be missing.
+    /// The copy is stale: it may be missing changes, and has to be reloaded.
     Old,
-    /// Exact, as far as events have arrived.
+    /// The copy is in sync, up to the last event that arrived.
     Exact,
-    /// No more events come, for this reason.
+    /// The copy is no longer being updated, for this reason.
     Ended(ResourceError),
 }
 
-/// Changes that events have reported since a watch was registered.
+/// The changes that a watch reported while the contents were still being read.
 struct ReportedChanges<R: Content> {
-    /// Index of the last event that removed all values.
+    /// The log index of the last event that removed all values.
     cleared: Option<Index>,
-    /// The latest fact of each key since then, with its index. `None`: the key has no value any more.
+    /// Each key's latest change since `cleared`, with its log index. A value of `None` means that the key was
+    /// removed.
     latest: BTreeMap<R::Key, (Index, Option<R::Value>)>,
 }
 
 pub(super) struct LocalCopy<R: Content> {
     pub(super) values: OrdMap<R::Key, R::Value>,
-    /// Number of the watch whose events change the values. 0: none, because the copy is old.
+    /// The number of the watch whose events update `values`, or 0 if the copy isn't in sync.
     current: u64,
-    /// Changes since the start of each call that reads the content, by the number of its watch. Several calls
-    /// can read at the same time, and the first that has everything completes the copy. So a future that is
-    /// not polled delays no other.
+    /// The changes collected for each read in progress, by watch number.
+    ///
+    /// Several reads can run concurrently, and the first one to finish updates the copy. A read whose future
+    /// is no longer being polled therefore doesn't delay the others.
     reading: BTreeMap<u64, ReportedChanges<R>>,
-    /// Number of the last watch or stream.
+    /// The number most recently assigned to a watch or a stream.
     last: u64,
     status: watch::Sender<Status>,
-    /// The streams of changes, by their numbers.
+    /// The sending halves of the change streams, by stream number.
     feeds: BTreeMap<u64, Feed<Batch<R>>>,
 }
 
 impl<R: Content> LocalCopy<R> {
-    /// Creates an empty copy, which is old.
+    /// Creates an empty copy that is marked as stale.
     pub(super) fn new() -> (Self, watch::Receiver<Status>) {
         let (status, receiver) = watch::channel(Status { freshness: Freshness::Old, version: 0 });
         let copy = LocalCopy {
@@ -79,7 +85,7 @@ impl<R: Content> LocalCopy<R> {
         (copy, receiver)
     }
 
-    /// Adds a stream, and returns its number.
+    /// Adds a change stream and returns its number. If the view has ended, the stream ends immediately.
     pub(super) fn add_feed(&mut self, feed: Feed<Batch<R>>) -> u64 {
         self.last += 1;
         if !matches!(self.status.borrow().freshness, Freshness::Ended(_)) {
@@ -92,14 +98,15 @@ impl<R: Content> LocalCopy<R> {
         self.feeds.remove(&number);
     }
 
-    /// Begins to collect the events of a new watch, and returns its number.
+    /// Starts collecting events for a new watch, and returns the watch's number.
     pub(super) fn begin_read(&mut self) -> u64 {
         self.last += 1;
         self.reading.insert(self.last, ReportedChanges { cleared: None, latest: BTreeMap::new() });
         self.last
     }
 
-    /// Drops the events up to the registration of a watch. They were meant for other watches of the instance.
+    /// Discards the events that a watch collected up to its registration at index `at`. They were meant for
+    /// other watches on the same instance.
     pub(super) fn registered(&mut self, number: u64, at: Index) {
         if let Some(reported) = self.reading.get_mut(&number) {
             reported.latest.retain(|_, (index, _)| *index > at);
@@ -107,14 +114,18 @@ impl<R: Content> LocalCopy<R> {
         }
     }
 
-    /// Takes the values that were read, with the changes that events have reported since. Returns whether the
-    /// copy is now exact by this watch. It is not if events were missing, or another read was faster.
+    /// Replaces the copy with the `values` that were read, plus the changes that the watch reported in the
+    /// meantime.
+    ///
+    /// Returns `false` without changing the values if the watch lost events, another read finished first, or
+    /// the view has ended.
     pub(super) fn finish_read(&mut self, number: u64, values: OrdMap<R::Key, R::Value>) -> bool {
         let Some(reported) = self.reading.remove(&number) else { return false };
         if self.status.borrow().freshness != Freshness::Old {
             return false;
         }
-        // Events have reported everything that was written after the last clearing.
+        // If the resource was cleared during the read, discard the pages. The events contain everything that
+        // was written after that.
         let mut values = if reported.cleared.is_some() { OrdMap::new() } else { values };
         for (key, (_, value)) in reported.latest {
             match value {
@@ -141,7 +152,8 @@ impl<R: Content> LocalCopy<R> {
         }
     }
 
-    /// Lets a view retry whose client was denied. It may have the right again in a later session.
+    /// Restarts a view that ended because access was denied, since the client may have permission again in a
+    /// new session.
     pub(super) fn forget_denial(&mut self) {
         if matches!(&self.status.borrow().freshness, Freshness::Ended(reason) if reason.is_denied()) {
             self.set_freshness(Freshness::Old);
@@ -152,7 +164,7 @@ impl<R: Content> LocalCopy<R> {
         self.status.send_modify(|status| status.freshness = freshness);
     }
 
-    /// Handles an event of the watch with this number.
+    /// Handles an event from the watch with this number.
     fn event(&mut self, number: u64, (index, event, bytes): Received<R>) {
         match event.map(R::told) {
             Ok(Fact::Is(key, value)) => match self.reading.get_mut(&number) {
@@ -176,7 +188,7 @@ impl<R: Content> LocalCopy<R> {
         }
     }
 
-    /// Handles a gap in the events of this watch.
+    /// Handles a watch that lost events or was dropped. If it was the current watch, the copy becomes stale.
     fn lose(&mut self, number: u64) {
         self.reading.remove(&number);
         if number == self.current {
@@ -197,7 +209,7 @@ impl<R: Content> LocalCopy<R> {
         }
     }
 
-    /// Replaces all values. Streams get the removals first.
+    /// Replaces all values, and reports the differences to the change streams, starting with the removals.
     fn replace(&mut self, values: OrdMap<R::Key, R::Value>) {
         let before = std::mem::replace(&mut self.values, values);
         if before == self.values {
@@ -217,7 +229,7 @@ impl<R: Content> LocalCopy<R> {
         self.report(&changes, bytes.min(BATCH_BYTES));
     }
 
-    /// Tells the streams and the waiting tasks that the values have changed.
+    /// Sends `changes` to the change streams, and wakes the tasks that are waiting for a new version.
     fn report(&mut self, changes: &[ViewChange<R::Key, R::Value>], bytes: usize) {
         self.feeds.retain(|_, feed| {
             feed.push_sized(changes.to_vec(), bytes);
@@ -231,22 +243,24 @@ fn bytes_of<R: Content>(change: &ViewChange<R::Key, R::Value>) -> usize {
     change.before.iter().chain(&change.now).map(|value| R::bytes(&change.key, value)).sum()
 }
 
-/// An event with its index and its length.
+/// An event with its log index and its encoded size in bytes.
 type Received<R> = (Index, Result<<R as Resource>::Event, ResourceError>, usize);
 
-/// Receives the events of one watch. It is dropped when its session has ended.
+/// Receives the events of one watch. The sink is dropped when its session ends, which makes the copy stale if
+/// this was the current watch.
 pub(super) struct Sink<R: Content> {
     copy: Arc<Mutex<LocalCopy<R>>>,
     number: u64,
-    /// The events of a log entry that has several, until the last one has arrived.
+    /// Buffers the events of a log entry that has several, until the last one arrives.
     entry: Mutex<Option<Vec<Received<R>>>>,
 }
 
 impl<R: Content> Sink<R> {
-    /// Passes the events of a handle to the watch with this number.
+    /// Forwards the events of `handle` to `copy`, on behalf of the watch with this number.
     pub(super) fn subscribe(handle: &Handle<R>, copy: Arc<Mutex<LocalCopy<R>>>, number: u64) -> Subscription {
         let sink = Arc::new(Sink { copy, number, entry: Mutex::default() });
-        // Only the events keep the sink, so it goes if their decoding panics.
+        // Only the event callback owns the sink. If decoding an event panics, dropping that callback
+        // therefore drops the sink too.
         let of_marks = Arc::downgrade(&sink);
         let receive_mark = move |_: Index, mark: &Bytes| {
             if let Some(sink) = of_marks.upgrade() {
@@ -266,7 +280,9 @@ impl<R: Content> Sink<R> {
         }
     }
 
-    /// Applies the events of an entry under one lock, so that no reader sees a part of a transaction (M7).
+    /// Handles the mark that precedes or follows the events of one log entry.
+    ///
+    /// The events are applied under a single lock, so that no reader sees only part of a transaction (M7).
     fn receive_mark(&self, mark: &Bytes) {
         let mut entry = self.entry.lock().unwrap_or_else(PoisonError::into_inner);
         if mark == marks::BEGIN {
@@ -275,7 +291,7 @@ impl<R: Content> Sink<R> {
         }
         let mut events = entry.take().unwrap_or_default();
         if events.iter().any(|(_, event, _)| event.is_err()) {
-            // The entry is incomplete.
+            // Some of the entry's events are missing, so apply only the errors and none of the changes.
             events.retain(|(_, event, _)| event.is_err());
         }
         let mut copy = locked(&self.copy);
@@ -291,9 +307,11 @@ impl<R: Content> Drop for Sink<R> {
     }
 }
 
-/// Locks a copy. The session may wait for this lock while it holds its own. So never use the session while
-/// holding this lock.
+/// Locks a copy.
+///
+/// Never call into the session while holding this lock. The session may be waiting for it while holding its
+/// own lock, which would deadlock.
 pub(super) fn locked<R: Content>(copy: &Mutex<LocalCopy<R>>) -> MutexGuard<'_, LocalCopy<R>> {
-    // A stream that is dropped meanwhile leaves nothing half changed.
+    // Poisoning is ignored. Dropping a stream while the lock is held doesn't leave the copy partly updated.
     copy.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,4 +1,4 @@
-//! A local copy of a resource's content, which events keep up to date (L13).
+//! Views, which are local copies of a resource's contents that events keep up to date (L13).
 
 mod changes;
 mod copy;
@@ -97,9 +97,9 @@ pub struct ViewChange<K, V> {
 #[must_use = "dropping it ends the view"]
 pub struct View<R: Content> {
     updater: Arc<Updater<R>>,
-    /// The background task, which stops with the last clone.
+    /// The background task, which is canceled when the last clone is dropped.
     task: Arc<Subscription>,
-    /// Version of the copy that this clone has seen.
+    /// The latest version of the copy that this clone has seen.
     seen: AtomicU64,
 }
 
@@ -164,7 +164,7 @@ impl<R: Content> View<R> {
         let attempt = |present: Handle<R>| async move {
             loop {
                 updater.read(&present).await?;
-                // The answer arrives after all events that precede it.
+                // The response to this query arrives only after the events of all earlier changes.
                 present.synchronize().await?;
                 if updater.freshness() == Freshness::Exact {
                     return Ok(());

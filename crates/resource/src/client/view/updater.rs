@@ -1,4 +1,4 @@
-//! Reads the content of a view, and reads it again whenever the copy is old.
+//! Loads a view's contents, and reloads them whenever the local copy becomes stale.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -19,24 +19,24 @@ use crate::client::stream::StreamEnd;
 use crate::client::value_watch::Watch;
 use crate::error::ResourceError;
 
-/// The end of a view whose client opens no later session.
+/// The error that ends a view when its session is over and the client won't open another one.
 const CLIENT_ENDED: ResourceError = ResourceError::NotDone(NotDone::SessionEnded);
 
-/// What the clones of a view share.
+/// The state that all clones of a view share.
 pub(super) struct Updater<R: Content> {
     pub(super) handle: Handle<R>,
     copy: Arc<Mutex<LocalCopy<R>>>,
-    /// The watch that keeps the copy exact.
+    /// The watch whose events keep the copy in sync.
     watch: Mutex<Option<Watch>>,
     status: watch::Receiver<Status>,
-    /// Alive while the background task exists.
+    /// Has a strong count of zero if the background task isn't running.
     task: Weak<()>,
-    /// Keeps the background task and a renewal from reading the same content twice.
+    /// Prevents the background task and session recovery from both loading the contents at the same time.
     read_lock: tokio::sync::Mutex<()>,
 }
 
 impl<R: Content> Updater<R> {
-    /// Reads the content, and starts the background task.
+    /// Loads the contents and starts the background task.
     pub(super) async fn start(handle: Handle<R>) -> Result<(Arc<Self>, Subscription), ResourceError> {
         let (copy, status) = LocalCopy::new();
         let alive = Arc::new(());
@@ -60,10 +60,10 @@ impl<R: Content> Updater<R> {
         Ok((updater, task))
     }
 
-    /// The background task. While the copy is exact, it keeps neither the view nor the client alive.
+    /// The background task, which reloads the copy whenever it becomes stale. While the copy is in sync, the
+    /// task keeps neither the view nor the client alive.
     async fn run(updater: Weak<Self>, mut status: watch::Receiver<Status>, _alive: Arc<()>) {
-        // If the client's runtime drops this task, a waiter on another thread must learn that the view has
-        // ended.
+        // End the view if the client's runtime drops this task, so that waiters on other threads don't hang.
         let last = updater.clone();
         let _end = Subscription::new(move || {
             if let Some(updater) = last.upgrade() {
@@ -76,8 +76,8 @@ impl<R: Content> Updater<R> {
         }
     }
 
-    /// Does the work of the background task if there is none, because the session has no runtime. Resolves
-    /// when there is nothing more to do.
+    /// Does the background task's work in the caller's task, for sessions that have no runtime. Returns once
+    /// the view has ended, or immediately if there is a background task.
     pub(super) async fn inline_update(self: Arc<Self>) {
         let mut status = self.status.clone();
         while self.has_no_task()
@@ -86,7 +86,8 @@ impl<R: Content> Updater<R> {
                 .await
                 .is_ok_and(|status| status.freshness == Freshness::Old)
         {
-            // The program may stop polling this future, so it must not hold up a renewal.
+            // Don't take `read_lock`. The application may stop polling this future, which would then block
+            // session recovery.
             self.catch_up(false).await;
         }
     }
@@ -95,7 +96,7 @@ impl<R: Content> Updater<R> {
         self.task.strong_count() == 0
     }
 
-    /// Tries to read until the copy is exact or has ended.
+    /// Retries loading the contents until the copy is in sync or the view has ended.
     async fn catch_up(&self, takes_lock: bool) {
         let mut backoff = Backoff::default();
         while self.handle.recovered().await {
@@ -109,20 +110,22 @@ impl<R: Content> Updater<R> {
         self.copy().end(CLIENT_ENDED);
     }
 
-    /// Reads the content. Returns whether the copy is exact or has ended.
+    /// Tries once to load the contents. Returns `true` if the copy is in sync or the view has ended.
     async fn attempt(&self) -> bool {
         self.read(&self.handle.present()).await.is_ok() || self.freshness() != Freshness::Old
     }
 
-    /// Reads the content in the session of `present`, unless the copy is exact. Dropping the future leaves
-    /// the copy as it was.
+    /// Loads the contents in the session of `present`, unless the copy is already in sync. Dropping the
+    /// future leaves the copy unchanged.
     pub(super) async fn read(&self, present: &Handle<R>) -> Result<(), ResourceError> {
         loop {
             match self.freshness() {
                 Freshness::Exact => return Ok(()),
                 Freshness::Ended(reason) => return Err(reason),
                 Freshness::Old => self.read_once(present).await.inspect_err(|error| {
-                    // A view outlasts more than transient errors, because a stopped resource may resume.
+                    // End the view only if the resource was deleted or access is permanently denied. Keep
+                    // retrying after other errors, even ones that aren't transient, because a stopped
+                    // resource may be resumed.
                     if *error == ResourceError::Deleted || (error.is_denied() && !error.is_transient()) {
                         self.copy().end(error.clone());
                     }
@@ -131,7 +134,8 @@ impl<R: Content> Updater<R> {
         }
     }
 
-    /// Reads the content. The copy is exact afterwards, unless events were missing meanwhile.
+    /// Registers a new watch and reads all pages of the contents. The copy is in sync afterward, unless
+    /// events were lost in the meantime.
     async fn read_once(&self, handle: &Handle<R>) -> Result<(), ResourceError> {
         let number = self.copy().begin_read();
         let events = Sink::subscribe(handle, self.copy.clone(), number);
@@ -148,7 +152,7 @@ impl<R: Content> Updater<R> {
             let Some((last, _)) = page.last() else { break };
             after = Some(last.clone());
             values.extend(page);
-            // Events bring the keys that were added since.
+            // Any keys that are added after the last page was read arrive as events.
             if is_last {
                 break;
             }
@@ -156,7 +160,8 @@ impl<R: Content> Updater<R> {
         let mut copy = self.copy();
         if copy.finish_read(number, values) {
             let last = self.watch.lock().unwrap_or_else(PoisonError::into_inner).replace(registered);
-            // Dropping a watch uses the session, which may wait for the copy.
+            // Unlock the copy first. Dropping a watch calls into the session, which may be waiting for that
+            // lock.
             drop(copy);
             drop(last);
             return Ok(());
@@ -166,7 +171,7 @@ impl<R: Content> Updater<R> {
         if has_ended { Err(handle.session_ended()) } else { Ok(()) }
     }
 
-    /// Waits for a version after `seen`, and returns it.
+    /// Waits until the copy's version is greater than `seen`, and returns the new version.
     pub(super) async fn version_after(self: &Arc<Self>, seen: u64) -> Result<u64, StreamEnd> {
         let mut status = self.status.clone();
         let mut version = pin!(async {
@@ -185,8 +190,10 @@ impl<R: Content> Updater<R> {
         .await
     }
 
-    /// Returns why the copy can't catch up any more. It does not wait for the background task to notice the
-    /// end of the client.
+    /// Returns the reason why the copy can no longer catch up, if any.
+    ///
+    /// This method checks the session itself, because the background task may not have noticed yet that the
+    /// client has ended.
     pub(super) fn end(&self) -> Option<ResourceError> {
         match self.freshness() {
             Freshness::Exact => None,
@@ -212,7 +219,8 @@ impl<R: Content> Updater<R> {
     }
 }
 
-/// The copy is exact again before the client reports that it has recovered.
+/// Reloads the copy during session recovery, so that it is in sync before the client reports that it has
+/// recovered.
 impl<R: Content> Renewal for Updater<R> {
     fn renew(self: Arc<Self>, session: Arc<dyn Session>) -> Renewing {
         keep_trying(&self, session, |updater| async move {
