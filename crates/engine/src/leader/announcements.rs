@@ -1,4 +1,4 @@
-//! A new leader announces itself on the spare connections of clients (S18).
+//! Tells clients that this server won the election, using their spare connections (S18).
 
 use core::time::Duration;
 use std::collections::BTreeSet;
@@ -11,14 +11,15 @@ use crate::connections::spares;
 use crate::node::Node;
 use crate::output::Output;
 
-/// Maximum number of announcements in one turn. Each costs a system call, and heartbeats must not wait for thousands.
+/// The maximum number of announcements in one batch. Each costs a system call, and sending thousands at once
+/// would delay heartbeats.
 const PER_TURN: usize = 256;
-/// Minimum time between two such turns.
+/// The minimum time between two batches of announcements.
 const PAUSE: Duration = Duration::from_millis(1);
 
 #[derive(Debug)]
 pub(super) struct Announcements {
-    /// Spares that have had no announcement in this term.
+    /// The spare connections that haven't been sent an announcement in this term.
     links: BTreeSet<LinkId>,
     next_at: LocalTime,
 }
@@ -34,12 +35,12 @@ impl Announcements {
 }
 
 impl Leader {
-    /// Notes a link that has become a spare since the election.
+    /// Schedules an announcement for a connection that became a spare after the election.
     pub(crate) fn on_spare(&mut self, id: LinkId) {
         self.announcements.links.insert(id);
     }
 
-    /// Sends the announcements that are due.
+    /// Sends the next batch of announcements, if one is due.
     pub(super) fn announce(&mut self, node: &mut Node) {
         if self.announcements.next_deadline(node).is_none_or(|at| node.now < at) {
             return;

@@ -1,4 +1,4 @@
-//! Opening a session, attaching a link to it, and closing it (S1).
+//! Handles clients' requests to open a session (S1), attach a connection to it, or close it.
 
 use atomix_protocol::access::Denial;
 use atomix_protocol::client::{Attach, ClientRequest, ClientResponse, EndReason, OpenSession, Opened};
@@ -15,7 +15,8 @@ use crate::node::Node;
 use crate::node::accounts::Amounts;
 
 impl Leader {
-    /// Logs the opening of a session, unless this attempt of the client is logged or applied already.
+    /// Proposes an entry that opens a session. If the request repeats an attempt that is already in the log,
+    /// the client gets the result of that attempt instead.
     pub(crate) fn open(&mut self, node: &mut Node, id: LinkId, open: OpenSession) {
         let client = open.client;
         let attempt = open.attempt;
@@ -26,12 +27,13 @@ impl Leader {
         if let Some(session) = node.table.opened_by(client, attempt) {
             return self.finish_opening(node, id, attempt, session, key);
         }
-        // The entry is in the log already. Its answer goes to the client's latest link.
+        // This attempt is logged but not applied yet. Send its response to the client's newest connection.
         if let Some(waiting) = self.opening.get_mut(&(client, attempt)) {
             *waiting = (id, key);
             return;
         }
-        // The owner of the client id is not known while another opening with it is in the log.
+        // The ACL check needs to know who owns the client ID, which is undecided while another unapplied
+        // entry opens a session with that ID.
         let is_opening = self.opening.range((client, 0)..=(client, u64::MAX)).next().is_some();
         if is_opening && node.rules().is_some() {
             return node.park(id, ClientRequest::Open(open));
@@ -55,14 +57,14 @@ impl Leader {
                 self.describe_opening(node, id, index);
             }
             Err(Refused::NotLeader { .. }) => node.respond(id, node.not_leader()),
-            // The request is handled again as soon as the transfer of leadership has ended.
+            // Retry the request when the leadership transfer is over.
             Err(Refused::HandingOver) => node.park(id, ClientRequest::Open(open)),
             Err(_) => node.refuse_and_close(id, "busy"),
         }
     }
 
-    /// Answers the client that waits for an opening, whose entry is applied. `session` is `None` if the table
-    /// refused it.
+    /// Responds to the waiting client after its `Open` entry was applied. `session` is `None` if the session
+    /// table rejected the entry.
     pub(super) fn on_opened(
         &mut self,
         node: &mut Node,
@@ -86,7 +88,7 @@ impl Leader {
         session: SessionId,
         key: SessionKey,
     ) {
-        // If the client has disconnected, it repeats its request, or the session expires.
+        // If the client disconnected, it will either repeat its request or let the session expire.
         if node.links.client(id).is_none() {
             return;
         }
@@ -103,14 +105,14 @@ impl Leader {
         self.resume_events(node, session, Index::ZERO);
     }
 
-    /// Attaches a link to the session that its client has opened before.
+    /// Attaches a connection to an existing session, and resumes the delivery of the session's events.
     pub(crate) fn attach(&mut self, node: &mut Node, id: LinkId, attach: &Attach) {
         let session = attach.session;
-        // A session's id is the index of the entry that opened it.
+        // A session's ID is the index of the entry that opened it.
         let (applied, _) = node.table.applied();
         if applied < Index(session.0) {
-            // A later leader opened the session, and this one does not know of that leader yet. An unknown
-            // session has not ended.
+            // A newer leader, which this server hasn't heard of yet, opened the session. Redirect the client
+            // rather than wrongly report that its session ended.
             return node.respond(id, ClientResponse::NotLeader { leader: None, term: self.term });
         }
         if expulsions::tell_late(node, id, attach) {
@@ -127,8 +129,8 @@ impl Leader {
         self.resume_events(node, session, attach.last_event);
     }
 
-    /// Makes a link the one of a session. An earlier link of the session is closed, since its client has left
-    /// it.
+    /// Makes `id` the session's connection. Closes the session's previous connection, which the client no
+    /// longer uses.
     fn bind(&mut self, node: &mut Node, id: LinkId, session: SessionId, info: &SessionInfo) {
         if let Some(client) = node.links.client_mut(id) {
             client.detached = false;
@@ -152,10 +154,10 @@ impl Leader {
         }
     }
 
-    /// Notes that a link no longer carries a session.
+    /// Records that connection `id` no longer serves the session.
     pub(crate) fn detach(&mut self, id: LinkId, session: SessionId) {
         let Some(attachment) = self.attachments.get_mut(&session) else { return };
-        // A later link may carry the session by now.
+        // The session may already have moved to a newer connection.
         if attachment.link == Some(id) {
             attachment.link = None;
             self.deliveries.detached(session);
@@ -163,9 +165,10 @@ impl Leader {
         }
     }
 
-    /// Logs the end of a session, as its client requests.
+    /// Proposes an entry that closes the session, at its client's request.
     pub(crate) fn close_session(&mut self, node: &mut Node, id: LinkId, session: SessionId) {
-        // A command takes effect even if its caller does not wait for it.
+        // Log the session's queued commands first. They must take effect even if the application didn't wait
+        // for their results.
         self.log_queue(node, session, true);
         let Some(attachment) = self.attachments.get_mut(&session) else { return };
         if attachment.closing {
@@ -174,12 +177,12 @@ impl Leader {
         match node.propose(SessionEntry::Close(Close { session }).encode(), None) {
             Ok(_) => attachment.closing = true,
             Err(Refused::NotLeader { .. }) => node.respond(id, node.not_leader()),
-            // The client repeats the request.
+            // The client will repeat the request.
             Err(_) => {}
         }
     }
 
-    /// Reports the end of a session to its client.
+    /// Detaches a session that ended, and tells its client why.
     pub(super) fn on_ended(&mut self, node: &mut Node, session: SessionId, reason: EndReason) {
         self.housekeeping.undescribed.remove(&session);
         self.drop_queue(session);

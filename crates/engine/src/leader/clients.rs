@@ -1,4 +1,8 @@
-//! What a leader learns of the clients of its sessions: descriptions, which it logs, and their traffic.
+//! Tracks who each session's client is and how many requests it sends, so that operators can inspect
+//! sessions.
+//!
+//! A client's *description* consists of its address and what it reports about itself. The leader logs
+//! descriptions, but keeps request rates only in memory (S16).
 
 use std::collections::BTreeMap;
 
@@ -13,25 +17,27 @@ use crate::disk;
 use crate::node::Node;
 use crate::node::traffic::Traffic;
 
-/// Sessions whose clients may lack a description. Each is looked at once the entry at its index is applied.
+/// Sessions that may not have a description in the log yet. The leader checks each session once it has
+/// applied the associated index.
 pub(super) type Undescribed = BTreeMap<SessionId, Index>;
 
-/// Returns what this server knows of the client at a link.
+/// Builds a description of the client on connection `id`.
 fn description(node: &Node, id: LinkId, session: SessionId) -> Option<Description> {
     let address = node.links.link(id)?.origin.host.trim_start_matches('@');
     Some(Description::new(session, address, node.links.client(id)?.introduction.as_deref()))
 }
 
-/// Returns whether entries that serve only operators may be logged. They must not use up a disk's reserve.
+/// Returns whether the leader may log entries that only provide information for operators. These need the
+/// `(clients)` feature, and must not use the reserved space of a full disk.
 fn may_log(node: &Node) -> bool {
     node.table.keeps_clients() && !disk::refuses_for_full_disk(node)
 }
 
 impl Leader {
-    /// Logs a description right behind the entry that opens a session, so that both need one write.
+    /// Proposes a session's description right after its `Open` entry, so that the two share one disk write.
     pub(super) fn describe_opening(&mut self, node: &mut Node, id: LinkId, opening: Index) {
         let session = SessionId(opening.0);
-        // After a refusal, `describe_clients` retries.
+        // If the proposal fails, `describe_clients` tries again later.
         if may_log(node)
             && let Some(description) = description(node, id, session)
             && let Ok(index) = node.propose(description.encode(), None)
@@ -40,8 +46,8 @@ impl Leader {
         }
     }
 
-    /// Logs the descriptions that attached sessions lack. They were opened before an upgrade, or a change of
-    /// the leader has lost the entry (S16).
+    /// Proposes descriptions for attached sessions that have none. This happens if a session was opened
+    /// before an upgrade, or if its description was lost in a leader change (S16).
     pub(super) fn describe_clients(&mut self, node: &mut Node) -> Result<(), Refused> {
         if self.housekeeping.undescribed.is_empty() || !may_log(node) {
             return Ok(());
@@ -64,13 +70,16 @@ impl Leader {
         description(node, id, session)
     }
 
-    /// Returns when an idle cluster with sessions logs its time. After all servers have restarted, cluster
-    /// time continues from the last entry. Without such entries, durations would lose the whole idle time.
+    /// Returns when an idle cluster with open sessions should next log a time entry.
+    ///
+    /// After all servers restart, cluster time continues from the last entry. Without these entries, the ages
+    /// that operators see would omit the whole idle period.
     pub(super) fn next_idle_entry(&self, node: &Node) -> Option<LocalTime> {
         (!node.table.is_empty() && may_log(node)).then(|| self.housekeeping.last_entry + TIME_ENTRY_EVERY)
     }
 
-    /// Returns the client of an open session. Until its description is in the log, its link gives one.
+    /// Returns information about an open session's client. If no description has been applied yet, the
+    /// details come from the client's connection.
     pub(crate) fn client(&self, node: &Node, session: SessionId) -> Option<ClientInfo> {
         node.table.session(session)?;
         let mut client = node.table.client(session)?;
@@ -81,17 +90,17 @@ impl Leader {
         Some(client)
     }
 
-    /// Returns the traffic of a session, if its client is connected.
+    /// Returns a session's request counts, or `None` if its client isn't connected.
     pub(crate) fn traffic(&self, node: &Node, session: SessionId) -> Option<Traffic> {
         Some(node.links.client(self.link_of(session)?)?.traffic)
     }
 
-    /// Returns the first event whose writer waits for the acknowledgement of a session.
+    /// Returns the index of the oldest confirmed event (E6) that the session hasn't acknowledged.
     pub(crate) fn owed_event(&self, node: &Node, session: SessionId) -> Option<Index> {
         self.deliveries.first_atomic(&node.table, session)
     }
 
-    /// Adds the queries of a link that only reads to the traffic of their session.
+    /// Adds the queries that were counted on a read-only connection to the session's request rate.
     pub(crate) fn on_query_count(&mut self, node: &mut Node, count: QueryCount) {
         self.expect_readers(node.now);
         if let Some(client) = self.link_of(count.session).and_then(|id| node.links.client_mut(id)) {

@@ -1,4 +1,4 @@
-//! Commands of sessions: which ones enter the log, and what clients learn when entries are applied.
+//! Decides which client commands enter the log, and tells clients the results once entries are applied.
 
 use atomix_protocol::client::{ClientResponse, NotLogged};
 use atomix_protocol::envelope::Envelope;
@@ -20,7 +20,7 @@ use crate::node::accounts::Amounts;
 use crate::{disk, legacy};
 
 impl Leader {
-    /// Takes a command of a client.
+    /// Handles a command or skip from a client, along with the acknowledgments in its header.
     pub(crate) fn command(
         &mut self,
         node: &mut Node,
@@ -42,11 +42,12 @@ impl Leader {
         self.log_or_queue(node, conditions, Command { header, body, payload });
     }
 
-    /// Logs a command, or answers a retry with the kept reply.
+    /// Proposes a new command, or responds to a retry of an applied command with the stored response.
     pub(super) fn log_or_answer(&mut self, node: &mut Node, conditions: &Conditions, command: Command) {
         let Command { header, body, payload } = command;
         let session = header.session;
-        // An earlier leader may have confined the command that the client repeats.
+        // This is a retry, and a previous leader may have logged the original in restricted form (see
+        // `confined`).
         if conditions.has_rules
             && let Some(attachment) = self.attachments.get_mut(&session)
             && header.sequence <= attachment.logged
@@ -79,19 +80,20 @@ impl Leader {
         if let Some(body) = body_to_authorize
             && self.lower_timeout_for(node, id, header.session, body)
         {
-            // The link is closed, and the client sends the command again on the next one.
+            // The connection was closed. The client will resend the command after it reconnects.
             return;
         }
         let Some(attachment) = self.attachments.get_mut(&header.session) else { return };
         let sequence = header.sequence;
         let expected = attachment.logged.next();
-        // An earlier sequence is in this leader's log. Its reply leaves when it is applied.
+        // Ignore a command that is already in the log, because its response is sent when it is applied. Also
+        // ignore all commands after one that was dropped during a leadership transfer.
         if sequence < expected || attachment.dropped {
             return;
         }
         if sequence > expected {
-            // One answer for each attempt of the client. The commands that follow the gap would only repeat
-            // it.
+            // An earlier command is missing. Report the gap only once each time the client resends its
+            // commands, rather than for every command after the gap.
             let newest = attachment.since_gap.replace(sequence);
             let begins_attempt = newest.is_none_or(|newest| sequence <= newest);
             if begins_attempt {
@@ -120,10 +122,11 @@ impl Leader {
                     }
                     return;
                 }
-                // All links are about to learn of the new role.
+                // This server lost its leadership, and is about to redirect all of its clients.
                 Err(Refused::NotLeader { .. } | Refused::StaleTerm) => return,
                 Err(Refused::HandingOver) => {
-                    // The client sends the command to the next leader, or again after `resume_commands`.
+                    // The client will resend the command to the next leader. If the transfer fails,
+                    // `resume_commands` asks the client to resend it here.
                     self.dropped = true;
                     attachment.dropped = true;
                     return;
@@ -135,7 +138,8 @@ impl Leader {
         node.respond(id, ClientResponse::NotLogged { sequence, reason });
     }
 
-    /// Tells clients what an applied entry means for them.
+    /// Handles one effect of an applied entry, by updating the leader's records and notifying the affected
+    /// client.
     pub(crate) fn on_effect(&mut self, node: &mut Node, effect: Effect) {
         match effect {
             Effect::Opened { session, client, attempt, timeout, new } => {
@@ -164,7 +168,7 @@ impl Leader {
         }
     }
 
-    /// Counts a retry that is answered with the reply of the entry at `index`.
+    /// Updates the statistics for a retry that gets the stored response of the entry at `index`.
     fn count_retry(&self, node: &mut Node, index: Index) {
         let stats = &mut node.stats;
         stats.answered_from_table += 1;
@@ -173,11 +177,12 @@ impl Leader {
         stats.retries_after_snapshot += u64::from(index <= stats.restored_index);
     }
 
-    /// An applied command did not continue its session's sequence. The client sends the commands from
-    /// `expected` on again.
+    /// Asks a client to resend its commands starting at `expected`, because one of them was out of sequence
+    /// when it was applied.
     fn on_gap(&mut self, node: &mut Node, session: SessionId, expected: Sequence) {
         let Some(attachment) = self.attachments.get_mut(&session) else { return };
-        // The later commands in the log will not be applied either, so their repetitions must be logged.
+        // The session's later commands in the log won't take effect either, so they must be logged again when
+        // the client resends them.
         attachment.logged = expected.previous();
         attachment.since_gap = None;
         if let Some(id) = attachment.link {
@@ -186,8 +191,8 @@ impl Leader {
         }
     }
 
-    /// Makes clients repeat the commands that were dropped during a leadership transfer, once that transfer
-    /// has failed.
+    /// After a leadership transfer fails, asks clients to resend the commands that were dropped during the
+    /// transfer.
     pub(crate) fn resume_commands(&mut self, node: &mut Node) {
         let has_failed =
             node.raft.as_ref().is_some_and(|raft| raft.role() == Role::Leader && !raft.is_handing_over());
@@ -206,15 +211,18 @@ impl Leader {
     }
 }
 
-/// Returns what to log in place of a command that is allowed now, but could exceed the rights of its client
-/// when it is applied.
+/// Returns a restricted replacement for a command that is allowed now, but could exceed the client's
+/// permissions by the time it is applied (A1).
+///
+/// For example, a request to open a resource would create that resource if it were deleted in the meantime.
 fn confined(node: &Node, id: LinkId, command: &Bytes) -> Option<Bytes> {
     let client = access::name_at(node, id);
     access::rules_for(node, client)?.confine(client, command)
 }
 
-/// Decides whether a command may enter the log, or a skip if there is no body. Returns what it uses of its
-/// client's limits.
+/// Decides whether a command may enter the log. `body` is `None` for a skip.
+///
+/// On success, returns the amounts to charge against the client's limits, if any.
 fn admit_command(
     node: &mut Node,
     conditions: &Conditions,
@@ -238,7 +246,8 @@ fn admit_command(
         }
         check_space(node, conditions, header.session, body)?;
     }
-    // The table keeps one window of replies, and would not apply a command beyond it.
+    // The session table stores at most `window` responses per session, and wouldn't apply a command that
+    // needs more.
     if header.sequence.since(header.lowest_unanswered) >= node.options.window {
         return Err(NotLogged::Busy);
     }
@@ -251,7 +260,7 @@ fn admit_command(
     }
 }
 
-/// Charges what passes on a full disk to its reserve.
+/// Charges a command or skip to the reserved space of a full disk, or rejects it if the budget is used up.
 fn check_reserve(node: &mut Node, header: CommandHeader, body: Option<&Bytes>) -> Result<(), NotLogged> {
     if !disk::has_space_for_command(node, header, body.map_or(0, Bytes::len)) {
         node.stats.full_refused += 1;
@@ -260,7 +269,8 @@ fn check_reserve(node: &mut Node, header: CommandHeader, body: Option<&Bytes>) -
     Ok(())
 }
 
-/// Refuses a command for which the disk or the quota has no space. One that frees something passes (D9).
+/// Rejects a command if the disk or the quota has no space for it. Commands that only free space or read are
+/// allowed even then (D9).
 fn check_space(
     node: &mut Node,
     conditions: &Conditions,
@@ -283,8 +293,8 @@ fn check_space(
     if is_backlogged && has_data { Err(NotLogged::Busy) } else { Ok(()) }
 }
 
-/// Returns why a command must not be logged, if it creates a resource of a kind without a level, or if the
-/// cluster would lose its majority by it.
+/// Rejects a command that opens a resource whose type isn't enabled, or that uses an operation that would
+/// stop too many servers (see `stops_majority`).
 fn check_kind_levels(node: &Node, session: SessionId, command: &Bytes) -> Option<NotLogged> {
     if node.levels.own.is_empty() {
         return None;
@@ -296,8 +306,11 @@ fn check_kind_levels(node: &Node, session: SessionId, command: &Bytes) -> Option
     (has_no_level || is_fatal).then_some(NotLogged::Level)
 }
 
-/// Returns whether so many servers have returned to a program without an operation that no majority would
-/// outlast its entry (M2). Fewer of them must not keep the others from using it.
+/// Returns whether a connected server doesn't support an operation, and the servers that do aren't a
+/// majority.
+///
+/// A server that was rolled back to a binary without the operation stops when it reaches the entry (M2). That
+/// is acceptable as long as a majority keeps running.
 fn stops_majority(node: &Node, used: &KindLevel) -> bool {
     let Some(raft) = &node.raft else { return false };
     let has_it = |server| match node.levels.others.get(&server) {

@@ -1,4 +1,10 @@
-//! Finds a divergence in the digests that followers have sent, and decides whether its resource stops.
+//! Detects diverging copies of custom resources by comparing the followers' hashes with the leader's (M6).
+//!
+//! Each server hashes the effects and the state of a custom resource as it applies entries. When the hashes
+//! differ, the servers that agree with each other form a *side*. The sides determine whether the leader only
+//! reports the divergence or also stops the resource.
+//!
+//! In this module, `program` is the hash of a server's executable.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,42 +15,42 @@ use atomix_protocol::{Index, LinkId, LocalTime, ResourceId, ServerId};
 use crate::copies::digests::{DigestMap, bound};
 use crate::node::differences::Split;
 
-/// How long a leader waits for the hashes of the other voters before it reports without them.
+/// How long the leader waits for the remaining voters' hashes before it reports a divergence without them.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Maximum number of differences in one resource that a leader looks at in one comparison.
+/// The maximum number of differing hashes that the leader examines for one resource in one check.
 const MAX_DIFFERENCES: usize = 1_000;
-/// Minimum number of different copies for a stop. Two can stem from one faulty member, however many share them.
+/// The minimum number of sides for stopping a resource. A single faulty member can cause two sides of any
+/// size, because its snapshot may have been copied to other members.
 const SIDES_FOR_STOP: usize = 3;
 
-/// What a leader knows of the copies of all followers.
+/// The hashes that the leader received from its followers, and the differences that it found in them.
 #[derive(Debug, Default)]
 pub(crate) struct DivergenceDetector {
     others: BTreeMap<ServerId, FollowerDigests>,
-    /// For each resource, when the first difference was found that is not decided yet.
+    /// For each resource with an undecided difference, when that difference was first found.
     found: BTreeMap<ResourceId, LocalTime>,
-    /// The last entry with which this leader has stopped a resource.
+    /// The index of the last entry that this leader proposed to stop a diverged resource.
     pub(crate) last_stop: Index,
-    /// Resources for which [`DivergenceDetector::compare_releases`] has returned a difference.
+    /// The resources that [`DivergenceDetector::compare_releases`] already reported.
     reported: BTreeSet<ResourceId>,
 }
 
-/// What a leader knows of a follower's copies.
+/// The hashes received from one follower.
 #[derive(Debug, Default)]
 struct FollowerDigests {
     link: LinkId,
     program: u64,
     since: Index,
-    /// Hashes of the follower.
     traces: DigestMap,
-    /// Hashes that were not compared yet.
+    /// The hashes that haven't been compared with the leader's yet.
     new: BTreeSet<DigestKey>,
-    /// Hashes that differ from the leader's.
+    /// The hashes that differ from the leader's, and that the leader hasn't acted on yet.
     differ: BTreeSet<DigestKey>,
-    /// Resources in which a difference from the leader was reported.
+    /// The resources for which this follower was already reported to differ from the leader.
     named: BTreeSet<ResourceId>,
 }
 
-/// The leader's part in a comparison.
+/// The leader's own hashes and the other inputs for comparing them with the followers'.
 pub(crate) struct LeaderView<'a> {
     pub(crate) server: ServerId,
     pub(crate) program: u64,
@@ -59,23 +65,27 @@ pub(crate) struct Divergence {
     /// The first hash that differs.
     pub(crate) key: DigestKey,
     pub(crate) split: Split,
-    /// Whether so many copies differ that the resource's code is the probable cause.
+    /// Whether there are so many sides that the resource's code is the likely cause, in which case the
+    /// resource must be stopped.
     pub(crate) must_stop: bool,
-    /// Whether a follower differs that no earlier divergence of this resource has named.
+    /// Whether the divergence involves a follower that wasn't reported for this resource before.
     pub(crate) is_new: bool,
 }
 
 impl LeaderView<'_> {
-    /// Returns whether these servers are a majority, together with `more` other voters.
+    /// Returns whether `side` would be a majority of the voters if `more` additional voters joined it.
     fn is_majority(&self, side: &[ServerId], more: usize) -> bool {
         self.voters.iter().filter(|voter| side.contains(voter)).count() + more > self.voters.len() / 2
     }
 
-    /// Returns the number of voters that are on no side.
+    /// Returns the number of voters that aren't on any side, because the leader has no comparable hash from
+    /// them.
     fn silent(&self, split: &Split) -> usize {
         self.voters.iter().filter(|voter| !split.sides.iter().any(|side| side.contains(voter))).count()
     }
 
+    /// Returns whether there are enough sides to stop the resource, and none of them could become a majority
+    /// even if all remaining voters joined it.
     fn must_stop(&self, split: &Split) -> bool {
         let silent = self.silent(split);
         split.sides.len() >= SIDES_FOR_STOP && !split.sides.iter().any(|side| self.is_majority(side, silent))
@@ -83,8 +93,10 @@ impl LeaderView<'_> {
 }
 
 impl DivergenceDetector {
-    /// Takes a follower's report. On a new link the follower sends all its hashes again. With another state
-    /// or program, the earlier ones are void.
+    /// Records the hashes in a follower's report.
+    ///
+    /// Discards the follower's earlier hashes if it now has a different executable or restored its state from
+    /// another snapshot. Also discards them if it reconnected, because it then resends them all.
     pub(crate) fn hear(&mut self, from: ServerId, link: LinkId, report: DigestReport) {
         let DigestReport { program, since, traces, .. } = report;
         let follower = self.others.entry(from).or_default();
@@ -96,8 +108,11 @@ impl DivergenceDetector {
         bound(&mut follower.traces);
     }
 
-    /// Compares the new hashes with the leader's, as far as they still matter. Returns the divergences that are
-    /// new, or need a stop. Only equal programs are compared, since others may differ for good reason (M6).
+    /// Compares the followers' new hashes with the leader's, and returns the divergences that are new or that
+    /// require a stop. Ignores hashes for which `matters` returns `false`.
+    ///
+    /// Only followers that run the leader's executable are compared, because the others may differ
+    /// legitimately (M6).
     pub(crate) fn judge(
         &mut self,
         now: LocalTime,
@@ -117,7 +132,8 @@ impl DivergenceDetector {
         differing.values().filter_map(|keys| self.judge_resource(now, view, keys)).collect()
     }
 
-    /// Decides on the differing hashes of one resource, unless missing ones may still change the result.
+    /// Decides what to do about the differing hashes of one resource. Returns `None` if there is nothing new
+    /// to report, or if the leader should keep waiting for hashes that could change the outcome.
     fn judge_resource(
         &mut self,
         now: LocalTime,
@@ -126,7 +142,7 @@ impl DivergenceDetector {
     ) -> Option<Divergence> {
         let key = *keys.first()?;
         let is_late = now.since(*self.found.entry(key.resource).or_insert(now)) >= REPORT_TIMEOUT;
-        // The decision may rest on a later entry than the first one with a difference.
+        // A later entry may be more conclusive than the first one that differs, so use the best evidence.
         let splits = keys.iter().take(MAX_DIFFERENCES).map(|key| self.split(view, key));
         let is_decided = |split: &Split| split.has_majority || view.silent(split) == 0;
         let split = splits.max_by_key(|split| (view.must_stop(split), is_decided(split)))?;
@@ -144,7 +160,7 @@ impl DivergenceDetector {
         (must_stop || is_new).then_some(Divergence { key, split, must_stop, is_new })
     }
 
-    /// Groups the servers that have told a hash.
+    /// Groups the servers that run the leader's executable into sides, according to their hashes for `key`.
     fn split(&self, view: &LeaderView<'_>, key: &DigestKey) -> Split {
         let followers = self.others.iter().filter(|(_, follower)| follower.program == view.program);
         let all = followers
@@ -155,13 +171,15 @@ impl DivergenceDetector {
         Split::of(&hashes, view.server, &|side| view.is_majority(side, 0))
     }
 
-    /// Forgets the hashes of servers that have left the cluster.
+    /// Discards the hashes of servers that left the cluster.
     pub(crate) fn retain_members(&mut self, is_member: impl Fn(ServerId) -> bool) {
         self.others.retain(|server, _| is_member(*server));
     }
 
-    /// Compares the replies, events and timers of followers that run another program. Their states may have
-    /// other fields, and are not compared. Returns the first difference of each resource, once (M10).
+    /// Compares the responses, events and timers of followers that run a different executable (M10). Returns
+    /// the first difference for each resource, and only once.
+    ///
+    /// States aren't compared, because another release may have different fields.
     pub(crate) fn compare_releases(
         &mut self,
         hashes: &DigestMap,
@@ -179,8 +197,8 @@ impl DivergenceDetector {
         differences
     }
 
-    /// Returns whether a follower that differs at `key` was never seen to have the leader's state of that
-    /// resource. Then the difference is older than the processes that were compared.
+    /// Returns whether some follower differs at `key` and was never seen to have the same state of that
+    /// resource as the leader. If so, the divergence probably predates the running processes.
     pub(crate) fn is_inherited(&self, hashes: &DigestMap, key: &DigestKey) -> bool {
         let is_state = |earlier: &DigestKey| earlier.resource == key.resource && earlier.part == Part::State;
         let differs = |follower: &&FollowerDigests| {
@@ -192,7 +210,7 @@ impl DivergenceDetector {
         })
     }
 
-    /// Returns whether a difference was found that is not decided yet.
+    /// Returns whether the leader found a difference and is still waiting for more hashes.
     pub(crate) fn is_undecided(&self) -> bool {
         !self.found.is_empty()
     }
@@ -208,7 +226,7 @@ impl FollowerDigests {
                 }
                 false
             }
-            // The leader may not have applied the entry yet.
+            // Keep the hash for later if the leader hasn't applied its entry yet.
             (None, Some(_)) => key.index > applied,
             (_, None) => false,
         });

@@ -1,5 +1,10 @@
-//! Events of resources, as a leader delivers them: when they leave, when acknowledgements are logged, which
-//! replies wait for them.
+//! Sends events to clients, and processes and logs their acknowledgments.
+//!
+//! A writer can ask to wait until its events are delivered. Such *confirmed events* (E6) are called `atomic`
+//! in the code. While a session owes an acknowledgment for one, its keep-alives don't extend its life.
+//!
+//! The leader *abandons* a session whose outbox overflows (E3), which the code calls *giving up*. Logging the
+//! acknowledgments that only the leader has seen (E2) is called *folding*.
 
 use atomix_protocol::client::{ClientResponse, NotLogged, ReplyHeader, ReplyOutcome};
 use atomix_protocol::oversize::ReplyTooLarge;
@@ -14,9 +19,10 @@ use super::{Leader, expulsions, readers};
 use crate::node::Node;
 
 impl Leader {
-    /// Sends the reply to a command. After an atomic write the reply waits until all live sessions have
-    /// acknowledged the events of its index; a retry waits in the same way. Replies to other commands do not
-    /// wait behind it (E6).
+    /// Sends the response to a command or to its retry.
+    ///
+    /// If the command is `atomic`, holds the response until all live sessions have acknowledged the command's
+    /// events. A held response doesn't delay the responses to other commands (E6).
     pub(super) fn answer(
         &mut self,
         node: &mut Node,
@@ -36,12 +42,13 @@ impl Leader {
         }
     }
 
-    /// Returns what waits for the events of an index, or `None` if all live sessions have acknowledged them (E6).
+    /// Returns the waiters for the events at `index`, so that the caller can add to them. Returns `None` if
+    /// all live sessions have already acknowledged those events (E6).
     pub(crate) fn hold(&mut self, table: &Table, index: Index) -> Option<&mut Waiters> {
         self.held.hold(index, self.deliveries.holding(table, index))
     }
 
-    /// Sends a reply, after the events that it refers to (E5).
+    /// Sends a response, preceded by any events that the client must receive first (E5).
     fn reply(&mut self, node: &mut Node, session: SessionId, header: ReplyHeader, body: Bytes) {
         self.push_events(node, session, header.event_index);
         let Some(attachment) = self.attachments.get_mut(&session) else { return };
@@ -52,7 +59,8 @@ impl Leader {
             let body = ReplyTooLarge::limit(body, node.options.reply_bytes);
             return node.send_reply(id, header, body);
         }
-        // The entry had no effect. Clients of all releases know this pair of frames as a forbidden command.
+        // The restricted command had no effect. Report it as forbidden and then as skipped, a sequence that
+        // clients of every release understand.
         node.stats.denied += 1;
         node.respond(
             id,
@@ -62,7 +70,8 @@ impl Leader {
         node.respond(id, ClientResponse::Reply(skipped, Bytes::new()));
     }
 
-    /// Answers what waited only for this session to acknowledge the events through `through`.
+    /// Releases the responses and queries that were waiting only for `session` to acknowledge the events up
+    /// to `through`.
     fn release(&mut self, node: &mut Node, session: SessionId, through: Index) {
         for held in self.held.release(session, through) {
             if let Some((session, header, body)) = held.reply {
@@ -72,12 +81,13 @@ impl Leader {
         }
     }
 
-    /// Returns the next query that no longer waits for acknowledgements.
+    /// Removes and returns the number of the next query that has finished waiting for acknowledgments.
     pub(crate) fn take_released_read(&mut self) -> Option<u64> {
         self.released_reads.pop_front()
     }
 
-    /// Sends a session everything through `at_least`, and further events as far as its link has room.
+    /// Sends a session all of its events up to `at_least`, and as many later ones as the limits on events in
+    /// flight allow.
     fn push_events(&mut self, node: &mut Node, session: SessionId, at_least: Index) {
         let Some(id) = self.link_of(session) else { return };
         for parcel in self.deliveries.send(&node.table, session, at_least) {
@@ -88,7 +98,8 @@ impl Leader {
         }
     }
 
-    /// Sends the events that earlier turns have left: those of one session, and more as far as this turn has room.
+    /// Sends events that didn't fit in earlier event loop iterations. Always serves at least one waiting
+    /// session, and continues until this iteration's byte limit is reached.
     pub(super) fn push_unsent(&mut self, node: &mut Node) {
         while let Some(session) = self.unsent.pop_front() {
             if let Some(attachment) = self.attachments.get_mut(&session) {
@@ -102,8 +113,10 @@ impl Leader {
         self.has_unsent_atomic &= !self.unsent.is_empty();
     }
 
-    /// Returns whether the next call must wait until events have left. No events leave during a call, and the
-    /// keep-alives of a session wait for its atomic ones.
+    /// Returns whether the next state machine call must wait because confirmed events are still unsent.
+    ///
+    /// No events are sent during a call, so a slow call would keep sessions from acknowledging those events,
+    /// and their keep-alives would go unconfirmed (W1).
     pub(crate) fn delays_calls(&self) -> bool {
         self.has_unsent_atomic
     }
@@ -116,8 +129,8 @@ impl Leader {
         self.event_bytes = 0;
     }
 
-    /// Sends the events after `last_event` on a session's new link. `last_event` is the last one that the
-    /// client has (E4).
+    /// Resumes event delivery on a session's new connection. `last_event` is the last event that the client
+    /// received (E4).
     pub(super) fn resume_events(&mut self, node: &mut Node, session: SessionId, last_event: Index) {
         self.deliveries.attached(&node.table, session, last_event);
         let acknowledged = self.deliveries.last_acknowledged(session);
@@ -125,7 +138,7 @@ impl Leader {
         self.record_contact(node, session, None);
     }
 
-    /// Takes an acknowledgement of events and replies that is not in the log.
+    /// Records a client's acknowledgment of events and responses, without logging it yet.
     pub(crate) fn acknowledge(
         &mut self,
         node: &mut Node,
@@ -140,8 +153,10 @@ impl Leader {
         }
     }
 
-    /// Keeps an acknowledgement until the current call has returned. The session's keep-alives must not wait
-    /// that long, so they count again if it owes nothing more.
+    /// Stores an acknowledgment until the running state machine call returns.
+    ///
+    /// The session's keep-alives can't wait that long, so they count again immediately if the acknowledgment
+    /// covers everything that the session owes.
     fn postpone_acknowledgement(
         &mut self,
         node: &Node,
@@ -158,11 +173,12 @@ impl Leader {
         }
     }
 
-    /// Takes the acknowledgements that have arrived during a call.
+    /// Processes the acknowledgments that arrived during a state machine call.
     pub(crate) fn take_acknowledgements(&mut self, node: &mut Node) {
         for (session, (event, lowest_unanswered)) in core::mem::take(&mut self.acknowledgements) {
             self.acknowledge(node, session, event, lowest_unanswered);
-            // The table may show that the client has named an event that it can't have.
+            // `postpone_acknowledgement` had to trust the client, which may have acknowledged an event that
+            // doesn't exist. Recompute what the session owes from the session table.
             self.await_events(node, session);
         }
     }
@@ -173,7 +189,8 @@ impl Leader {
         self.push_events(node, session, Index::ZERO);
     }
 
-    /// Tells the record of contacts which atomic events a session owes. Its keep-alives wait for these.
+    /// Tells the liveness tracker which confirmed events a session must acknowledge before its keep-alives
+    /// count again.
     pub(super) fn await_events(&mut self, node: &Node, session: SessionId) {
         let info = node.table.session(session).filter(|info| !info.given_up);
         let Some(info) = info.filter(|_| !self.housekeeping.giving_up.contains(&session)) else {
@@ -186,7 +203,7 @@ impl Leader {
         }
     }
 
-    /// Stops counting the contacts of a session, whatever it acknowledges.
+    /// Stops counting a session's contacts, no matter what it acknowledges, so that the session expires.
     fn withhold(&mut self, node: &Node, session: SessionId) {
         self.liveness.withhold(node.now, session);
         if let Some(attachment) = self.attachments.get_mut(&session) {
@@ -194,13 +211,15 @@ impl Leader {
         }
     }
 
-    /// Sends events that an applied entry has put into the outbox of a session.
+    /// Delivers the events that an applied entry added to a session's outbox, and checks the outbox for
+    /// overflow.
     pub(super) fn on_events(&mut self, node: &mut Node, session: SessionId, atomic: bool) {
         if atomic {
             self.await_events(node, session);
             self.await_readers(node);
         }
-        // One entry can have hundreds of megabytes for its watchers. Heartbeats must not wait for all of them.
+        // One entry can produce hundreds of megabytes of events across all watchers. Spread them over several
+        // event loop iterations so that they don't delay heartbeats.
         if self.event_bytes < node.options.event_bytes_per_turn {
             self.push_events(node, session, Index::ZERO);
         } else if let Some(attachment) = self.attachments.get_mut(&session) {
@@ -209,7 +228,8 @@ impl Leader {
                 self.unsent.push_back(session);
             }
         }
-        // Timers must not publish events faster than this client takes them.
+        // Let the pace of time entries follow this client's backlog, so that timers don't publish events
+        // faster than the client can receive them.
         if self.housekeeping.time_entry.is_some() {
             let unacknowledged = node.table.backlog(session, self.deliveries.last_acknowledged(session));
             self.housekeeping.pace.note_outbox(unacknowledged.bytes);
@@ -222,8 +242,11 @@ impl Leader {
         }
     }
 
-    /// A session was expelled, or given up for its full outbox or as a late reader. Its contacts count no
-    /// more, so it expires. No reply waits for its acknowledgements.
+    /// Handles a session that was abandoned because an operator expelled it, its outbox overflowed, or it was
+    /// too slow as a reader (A5).
+    ///
+    /// The session's contacts no longer count, so it will expire. Writers stop waiting for its
+    /// acknowledgments.
     pub(super) fn on_given_up(&mut self, node: &mut Node, session: SessionId) {
         node.stats.overflows += u64::from(node.machine.expulsion(session).is_none());
         self.housekeeping.giving_up.remove(&session);
@@ -236,7 +259,7 @@ impl Leader {
         self.release(node, session, Index(u64::MAX));
     }
 
-    /// Forgets a session that an applied entry has ended. No reply waits for its acknowledgements.
+    /// Discards the records of a session that ended, and stops writers from waiting for its acknowledgments.
     pub(super) fn forget_session(&mut self, node: &mut Node, session: SessionId) {
         self.liveness.ended(session);
         self.invitations.sessions.remove(&session);
@@ -246,10 +269,11 @@ impl Leader {
         self.release(node, session, Index(u64::MAX));
     }
 
-    /// Logs that sessions with full outboxes are given up. The entry counts only in the term of the decision (E3).
+    /// Proposes `Overflow` entries to abandon the sessions whose outboxes are full. Each entry takes effect
+    /// only if it is logged in this leader's term (E3).
     pub(super) fn give_up_overflowing(&mut self, node: &mut Node) -> Result<(), Refused> {
         while let Some(&session) = self.housekeeping.overflowing.first() {
-            // The session may have acknowledged events since then.
+            // Check again, because the session may have acknowledged events since it overflowed.
             if self.deliveries.overflowing(&node.table, session) {
                 self.propose_in_term(
                     node,
@@ -262,7 +286,7 @@ impl Leader {
         Ok(())
     }
 
-    /// Logs acknowledgements when a session has many that are not in the log (E2).
+    /// Proposes an `Acknowledge` entry if enough unlogged acknowledgments have accumulated (E2).
     pub(super) fn fold_if_wanted(&mut self, node: &mut Node) -> Result<(), Refused> {
         if self.housekeeping.fold.is_none() && self.deliveries.wants_fold(&node.table) {
             self.fold(node)?;
@@ -282,9 +306,11 @@ impl Leader {
         Ok(())
     }
 
-    /// Logs acknowledgements before a snapshot, so that the snapshot does not contain acknowledged events.
-    /// Returns whether the snapshot has to wait for that entry. If the log takes no entry now, the snapshot
-    /// does not wait (E2).
+    /// Logs pending acknowledgments so that the next snapshot doesn't contain acknowledged events (E2).
+    /// `first` is `true` on the first call for each snapshot.
+    ///
+    /// Returns whether the snapshot must wait for an `Acknowledge` entry to be applied. It doesn't wait if
+    /// the proposal is rejected.
     pub(crate) fn fold_before_snapshot(&mut self, node: &mut Node, first: bool) -> bool {
         if first && self.fold(node).is_err() {
             return false;

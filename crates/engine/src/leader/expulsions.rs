@@ -1,7 +1,8 @@
-//! Tells a client that its session is expelled, so that its program stops early and knows the reason.
+//! Tells a client that an operator expelled its session, so that the application can stop early and report
+//! why.
 //!
-//! Safety does not depend on that. The session is given up, so the leader confirms none of its contacts, and
-//! it expires after its timeout (L19).
+//! Safety doesn't depend on this message. An expelled session is abandoned, so the leader confirms none of
+//! its keep-alives, and it expires after its timeout (L19).
 
 use atomix_protocol::client::Attach;
 use atomix_protocol::expulsion::Expelled;
@@ -11,8 +12,9 @@ use atomix_protocol::{LinkId, SessionId};
 use crate::node::Node;
 use crate::output::Output;
 
-/// Sends the reason and closes the link, if the session is expelled and the client understands that. Returns
-/// whether it did. A client of an earlier version learns only of the expiry.
+/// If the session was expelled, sends its client the reason, closes the connection and returns `true`.
+///
+/// Does nothing for older clients that don't understand the message. They find out when the session expires.
 pub(super) fn tell(node: &mut Node, id: LinkId, session: SessionId) -> bool {
     let understands = node.links.link(id).is_some_and(|link| link.feature_level >= OPERATORS);
     let Some(reason) = node.machine.expulsion(session).filter(|_| understands) else { return false };
@@ -21,7 +23,7 @@ pub(super) fn tell(node: &mut Node, id: LinkId, session: SessionId) -> bool {
     true
 }
 
-/// As [`tell`], for a client that attaches a link. The session may have ended meanwhile.
+/// Like [`tell`], but for a client that is trying to attach to the session, which may already have ended.
 pub(super) fn tell_late(node: &mut Node, id: LinkId, attach: &Attach) -> bool {
     let session = attach.session;
     let may_be_expelled =

@@ -1,4 +1,5 @@
-//! Replies and queries that wait until sessions acknowledge the events of an atomic write.
+//! Holds back responses and queries until every live session has acknowledged a write's confirmed events
+//! (E6).
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -7,28 +8,29 @@ use atomix_protocol::client::ReplyHeader;
 use atomix_protocol::{Index, SessionId};
 use bytes::Bytes;
 
-/// Replies and queries that wait until sessions acknowledge the events of an index.
+/// The held responses and queries, grouped by the log index of the events that they are waiting for.
 #[derive(Debug, Default)]
 pub(crate) struct HeldReplies {
     by_index: BTreeMap<Index, Waiters>,
-    /// The indexes that each session has not acknowledged. Invariant: each is in `by_index`, and counts once
-    /// in its `waits_for`.
+    /// The indexes that each session still has to acknowledge. Invariant: each index is in `by_index`, and
+    /// adds one to `waits_for` there.
     by_session: BTreeMap<SessionId, BTreeSet<Index>>,
 }
 
-/// What waits until the events of one index are acknowledged.
+/// The response and queries that are waiting for the events of one log entry to be acknowledged.
 #[derive(Debug, Default)]
 pub(crate) struct Waiters {
-    /// The reply of that index.
+    /// The response to the command in that entry.
     pub(crate) reply: Option<(SessionId, ReplyHeader, Bytes)>,
-    /// Queries that ask whether the events have arrived.
+    /// The numbers of the `Delivered` queries for that entry.
     pub(crate) reads: Vec<u64>,
-    /// Number of sessions that have not acknowledged the events.
+    /// The number of sessions that haven't acknowledged the events yet.
     waits_for: usize,
 }
 
 impl HeldReplies {
-    /// Returns what waits for the events of an index, or `None` if no session is left to acknowledge them.
+    /// Returns the waiters for the events at `index`, which `sessions` still have to acknowledge. Returns
+    /// `None` if there is nothing to wait for.
     pub(crate) fn hold(
         &mut self,
         index: Index,
@@ -54,8 +56,8 @@ impl HeldReplies {
         self.by_index.is_empty()
     }
 
-    /// Notes that a session has acknowledged all events through `through`. Returns what waits for no other
-    /// session.
+    /// Records that a session acknowledged all events up to `through`. Removes and returns the waiters that
+    /// no longer wait for any session.
     pub(crate) fn release(&mut self, session: SessionId, through: Index) -> Vec<Waiters> {
         let Some(indexes) = self.by_session.get_mut(&session) else {
             return Vec::new();

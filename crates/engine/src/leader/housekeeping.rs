@@ -1,5 +1,7 @@
-//! Housekeeping of a leader beside commands: confirming contacts, expiring silent sessions, and logging the
-//! entries that it decides on.
+//! The leader's background work: confirming keep-alives, expiring sessions, and proposing the entries that
+//! don't come from clients.
+//!
+//! A *contact* is any frame from a session's client. A session expires after a full timeout without one (S7).
 
 use core::time::Duration;
 
@@ -11,19 +13,19 @@ use atomix_raft::Refused;
 use super::Leader;
 use crate::node::Node;
 
-/// Maximum time between two entries while a timer of a resource is pending. Each entry carries the cluster
-/// time (T2).
+/// The maximum time between two log entries while a timer is pending or a session is open. Every entry
+/// records the cluster time (T2).
 pub(super) const TIME_ENTRY_EVERY: Duration = Duration::from_secs(60);
 
 impl Leader {
     pub(crate) fn keep_alive(&mut self, node: &mut Node, session: SessionId, alive: KeepAlive) {
-        // The acknowledgement comes first: the session's contacts may count only after it.
+        // Process the acknowledgment first, because the keep-alive doesn't count while the session owes one.
         self.acknowledge(node, session, alive.acknowledged_event, Some(alive.lowest_unanswered));
         self.record_contact(node, session, Some(alive.contact));
     }
 
-    /// Notes that a frame came from a session. `contact` is the client's number for it, if it wants a
-    /// confirmation (S6).
+    /// Records that the leader heard from a session's client. For a keep-alive, `contact` is the number that
+    /// the client wants confirmed (S6).
     pub(crate) fn record_contact(&mut self, node: &Node, session: SessionId, contact: Option<u64>) {
         if node.is_established()
             && let Some(raft) = &node.raft
@@ -36,7 +38,7 @@ impl Leader {
         self.liveness.backlogged(time);
     }
 
-    /// Confirms the contacts of sessions after a quorum has answered a heartbeat round.
+    /// Confirms the keep-alives that were waiting for a quorum to respond to this heartbeat round.
     pub(crate) fn on_round_confirmed(&mut self, node: &mut Node, term: Term, round: Round) {
         if !node.is_established() || term != self.term {
             return;
@@ -53,10 +55,12 @@ impl Leader {
         }
     }
 
-    /// Proposes the entries that are due. After a refusal the next attempt follows one heartbeat later.
+    /// Does the leader's pending work, and proposes any entries that are due. If a proposal is rejected,
+    /// tries again one heartbeat interval later.
     pub(crate) fn lead(&mut self, node: &mut Node) {
         if node.is_lent() {
-            // The time of a call is no stall: contacts still count.
+            // Keep the liveness clock running during a state machine call. Contacts still count, so the call
+            // must not be mistaken for a stall of the process.
             if node.is_established() {
                 self.liveness.read_clock(node.now);
             }
@@ -65,8 +69,8 @@ impl Leader {
         self.announce(node);
         self.log_queued(node);
         self.push_unsent(node);
-        // No contact counts before the no-op is applied, which takes long on slow disks. For sessions, that
-        // time passes like a stall of this process.
+        // Contacts don't count until the term's no-op entry is applied, which can take long on slow disks.
+        // Leave the liveness clock alone until then, so that it treats the wait as a stall.
         if node.is_established() {
             self.housekeeping.silent.extend(self.liveness.due(node.now));
         }
@@ -79,7 +83,7 @@ impl Leader {
         };
     }
 
-    /// Proposes the entries that are due, until the log refuses one.
+    /// Proposes the entries that are due, stopping at the first one that Raft rejects.
     fn propose_due(&mut self, node: &mut Node) -> Result<(), Refused> {
         self.expire_silent(node)?;
         self.raise_levels(node)?;
@@ -91,11 +95,11 @@ impl Leader {
         self.describe_clients(node)
     }
 
-    /// Logs the expiry of silent sessions. Only the committed entry ends a session, and only if it was logged
-    /// in the term of the decision (S7).
+    /// Proposes to expire the sessions that timed out. A session ends only when its entry is committed, and
+    /// only if the entry was logged in this leader's term (S7).
     fn expire_silent(&mut self, node: &mut Node) -> Result<(), Refused> {
         while let Some(&session) = self.housekeeping.silent.front() {
-            // A delegated session has no client that could be heard. The state machine ends it.
+            // A delegated session has no client to send keep-alives. The state machine ends it instead.
             if node.machine.last_delegated_request(session).is_none() {
                 self.propose_in_term(node, &SessionEntry::Expire(Expire { session, decided_in: self.term }))?;
             }
@@ -104,7 +108,7 @@ impl Leader {
         Ok(())
     }
 
-    /// Logs the cluster time when a timer is due, for readers, and while ended sessions are being cleaned up.
+    /// Proposes time entries if the next one is due, or if sessions that ended still need cleaning up (S9).
     fn log_time(&mut self, node: &mut Node) -> Result<(), Refused> {
         let is_due = self.next_time_entry(node).is_some_and(|at| at <= node.now) || node.table.is_cleaning();
         if is_due && self.housekeeping.time_entry.is_none() && node.is_established() {
@@ -126,7 +130,8 @@ impl Leader {
         self.next_timer_entry(node).into_iter().chain(self.next_entry_for_readers(node)).min()
     }
 
-    /// Returns when a timer of a resource, or the end of a hold, needs an entry.
+    /// Returns when a time entry is next needed to fire a timer or end an upgrade hold. If neither is
+    /// pending, returns when an idle cluster should log its time.
     fn next_timer_entry(&self, node: &Node) -> Option<LocalTime> {
         let deadlines = node.table.next_deadline().into_iter().chain(Leader::end_of_hold(node));
         let Some(deadline) = deadlines.min() else { return self.next_idle_entry(node) };
@@ -135,11 +140,12 @@ impl Leader {
         Some((node.now + left.min(TIME_ENTRY_EVERY)).min(self.housekeeping.last_entry + TIME_ENTRY_EVERY))
     }
 
-    /// Returns the earliest time at which [`Leader::lead`] or [`Leader::compare_copies`] will have something to do.
+    /// Returns the earliest time at which [`Leader::lead`] or [`Leader::compare_copies`] will have work to
+    /// do.
     pub(crate) fn next_deadline(&self, node: &Node) -> Option<LocalTime> {
         let expiry = self.liveness.next_deadline().filter(|_| node.is_established());
         let earliest = expiry.into_iter().chain(self.next_time_entry(node)).min();
-        // After a refusal, nothing is proposed before the next attempt.
+        // After a rejected proposal, the leader proposes nothing until `retry_at`.
         let proposal = earliest.max(self.housekeeping.retry_at);
         [proposal, self.comparison.due, self.announcements.next_deadline(node)].into_iter().flatten().min()
     }

@@ -1,4 +1,4 @@
-//! A leader with a crowd of clients invites them to keep spare connections to the other voters (S18).
+//! Invites clients to keep spare connections to the other voters when the cluster has many sessions (S18).
 
 use std::collections::BTreeSet;
 
@@ -12,18 +12,21 @@ use crate::node::Node;
 use crate::node::links::LinkStage;
 use crate::output::Output;
 
-/// Number of sessions from which on clients keep spares. The handshakes of fewer clients take about as long as
-/// an election. The spares stay until half of the sessions are gone.
+/// The number of sessions at which clients start keeping spare connections. With fewer clients, reconnecting
+/// takes only about as long as an election.
+///
+/// Clients keep their spares until the number of sessions falls below half of this threshold.
 const MIN_SESSIONS_FOR_SPARES: usize = 64;
 
-/// The invitation that each client should have.
+/// The current invitation, which the leader sends to every client that can use it.
 #[derive(Debug, Default)]
 pub(super) struct Invitations {
-    /// Sessions with a connection of their own. Those of a gateway's callers have none.
+    /// The sessions whose clients connect to the cluster. This excludes the delegated sessions that a gateway
+    /// opens for its callers.
     pub(super) sessions: BTreeSet<SessionId>,
     current: Invitation,
     frame: Bytes,
-    /// Number of changes in this term.
+    /// The number of times that the invitation changed in this term.
     version: u64,
 }
 
@@ -37,7 +40,8 @@ impl Invitations {
 }
 
 impl Leader {
-    /// Renews the invitation if the voters have changed, or if the crowd has grown or shrunk by a quarter.
+    /// Updates the invitation if the voters to connect to changed, or if the number of sessions changed by
+    /// more than a quarter.
     pub(super) fn update_invitation(&mut self, node: &Node) {
         let sessions = self.invitations.sessions.len();
         let current = &self.invitations.current;
@@ -55,8 +59,8 @@ impl Leader {
         }
     }
 
-    /// Sends the invitation to the client of a session, unless its link has had it. A relayed client can't reach
-    /// the voters' addresses.
+    /// Sends the current invitation to a session's client, unless it was already sent on this connection.
+    /// Skips relayed clients, which can't reach the voters directly.
     pub(super) fn invite(&mut self, node: &mut Node, session: SessionId) {
         let Invitations { frame, version, .. } = &self.invitations;
         if let Some(attachment) = self.attachments.get_mut(&session)
@@ -70,8 +74,10 @@ impl Leader {
     }
 }
 
-/// Returns this server, and the voters that are connected to it. Returns none if one of them does not know spares,
-/// because clients would wait in vain for its announcement.
+/// Returns this server and the voters that it is connected to.
+///
+/// Returns an empty list if any of them is too old to support spare connections, because clients would wait
+/// for an announcement that such a voter never sends.
 fn reachable_voters(node: &Node) -> Vec<(ServerId, Address)> {
     let mut voters = Vec::new();
     let members = node.configuration().into_iter().flat_map(|configuration| &configuration.members);

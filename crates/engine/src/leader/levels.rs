@@ -1,4 +1,7 @@
-//! Compares the levels of the members' programs with the committed ones (M3).
+//! Compares the feature versions that the members' binaries support with those that the cluster has enabled
+//! (M3).
+//!
+//! The code calls these version numbers *levels*. A level is *new* if it is higher than the enabled one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,20 +13,21 @@ use atomix_session::KindLevel;
 
 use crate::node::{Node, holds};
 
-/// What the programs of the members with a state have beyond the committed levels.
+/// The new levels that are supported by the members that hold a copy of the state.
 #[derive(Debug, Default)]
 pub(super) struct Comparison {
-    /// The levels that all have, in the order in which the leader logs them.
+    /// The new levels that all of these members support, in the order in which the leader must log them.
     pub(super) common: Vec<KindLevel>,
-    /// Whether all connected members have some level. The others may only be restarting.
+    /// Whether some new level is supported by all connected members. The disconnected ones may just be
+    /// restarting.
     pub(super) is_shared: bool,
-    /// The levels that at least one has.
+    /// The names of the new levels that at least one member supports.
     pub(super) pending: Vec<String>,
-    /// The members that lack one of those, or have not reported.
+    /// The members that don't support all pending levels, or that haven't reported their levels.
     pub(super) waiting_for: Vec<Address>,
-    /// The longest hold that the setting of a member asks for.
+    /// The longest upgrade hold that any member's `hold-upgrades` setting asks for.
     pub(super) setting: Option<Hold>,
-    /// Links of members that may have been replaced.
+    /// The connections of members that appear to have been replaced by a newer member at the same address.
     pub(super) doubtful: Vec<LinkId>,
 }
 
@@ -31,9 +35,9 @@ pub(super) fn compare(node: &Node) -> Comparison {
     let Some(raft) = &node.raft else { return Comparison::default() };
     let own = raft.server();
     let members = &raft.configuration().members;
-    // A wiped server that came back has a new id, and its old record names the same address. The old record's
-    // state is gone, so its level does not count. Any process can pretend to be the new server, so that one
-    // must answer at the address, and the old one must not.
+    // A server that was wiped rejoins with a new ID, leaving an old member record with the same address. That
+    // member's state is gone, so upgrades don't wait for it. Any process could claim to be the new server, so
+    // require that the leader reaches the new member and can't reach the old one.
     let is_there = |member: &Member| node.peers.reaches(member.id);
     let is_replaced = |member: &&Member| {
         let address = &member.peer_address;
@@ -41,14 +45,16 @@ pub(super) fn compare(node: &Node) -> Comparison {
             && members.iter().any(|m| m.id > member.id && m.peer_address == *address && is_there(m))
     };
     let announced = |member: &Member| node.levels.others.get(&member.id);
-    // A member that has stopped gracefully may never return. Only with a vote must it remain able to.
+    // A member that stopped gracefully may never return, so upgrades don't wait for it. A member that may
+    // have a vote is the exception, because it must be able to come back with its current binary.
     let has_stopped = |member: &Member| {
         let may_vote = member.kind == MemberKind::Voter || raft.is_change_pending();
         !may_vote && node.intent_of(member.id) != Intent::Stay && member.id != own
     };
     let is_gone =
         |member: &Member| announced(member).is_none() && (is_replaced(&member) || has_stopped(member));
-    // The leader may give a copy to a reserve member that has started from seeds, at any time.
+    // A connected reserve member with an automatic role counts too, because the leader may send it a copy of
+    // the state at any time.
     let may_get_state = |member: &Member| {
         announced(member).is_some() && node.roster.profiles.get(&member.id).is_some_and(Option::is_some)
     };
@@ -81,12 +87,12 @@ pub(super) fn compare(node: &Node) -> Comparison {
         pending: highest.keys().map(|name| (*name).clone()).collect(),
         waiting_for: behind.map(|member| member.peer_address.clone()).collect(),
         setting: settings.max_by_key(|hold| holds::millis(*hold).unwrap_or(u64::MAX)),
-        // A link can stay open for a while after the process at its other end has died.
+        // A connection can stay open for a while after the process at the other end dies.
         doubtful: members.iter().filter(is_replaced).filter_map(announced).map(|other| other.link).collect(),
     }
 }
 
-/// Returns the levels above the committed ones that this server has in common with others.
+/// Returns the new levels that this server and all of `others` support.
 fn shared_by(node: &Node, others: &BTreeSet<ServerId>) -> Vec<KindLevel> {
     let mut shared = Vec::new();
     for (kind, own) in &node.levels.own {
@@ -95,8 +101,8 @@ fn shared_by(node: &Node, others: &BTreeSet<ServerId>) -> Vec<KindLevel> {
             shared.push(KindLevel { kind: kind.clone(), level });
         }
     }
-    // The leader may fail between two levels. Then each other level must find the mark, and a new operation
-    // must find the revision of its release.
+    // The leader may fail after logging only some of the levels, so the order matters. The version mark must
+    // precede all other levels (M13), and a release's code revisions must precede its new operations (M10).
     shared.sort_by_key(|level| (level.kind != Feature::Mark.name(), !node.levels.is_revision(&level.kind)));
     shared
 }

@@ -1,7 +1,7 @@
-//! Keeps the logged time fresh while clients read (Q5).
+//! Keeps the cluster time in the log up to date while clients are reading (Q5).
 //!
-//! A query sees the time of the last applied entry. Without writes that time would stand still, and a delayed
-//! task would never look due. So a leader that serves reads logs its time, and an idle one does not.
+//! A query sees the time of the last applied entry. Without writes, that time wouldn't advance, and a delayed
+//! task would never look due. The leader therefore logs time entries for as long as reads keep arriving.
 
 use core::time::Duration;
 
@@ -11,43 +11,48 @@ use super::Leader;
 use crate::disk;
 use crate::node::Node;
 
-/// Maximum age of the logged time that a query sees.
+/// The maximum age of the cluster time that a query normally sees.
 pub(crate) const MAX_AGE: Duration = Duration::from_secs(1);
-/// Age at which the leader logs its time again. The entry has the rest of [`MAX_AGE`] to commit.
+/// The age of the logged time at which the leader proposes a time entry. This leaves the rest of [`MAX_AGE`]
+/// for the entry to commit.
 const REFRESH_AGE: Duration = Duration::from_millis(500);
-/// How long after a read the leader goes on logging its time. Followers report their reads once a second.
+/// How long the leader keeps logging time entries after a read. This must be longer than the one-second
+/// interval at which followers report their reads.
 const READER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What a leader knows of the demand for a fresh time.
+/// Tracks whether clients are reading, and how long they have been waiting for a time entry.
 #[derive(Debug, Default)]
 pub(super) struct Readers {
-    /// Until when the leader expects further reads.
+    /// The time until which the leader expects more reads.
     until: LocalTime,
-    /// Since when each read has found the logged time too old.
+    /// When reads started to find the logged time too old. `None` once a read finds it recent enough.
     stale_since: Option<LocalTime>,
 }
 
-/// Returns how far the last applied entry lies behind the cluster time that this server knows.
+/// Returns how far the time of the last applied entry is behind the current cluster time, as far as this
+/// server knows.
 pub(crate) fn age(node: &Node) -> Duration {
     let (_, logged) = node.applied();
     node.raft.as_ref().map_or(Duration::ZERO, |raft| raft.cluster_time(node.now).since(logged))
 }
 
 impl Leader {
-    /// Notes that a client reads, here or at a follower.
+    /// Records that a client is reading, either from the leader or from a follower.
     pub(crate) fn expect_readers(&mut self, now: LocalTime) {
         let readers = &mut self.housekeeping.readers;
-        // After a pause it is worth waiting again, unless the last entry for readers is still not applied.
+        // After a pause in reading, let reads wait for a time entry again. Don't do so if the previous time
+        // entry still hasn't been applied.
         if readers.until <= now && self.housekeeping.time_entry.is_none() {
             readers.stale_since = None;
         }
         readers.until = now + READER_TIMEOUT;
     }
 
-    /// Returns whether a read that could be answered now must wait for an entry with a fresh time.
+    /// Returns whether a read that is otherwise ready must wait for a time entry.
     ///
-    /// Reads go on while the log is full or slow. So they wait only for [`MAX_AGE`] in all: an entry that
-    /// takes longer is too old itself.
+    /// Reads must keep working when disks are full or slow. They therefore don't wait if the disks are full,
+    /// and otherwise wait at most [`MAX_AGE`] in total. An entry that took any longer would itself be too
+    /// old.
     pub(crate) fn delays_reads(&mut self, node: &Node) -> bool {
         self.expect_readers(node.now);
         let stale_since = &mut self.housekeeping.readers.stale_since;
@@ -58,7 +63,8 @@ impl Leader {
         node.now < *stale_since.get_or_insert(node.now) + MAX_AGE && !disk::refuses_for_full_disk(node)
     }
 
-    /// Returns when the readers need the next entry. It must not use up the reserve of a full disk.
+    /// Returns when readers next need a time entry. Returns `None` if the disks are full, because these
+    /// entries must not use the reserved space.
     pub(super) fn next_entry_for_readers(&self, node: &Node) -> Option<LocalTime> {
         let until = Some(self.housekeeping.readers.until).filter(|until| node.now < *until)?;
         let due = node.now + REFRESH_AGE.saturating_sub(age(node));

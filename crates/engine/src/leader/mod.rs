@@ -1,5 +1,10 @@
-//! Serving clients while leading. A [`Leader`] exists only while this server leads, and goes when the term
-//! ends.
+//! The work that only the leader does, such as serving sessions, logging commands and delivering events.
+//!
+//! A [`Leader`] holds the unreplicated state for this work. It is created when this server wins an election,
+//! and dropped when the server steps down.
+//!
+//! In these modules, a *call* applies one entry or answers one query. The replicated state is unavailable
+//! while a call is running (W1).
 
 mod announcements;
 mod attaching;
@@ -44,36 +49,39 @@ use crate::admission::quotas::PendingMemory;
 use crate::node::Node;
 use crate::node::accounts::Amounts;
 
-/// What a leader keeps for one term.
+/// The state that a leader keeps for the duration of its term.
 #[derive(Debug)]
 pub(crate) struct Leader {
     term: Term,
-    /// Index of the term's first entry, or of an earlier one.
+    /// The last log index when this value was created, which is normally that of the term's no-op entry.
     since: Index,
-    /// Sessions served here, each with its link.
+    /// The sessions whose clients attached to this leader.
     attachments: BTreeMap<SessionId, Attachment>,
-    /// Session openings in the log, with the links that wait for them.
+    /// The unapplied `Open` entries, by client ID and attempt, each with the connection that awaits the
+    /// response and the key that it presented.
     opening: BTreeMap<(ClientId, u64), (LinkId, SessionKey)>,
     /// Whether commands were dropped during a leadership transfer.
     dropped: bool,
-    /// What the entries that are not applied yet use of their clients' limits, in the order of the log.
+    /// The amounts that unapplied entries count against their clients' limits, in log order (A4).
     charges: VecDeque<(Index, Arc<str>, Amounts)>,
     queueing: Queueing,
     payloads: PayloadArena,
-    /// Acknowledgements that have arrived during the current call: of events, and of replies.
+    /// The acknowledgments that arrived during the running call: each session's last acknowledged event, and
+    /// the lowest sequence number for which it still needs a response.
     acknowledgements: BTreeMap<SessionId, (Index, Option<Sequence>)>,
-    /// When each session was last heard.
+    /// When the leader last heard from each session.
     liveness: Liveness,
-    /// Events sent to sessions, and those acknowledged.
+    /// Which events were sent to each session, and which of those it acknowledged.
     deliveries: Deliveries,
-    /// Bytes of the events that this turn has sent.
+    /// The bytes of events sent in the current event loop iteration.
     event_bytes: usize,
-    /// Sessions whose new events wait for the next turn.
+    /// The sessions whose new events were deferred to a later event loop iteration.
     unsent: VecDeque<SessionId>,
+    /// Whether any of those deferred events may be confirmed events (E6).
     has_unsent_atomic: bool,
     held: HeldReplies,
     awaited: AwaitedEvents,
-    /// Queries that have waited for acknowledgements, and can be answered now.
+    /// The numbers of the queries that finished waiting for acknowledgments and can now be answered.
     released_reads: VecDeque<u64>,
     divergence: DivergenceDetector,
     comparison: Comparison,
@@ -82,70 +90,75 @@ pub(crate) struct Leader {
     housekeeping: Housekeeping,
 }
 
-/// Entries that a leader logs by itself.
+/// Tracks the entries that the leader proposes on its own initiative.
 #[derive(Debug, Default)]
 struct Housekeeping {
-    /// Silent sessions whose expiry is not in the log yet.
+    /// The sessions that timed out, and whose expiry hasn't been proposed yet.
     silent: VecDeque<SessionId>,
-    /// Sessions with too many unacknowledged events, to be given up by an entry.
+    /// The sessions with too many unacknowledged events, for which no `Overflow` entry has been proposed yet.
     overflowing: BTreeSet<SessionId>,
-    /// Sessions whose `Overflow` entry is in the log, and not applied yet.
+    /// The sessions whose `Overflow` entry is in the log but hasn't been applied yet.
     giving_up: BTreeSet<SessionId>,
-    /// Stops of resources that are in the log, each with its entry. A resource that was resumed can stop
-    /// again.
+    /// The panics for which this leader proposed a `Stop` entry. Each includes the index of the panic,
+    /// because a resource that was resumed can panic again.
     stops: BTreeSet<(ResourceId, Option<Index>)>,
     undescribed: clients::Undescribed,
-    /// The unapplied `Acknowledge` entry, at most one at a time.
+    /// The index of the unapplied `Acknowledge` entry. There is at most one at a time.
     fold: Option<Index>,
-    /// The last of the unapplied `Time` entries. Further ones follow only after it is applied.
+    /// The index of the last unapplied `Time` entry. The leader proposes no more until it is applied.
     time_entry: Option<Index>,
     pace: pace::Pace,
     readers: logged_time::Readers,
     /// When an entry was last applied.
     last_entry: LocalTime,
     upgrade: upgrades::Upgrade,
-    /// After a refused proposal, the time of the next attempt.
+    /// When to try again after a rejected proposal.
     retry_at: Option<LocalTime>,
 }
 
-/// A session, as its leader serves it.
+/// The leader's unreplicated state for one session.
 #[derive(Debug, Default)]
 struct Attachment {
     link: Option<LinkId>,
-    /// Last sequence in this leader's log. Invariant: all earlier ones are in the log too, or were applied.
+    /// The session's last sequence number in this leader's log. Invariant: all earlier commands are also in
+    /// the log, or were applied.
     logged: Sequence,
-    /// Newest sequence received since a gap was reported. A sequence that is not newer begins another
-    /// attempt.
+    /// The last sequence number received since the leader reported a gap. A number that isn't higher shows
+    /// that the client has started resending its commands.
     since_gap: Option<Sequence>,
-    /// Whether a command was dropped during a leadership transfer. Later commands are dropped too, until the
-    /// transfer ends.
+    /// Whether one of the session's commands was dropped during a leadership transfer. If so, later commands
+    /// are dropped too until the transfer ends.
     dropped: bool,
+    /// Whether this leader proposed a `Close` entry for the session.
     closing: bool,
-    /// Name of the client at the latest link.
+    /// The name of the client on the session's most recent connection.
     client: Option<Box<str>>,
-    /// The timeout that the client was told last.
+    /// The session timeout that the client was last told, which may be shorter than the one in the log (A5).
     timeout: Duration,
-    /// Whether the client has asked to open a resource whose writers may wait for it, and that it can't
-    /// change.
+    /// Whether the client asked to open a resource that it can only read, and whose writers may have to wait
+    /// for its acknowledgments (A5).
     opens_to_read: bool,
-    /// Unanswered commands whose entries are confined to the rights of the client.
+    /// The unanswered commands that were logged in restricted form so that they can't exceed the client's
+    /// permissions (A1).
     confined: BTreeSet<Sequence>,
-    /// Commands that wait before the log.
+    /// The commands that are waiting to be logged.
     queue: CommandQueue,
-    /// The session's last event, if its contacts count again as soon as it has acknowledged that one.
+    /// If the session owes acknowledgments for confirmed events, the index of its last event. Acknowledging
+    /// that event makes its contacts count again, even during a call.
     owed: Option<Index>,
     /// Whether the session is in [`Leader::unsent`].
     has_unsent: bool,
-    /// Version of the invitation that the link has had.
+    /// The version of the last invitation sent on the session's connection, or zero if none was sent.
     invitation: u64,
 }
 
 impl Leader {
-    /// Begins a leadership.
+    /// Creates the leader's state after this server wins the election for `term`.
     pub(crate) fn elected(node: &mut Node, term: Term) -> Self {
         node.leads_in = Some(term);
         let mut liveness = Liveness::new(node.options.raft.heartbeat);
-        // The new leader does not know when each client was last heard, so all get a full timeout.
+        // A new leader doesn't know when each client was last heard from, so every session gets a full
+        // timeout.
         liveness.elected(node.now, &mut node.table.sessions());
         let outbox = Backlog { events: node.options.outbox_events, bytes: node.options.outbox_bytes };
         let mut leader = Leader {
@@ -178,12 +191,12 @@ impl Leader {
         leader
     }
 
-    /// Ends the leadership, and sends its clients to the next leader. `redirect_reads` does so with the
-    /// queries of a link.
+    /// Cleans up after this server stops being the leader, and redirects its clients. `redirect_reads` must
+    /// redirect the waiting queries of the given connection.
     pub(crate) fn step_down(mut self, node: &mut Node, mut redirect_reads: impl FnMut(&mut Node, LinkId)) {
         node.leads_in = None;
         node.differences.on_step_down();
-        // The charges end with the leadership, whether or not their entries are committed.
+        // Release all charges against clients' limits, whether or not their entries were committed.
         self.applied(node, Index(u64::MAX));
         node.accounts.pending_memory = PendingMemory::default();
         let mut waited = !self.opening.is_empty() || !self.held.is_empty();
@@ -199,7 +212,8 @@ impl Leader {
             }
             redirect_reads(node, id);
             node.respond(id, response.clone());
-            // An invited client keeps this link as a spare, and saves the frame that would mark it.
+            // An invited client keeps this connection as a spare without sending a frame to say so. Mark the
+            // connection on the client's behalf.
             if attachment.invitation != 0 {
                 crate::connections::spares::keep_or_close(node, id);
             }
@@ -210,7 +224,7 @@ impl Leader {
         node.stats.deposed_in_flight += u64::from(waited);
     }
 
-    /// Notes that entries through `index` are applied.
+    /// Updates the leader's records after the entries up to `index` were applied.
     pub(crate) fn applied(&mut self, node: &mut Node, index: Index) {
         while let Some((_, account, amounts)) = self.charges.pop_front_if(|(entry, ..)| *entry <= index) {
             node.accounts.release(&account, amounts);
@@ -224,19 +238,20 @@ impl Leader {
         &self.deliveries
     }
 
-    /// Returns the link on which a session's replies leave.
+    /// Returns the connection that is attached to a session, if any.
     pub(crate) fn link_of(&self, session: SessionId) -> Option<LinkId> {
         self.attachments.get(&session)?.link
     }
 
-    /// Counts an entry against the limits of the client at a link, until the entry is applied.
+    /// Counts an entry against the limits of the client on connection `id` until the entry is applied.
     fn charge(&mut self, node: &mut Node, id: LinkId, entry: Index, amounts: Amounts) {
         let account = node.account_of(id);
         node.accounts.add(&account, amounts);
         self.charges.push_back((entry, account, amounts));
     }
 
-    /// Proposes an entry that this leader decided on. It is logged only in the leader's own term.
+    /// Proposes an entry that records one of this leader's decisions. Raft rejects it if the term has
+    /// changed.
     fn propose_in_term(&self, node: &mut Node, entry: &SessionEntry) -> Result<Index, Refused> {
         node.propose(entry.encode(), Some(self.term))
     }

@@ -1,33 +1,36 @@
-//! How many `Time` entries a leader logs at once.
+//! Decides how many `Time` entries the leader proposes in one batch, which the code calls a *round* (T2).
 //!
-//! One entry handles only a few deadlines of a resource, and all versions must agree on that number. So if
-//! many deadlines pass at once, the leader logs more entries per round trip.
+//! One entry handles only a few of a resource's deadlines, and that number can't change because all releases
+//! must agree on it. When many deadlines are due at once, the leader catches up by proposing larger batches.
 
 use atomix_protocol::limits;
 
-/// Maximum number of entries at once. With 8 deadlines each, they remove as many keys as one session can have writes in
-/// flight.
+/// The maximum number of entries in a batch. At 8 deadlines per entry, one batch expires as many keys as a
+/// session can have writes in flight.
 const MAX_ENTRIES: u32 = 128;
-/// Unacknowledged bytes in an outbox from which the pace falls. Acknowledged ones that are not logged yet may
-/// take half of the room.
+/// The unacknowledged bytes in an outbox at which batches start to shrink. This is well below the limit at
+/// which watchers are dropped, because events that are acknowledged but not yet trimmed can use half of that
+/// limit.
 const BACKLOG_BYTES: u64 = limits::OPTIONAL_EVENTS_BYTES / 8;
 
-/// The number of `Time` entries in the last round.
+/// Doubles the batch size while timers are overdue, and halves it instead while a client has a backlog of
+/// events.
 #[derive(Debug, Default)]
 pub(super) struct Pace {
+    /// The number of entries in the previous batch.
     entries: u32,
-    /// Whether an event has gone to an outbox with a backlog since the last round began.
+    /// Whether an event was added to a backlogged outbox since the previous batch was proposed.
     is_backlogged: bool,
 }
 
 impl Pace {
-    /// Notes the unacknowledged bytes of an outbox that has got an event.
+    /// Records the unacknowledged bytes in an outbox that just received an event.
     pub(super) fn note_outbox(&mut self, bytes: u64) {
         self.is_backlogged |= bytes >= BACKLOG_BYTES;
     }
 
-    /// Returns the number of entries for the next round. `is_behind`: the last applied entry has left a timer
-    /// that was due.
+    /// Returns the number of entries for the next batch. `is_behind` says whether a timer was still overdue
+    /// after the last applied entry.
     pub(super) fn next_round(&mut self, is_behind: bool) -> u32 {
         let entries = match (is_behind, self.is_backlogged) {
             (false, _) => 1,

@@ -1,19 +1,23 @@
 //! Copies commands out of their receive buffers before the leader logs them.
 //!
-//! A command arrives as a slice of a receive buffer. In the log, that slice would keep the whole buffer alive,
-//! with its queries and its refused commands, and only the slice would count towards the log's memory.
+//! A command arrives as a slice of a receive buffer. Storing that slice in the log would keep the whole
+//! buffer alive, including any queries and rejected commands, while only the slice would count toward the
+//! log's memory limit.
 //!
-//! The leader also copies a command that seems to fill its buffer, because a slice does not show the buffer's
-//! size. For example, the only frame of a batch may share its buffer with a megabyte of an incomplete frame.
+//! Even a command that seems to fill its buffer is copied, because a slice doesn't reveal the buffer's size.
+//! For example, the only frame in a batch may share its buffer with a megabyte of an incomplete frame.
 
 use bytes::{Bytes, BytesMut};
 
-/// Size of a block that small commands share. The log frees its entries in order, so it frees whole blocks.
+/// The size of a block that small commands share. The log frees its entries in order, so all commands in a
+/// block are freed at about the same time.
 const BLOCK_BYTES: usize = 32 << 10;
-/// Maximum size of a command in a shared block. It bounds the unused end of each block.
+/// The size of the largest command that goes into a shared block. This limits the space wasted at the end of
+/// each block.
 const MAX_SHARED_BYTES: usize = 1 << 10;
 
-/// The unused rest of the current block. Sharing a block saves each small command its own allocations.
+/// Packs small commands into shared blocks to save allocations. Holds the unused remainder of the current
+/// block.
 #[derive(Debug, Default)]
 pub(super) struct PayloadArena(BytesMut);
 

@@ -1,9 +1,12 @@
-//! Commands that wait before the log: for the end of a call, or for their session's turn (W3).
+//! Queues commands at the leader until they can be logged (W3).
 //!
-//! Entries are applied in order, so a command waits for all that are in the log before it. The leader therefore
-//! logs only a few milliseconds of work for each session. It expects a command to take as long as the session's
-//! recent ones, or as the recent calls of the same operation. A session that is new or was idle has no recent
-//! commands, and gets a slow start.
+//! A command is queued while a state machine call is running, or while its session already has enough work in
+//! the log. Entries are applied in order, so one session's expensive commands would delay everyone else's.
+//! The leader therefore allows each session only a few milliseconds of unapplied work.
+//!
+//! A command's *cost* is the time that it takes to apply. The leader estimates it from the session's recent
+//! commands and from recent calls to the same operation, and uses the higher estimate. A session that is new
+//! or was idle has no recent commands, so it gets a cautious estimate, called a *slow start*.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -18,33 +21,35 @@ use crate::admission::conditions::Conditions;
 use crate::admission::limits;
 use crate::node::Node;
 
-/// Work that a session may have in the log, beside what keeps an idle state machine busy during two commits.
+/// How much unapplied work a session may have in the log. If the state machine is otherwise idle, the session
+/// also gets the duration of two commits.
 const WORK_AHEAD: Duration = Duration::from_millis(10);
-/// Expected time of an operation that this leader has not timed yet.
+/// The assumed cost of a timed operation that this leader hasn't measured yet.
 const UNKNOWN_COST: Duration = Duration::from_millis(4);
-/// Least expected time of a command in a slow start. The first answers correct it, so a burst of cheap commands
-/// takes one more commit.
+/// The minimum cost assumed during a slow start. The first applied commands correct the estimate, so a burst
+/// of cheap commands is delayed by only one commit.
 const START_COST: Duration = Duration::from_micros(500);
-/// Time without a command after which a session gets a slow start again.
+/// How long a session must go without commands to get a slow start again.
 const IDLE: Duration = Duration::from_secs(1);
-/// Size from which a built-in command may be a transaction that is worth timing.
+/// The size at which a command for built-in resources is decoded, in case it is a transaction worth timing.
 const LARGE_BYTES: usize = 4 << 10;
-/// Weight of the earlier measurements, against one for the latest.
+/// The weight of the previous estimate in the moving average. The latest measurement has a weight of one.
 const SMOOTHING: u128 = 3;
-/// Maximum memory of the waiting commands of all sessions.
+/// The maximum memory used by the queued commands of all sessions.
 const QUEUED_BYTES: usize = 128 << 20;
-/// Memory that a waiting command takes beside its own bytes.
+/// The memory that a queued command uses in addition to its payload.
 const COMMAND_OVERHEAD: usize = 160;
 
-/// An operation with a typical time of its own, as the state machine names it.
+/// The state machine's identifier for a *timed operation*, whose cost is tracked separately. These are the
+/// operations of custom resources, and transactions grouped by size.
 type Operation = (&'static str, u16);
 
-/// A command of a client, or a skip if it has no body.
+/// A client's command, or a skip if `body` is `None`.
 #[derive(Debug)]
 pub(super) struct Command {
     pub(super) header: CommandHeader,
     pub(super) body: Option<Bytes>,
-    /// The entry that holds both.
+    /// The encoded log entry, which contains the header and the body.
     pub(super) payload: Bytes,
 }
 
@@ -54,51 +59,53 @@ impl Command {
     }
 }
 
-/// The waiting commands of one session, which have all come on its current link.
+/// The queued commands of one session. All of them arrived on the session's current connection.
 #[derive(Debug, Default)]
 pub(super) struct CommandQueue {
     commands: VecDeque<Command>,
     bytes: usize,
-    /// Typical time of the session's commands.
+    /// The moving average of the cost of the session's commands.
     cost: Duration,
-    /// The timed operation of the first command, once it is known. Decoding a transaction takes long.
+    /// The timed operation of the first queued command, cached because decoding a transaction is expensive.
     first_operation: Option<Operation>,
-    /// When the last command has arrived.
+    /// When the session's last command arrived.
     used: Option<LocalTime>,
 }
 
-/// What a leader knows of the waiting commands of all sessions.
+/// The queueing state and cost estimates that all sessions share.
 #[derive(Debug, Default)]
 pub(super) struct Queueing {
-    /// Invariant: has each session whose queue has commands.
+    /// Invariant: contains every session that has queued commands.
     sessions: BTreeSet<SessionId>,
-    /// Invariant: the sum of [`CommandQueue::bytes`].
+    /// Invariant: equals the sum of [`CommandQueue::bytes`] over all sessions.
     bytes: usize,
-    /// Typical time of each timed operation.
+    /// The moving average of the cost of each timed operation.
     costs: BTreeMap<Operation, Duration>,
-    /// The entries of timed operations that are not applied yet.
+    /// The unapplied entries that contain timed operations.
     logged: VecDeque<(Index, Operation)>,
-    /// An entry whose commit is being timed, and when it was logged.
+    /// The entry that is being used to measure the commit time, and when it was proposed.
     sample: Option<(Index, LocalTime)>,
-    /// Time that the last such commit has taken. It shrinks while the state machine has enough to do.
+    /// How long the last measured commit took. If the state machine had other work when that commit
+    /// completed, the previous value is halved instead.
     commit_time: Duration,
 }
 
 fn smoothed(typical: Duration, latest: Duration) -> Duration {
-    // Each command passes here, and the arithmetic of `Duration` costs several times as much.
+    // This runs for every command, and integer arithmetic is several times faster than `Duration`'s.
     let nanos = (typical.as_nanos() * SMOOTHING + latest.as_nanos()) / (SMOOTHING + 1);
     Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
 }
 
 fn timed_operation(node: &Node, command: &Command) -> Option<Operation> {
-    // Most commands are small and built in, and need no decoding here.
+    // Most commands are small and for built-in resources, so avoid decoding them.
     let body =
         command.body.as_ref().filter(|body| body.len() >= LARGE_BYTES || node.levels.has_own_kinds())?;
     node.machine.timed_operation(command.header.session, body)
 }
 
 impl Queueing {
-    /// Returns whether the work that a session has in the log leaves room for a command.
+    /// Returns whether the session's unapplied work is small enough to log this command now. `typical` is the
+    /// session's average cost per command.
     fn has_room(
         &self,
         node: &Node,
@@ -110,7 +117,7 @@ impl Queueing {
         let cost = typical.max(of_operation.unwrap_or_default()).as_nanos();
         let max = WORK_AHEAD.as_nanos() + self.commit_time.as_nanos() * 2;
         let fits = |ahead: u64| cost.saturating_mul(ahead.into()) <= max;
-        // Usually a whole window fits, which saves a search in the table.
+        // Usually even a full window of commands would fit, which saves a lookup in the session table.
         fits(node.options.window)
             || node
                 .table
@@ -148,7 +155,7 @@ impl Leader {
         self.queueing.sessions.insert(session);
     }
 
-    /// Logs the waiting commands that have room now.
+    /// Logs as many queued commands as each session's limit allows.
     pub(super) fn log_queued(&mut self, node: &mut Node) {
         for session in core::mem::take(&mut self.queueing.sessions) {
             if !self.log_queue(node, session, false) {
@@ -157,15 +164,16 @@ impl Leader {
         }
     }
 
-    /// Logs the waiting commands of a session as far as they have room, or all if it `is_closing`. Returns
-    /// whether none is left.
+    /// Logs a session's queued commands up to its limit, or all of them if `is_closing`. Returns `false` if
+    /// some commands have to keep waiting.
     pub(super) fn log_queue(&mut self, node: &mut Node, session: SessionId, is_closing: bool) -> bool {
         while let Some(attachment) = self.attachments.get_mut(&session)
             && let Some(id) = attachment.link.filter(|id| node.links.client(*id).is_some())
             && let Some(first) = attachment.queue.commands.front()
         {
             let operation = attachment.queue.first_operation.take().or_else(|| timed_operation(node, first));
-            // A command behind a gap must get its answer, because no entry will make room for it.
+            // Only the next command in sequence waits. One that follows a gap needs a response now, because
+            // applying the log would never bring it within the limit.
             let is_next = first.header.sequence == attachment.logged.next();
             let queue = &mut attachment.queue;
             if is_next
@@ -183,7 +191,7 @@ impl Leader {
         true
     }
 
-    /// Drops the waiting commands of a session that has left its link. The client sends them again.
+    /// Discards a session's queued commands when it loses its connection. The client will resend them.
     pub(super) fn drop_queue(&mut self, session: SessionId) {
         if let Some(attachment) = self.attachments.get_mut(&session) {
             attachment.queue.commands = VecDeque::new();
@@ -209,16 +217,17 @@ impl Leader {
         }
     }
 
-    /// Notes that the entries through `index` are committed, and whether the state machine has waited for them.
+    /// Updates the measured commit time after the entries up to `index` were committed. `was_idle` says
+    /// whether the state machine had nothing to do at that point.
     pub(crate) fn on_committed(&mut self, now: LocalTime, index: Index, was_idle: bool) {
         if let Some((_, logged)) = self.queueing.sample.take_if(|(entry, _)| *entry <= index) {
-            // On a busy server, more work in the log would only delay the other clients.
+            // On a busy server, allowing a session more work in the log would only delay other clients.
             self.queueing.commit_time =
                 if was_idle { now.since(logged) } else { self.queueing.commit_time / 2 };
         }
     }
 
-    /// Notes the time that the command at `index` has taken.
+    /// Updates the cost estimates with the time that the command at `index` took to apply.
     pub(crate) fn note_cost(&mut self, session: SessionId, index: Index, took: Duration) {
         if let Some(attachment) = self.attachments.get_mut(&session) {
             attachment.queue.cost = smoothed(attachment.queue.cost, took);

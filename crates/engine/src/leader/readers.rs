@@ -1,15 +1,16 @@
-//! Clients that may only read a resource must not delay its writers for a time of their own choice (A5).
+//! Limits how long a *reader*, a client that can read a resource but not modify it, can delay that resource's
+//! writers (A5).
 //!
-//! A writer may wait until all watchers have acknowledged its events. Three measures bound that wait for
-//! readers:
+//! A writer may wait until all watchers have acknowledged its events. Three measures keep a reader from
+//! making that wait longer than the *reader timeout*:
 //!
-//! 1. A client without any other right gets at most the timeout of readers for its session.
-//! 2. Another client learns that timeout when it becomes a reader of such a resource, and counts on its
-//!    session for no longer. The cluster keeps the session for the timeout in the log, because the client may
-//!    not have learned of the lower one.
-//! 3. The leader gives up a session that has not acknowledged such an event within the timeout of readers.
-//!    No keep-alive that arrives after the event is confirmed, so the client no longer counts on its session
-//!    by then.
+//! 1. A client that has only read permissions gets a session timeout no longer than the reader timeout.
+//! 2. Any other client is told the reader timeout when it becomes a reader of such a resource, and then
+//!    relies on its session for only that long. The cluster still uses the timeout in the log, because the
+//!    client may have missed the message.
+//! 3. The leader abandons a reader's session if it doesn't acknowledge such an event within the reader
+//!    timeout. Keep-alives that arrived after the event weren't confirmed, so by then the client no longer
+//!    relies on its session.
 
 use core::time::Duration;
 use std::collections::{BTreeSet, VecDeque};
@@ -27,13 +28,14 @@ use super::Leader;
 use crate::admission::access;
 use crate::node::Node;
 
-/// Indexes with events that writers may wait for, each with the start of its wait on the clock without
-/// stalls. Oldest first.
+/// The log indexes of events that writers may be waiting for, oldest first. Each has the time at which its
+/// wait started, on the liveness clock, which excludes stalls of this process.
 #[derive(Debug, Default)]
 pub(super) struct AwaitedEvents(VecDeque<(LocalTime, Index)>);
 
 impl AwaitedEvents {
-    /// Returns what a new leader waits for. Each event gets a full timeout from `now`.
+    /// Collects the events that sessions still have to acknowledge when a new leader takes over. Each event
+    /// gets a full timeout from `now`.
     pub(super) fn inherited(table: &Table, now: LocalTime) -> Self {
         let owed = |session| {
             let first = table.first_atomic(session, Index::ZERO);
@@ -52,7 +54,7 @@ fn only_reads(node: &Node, client: &str, scope: Scope<'_>) -> bool {
     access::rules_for(node, client).is_some_and(|rules| rules.only_reads(client, scope))
 }
 
-/// Returns the maximum timeout with which the client at a link may open a session.
+/// Returns the longest session timeout that the client on connection `id` may have.
 pub(super) fn max_timeout(node: &Node, id: LinkId) -> Duration {
     let longest = node.options.session_timeouts.1;
     if only_reads(node, access::name_at(node, id), Scope::Cluster) {
@@ -62,8 +64,11 @@ pub(super) fn max_timeout(node: &Node, id: LinkId) -> Duration {
     }
 }
 
-/// Reports the end of a session that was given up, if its client would otherwise wait longer for it than the
-/// timeout of readers. Returns whether it did. The session keeps its locks until it expires.
+/// Tells the client of an abandoned session that the session has expired, if the cluster has ACL rules and
+/// the real expiry could take longer than the reader timeout.
+///
+/// Returns whether the client was told and its connection closed. The session keeps its locks until it really
+/// expires.
 pub(super) fn dismiss(node: &mut Node, id: LinkId, session: SessionId) -> bool {
     let lingers = |info: SessionInfo| info.given_up && info.timeout > reader_timeout(node);
     let is_dismissed = node.rules().is_some() && node.table.session(session).is_some_and(lingers);
@@ -74,14 +79,15 @@ pub(super) fn dismiss(node: &mut Node, id: LinkId, session: SessionId) -> bool {
     is_dismissed
 }
 
-/// Makes a client attach again. That is the only way to tell clients of all releases another timeout.
+/// Forces a client to attach again, which is the only way to change its timeout that works with every
+/// release.
 fn reattach(node: &mut Node, id: LinkId) {
     node.respond(id, node.not_leader());
     node.close(id);
 }
 
 impl Leader {
-    /// Returns the timeout to tell a client whose link was just attached.
+    /// Chooses and records the session timeout to report to a client that just attached.
     pub(super) fn grant_timeout(
         &mut self,
         node: &Node,
@@ -97,8 +103,10 @@ impl Leader {
         attachment.timeout
     }
 
-    /// Makes a client learn the timeout of readers before a command opens a resource whose writers may wait
-    /// for it. Returns whether the link was closed for that. The client then sends the command again.
+    /// If `command` would make the client a reader of a resource whose writers may wait for it, forces the
+    /// client to attach again so that it first learns the reader timeout.
+    ///
+    /// Returns `true` if the connection was closed for this reason. The client then resends the command.
     pub(super) fn lower_timeout_for(
         &mut self,
         node: &mut Node,
@@ -116,7 +124,8 @@ impl Leader {
         is_lowered
     }
 
-    /// Makes the clients learn the timeout of readers that have become readers by a change of the rules.
+    /// Forces clients that became readers through an ACL change to attach again, so that they learn the
+    /// reader timeout.
     pub(crate) fn lower_timeouts(&self, node: &mut Node) {
         for (session, attachment) in &self.attachments {
             if let Some(id) = attachment.link
@@ -128,18 +137,21 @@ impl Leader {
         }
     }
 
-    /// Notes that writers may wait for the events of the entry that was just applied.
+    /// Starts the reader timeout for the confirmed events of the entry that was just applied.
     pub(super) fn await_readers(&mut self, node: &Node) {
         let (index, _) = node.table.applied();
-        // One entry may have events for many sessions.
+        // This is called for each session that gets the entry's events, but the entry is recorded only once.
         let is_noted = self.awaited.0.back().is_some_and(|(_, last)| *last == index);
         if !is_noted && let Some(now) = self.liveness.read_clock(node.now) {
             self.awaited.0.push_back((now, index));
         }
     }
 
-    /// Logs that sessions are given up which owe an acknowledgement as readers for too long. Each event has
-    /// its own time, so a reader gains nothing by acknowledging slowly.
+    /// Proposes to abandon the sessions of readers that didn't acknowledge an event within the reader
+    /// timeout.
+    ///
+    /// Each event is timed separately, so a reader can't extend the wait by acknowledging events one at a
+    /// time.
     pub(super) fn give_up_readers(&mut self, node: &mut Node) -> Result<(), Refused> {
         let Some(now) = self.liveness.read_clock(node.now) else { return Ok(()) };
         if !node.is_established() {
@@ -161,7 +173,8 @@ impl Leader {
                 }
             }
             self.awaited.0.pop_front();
-            // A change of the rules may turn a late writer into a reader.
+            // Check the remaining sessions again later, because an ACL change may turn their clients into
+            // readers.
             if !late.is_empty() {
                 self.awaited.0.push_back((now, index));
             }
@@ -169,9 +182,9 @@ impl Leader {
         Ok(())
     }
 
-    /// Returns whether a session has an event at this index from a resource that its client can't change.
+    /// Returns whether the session has an event at `index` from a resource that its client can't modify.
     fn owes_as_reader(&self, node: &Node, session: SessionId, index: Index) -> bool {
-        // Without a link in this term, the name under which the session was opened counts.
+        // If the client hasn't attached in this term, use the name under which the session was opened.
         let attached = self.attachments.get(&session).and_then(|attachment| attachment.client.as_deref());
         let principal = node.table.session(session).and_then(|info| node.table.principal(info.client));
         let named = principal.filter(|name| !name.is_empty() && !name.starts_with('@'));

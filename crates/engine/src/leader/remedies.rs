@@ -1,4 +1,4 @@
-//! What a leader does about a divergence, and about a panic in the code of a program's own resource (M6).
+//! Reports and stops custom resources whose copies diverged (M6) or whose code panicked (M5).
 
 use atomix_protocol::digest::{DIGESTS, DigestKey, DigestReport, Part, Stop};
 use atomix_protocol::session::SessionEntry;
@@ -12,18 +12,20 @@ use crate::node::Node;
 use crate::output::Notice;
 
 impl Leader {
-    /// Takes the hashes of a follower.
+    /// Records the hashes that a follower sent.
     pub(crate) fn on_digest_report(&mut self, id: LinkId, from: ServerId, report: DigestReport) {
         self.divergence.hear(from, id, report);
     }
 
-    /// Compares the hashes of the followers with the own ones, and acts on a difference.
+    /// Compares the followers' hashes with the leader's, and reports or stops any resource that diverged.
     pub(crate) fn check_divergence(&mut self, node: &mut Node, digests: &mut OwnDigests) {
         let Some(raft) = &node.raft else { return };
         self.divergence.retain_members(|server| raft.configuration().member(server).is_some());
-        // The background comparison would do this too, but it may be switched off.
+        // Resolve the differences whose members left the cluster. The background comparison does this too,
+        // but it may be disabled.
         node.differences.settle(node.now, |member| raft.configuration().member(member).is_none());
-        // An entry that is not applied yet may have stopped or resumed a resource.
+        // Act only once this leader has applied all entries of earlier terms and its own last stop, because
+        // those entries may stop or resume a resource.
         let applied = raft.applied_index();
         let is_current = raft.entry_term(applied) == Some(self.term) && self.divergence.last_stop <= applied;
         self.compare_releases(node, digests);
@@ -37,7 +39,8 @@ impl Leader {
         }
     }
 
-    /// Warns if followers with another program have other results. An operator can then still roll back.
+    /// Warns if a follower that runs a different executable produced different results, so that an operator
+    /// can roll back in time.
     fn compare_releases(&mut self, node: &mut Node, digests: &OwnDigests) {
         let Some(applied) = node.raft.as_ref().map(Raft::applied_index) else { return };
         for (follower, key) in self.divergence.compare_releases(&digests.own, node.options.program, applied) {
@@ -47,11 +50,11 @@ impl Leader {
         }
     }
 
-    /// Returns the divergences that the digests so far decide.
+    /// Returns the divergences for which the leader has enough hashes to act.
     fn find_divergences(&mut self, node: &mut Node, digests: &OwnDigests) -> Vec<Divergence> {
         let program = node.options.program;
         if program == 0 {
-            // Without a hash of its program, this server can't tell which followers run the same one.
+            // Without a hash of its own executable, this server can't tell which followers run the same one.
             return Vec::new();
         }
         let (Some(raft), Some(traced)) = (&node.raft, node.machine.traced()) else { return Vec::new() };
@@ -62,13 +65,13 @@ impl Leader {
         self.divergence.judge(node.now, &view, &|key| traced.has_run_since(key.resource, key.index))
     }
 
-    /// Reports a divergence, and stops its resource if that is due. Each server keeps its copy.
+    /// Reports a divergence, and proposes to stop the resource if necessary. No server's copy is overwritten.
     fn report_or_stop(&mut self, node: &mut Node, digests: &OwnDigests, divergence: Divergence) {
         let Divergence { key, split, must_stop, is_new } = divergence;
         let DigestKey { index, resource, .. } = key;
         let is_upgrade = node.levels.knows_of_upgrade() && self.divergence.is_inherited(&digests.own, &key);
         let stop = Stop { resource, since: None, reason: reason(key, is_upgrade), decided_in: self.term };
-        // If the entry can't be logged now, the leader acts on the next difference.
+        // If the stop can't be proposed now, the leader tries again when it finds the next difference.
         let mut stopped = false;
         if must_stop
             && may_log_stops(node)
@@ -85,7 +88,7 @@ impl Leader {
         }
     }
 
-    /// Logs that resources have stopped, because their code has panicked.
+    /// Proposes a `Stop` entry for each resource that stopped because its code panicked.
     pub(super) fn log_stops(&mut self, node: &mut Node) -> Result<(), Refused> {
         if !may_log_stops(node) {
             return Ok(());
@@ -107,12 +110,12 @@ impl Leader {
     }
 }
 
-/// Returns whether all connected servers know the entry that stops a resource.
+/// Returns whether `Stop` entries are enabled, and every connected server supports them.
 fn may_log_stops(node: &Node) -> bool {
     node.table.levels().of(DIGESTS) != 0 && !node.levels.is_missing(DIGESTS)
 }
 
-/// Returns the text that clients of a stopped resource receive.
+/// Returns the error message that clients get from a resource that was stopped because it diverged.
 fn reason(DigestKey { index, part, .. }: DigestKey, is_upgrade: bool) -> String {
     let what = match part {
         Part::Effects => "replies, events or timers",

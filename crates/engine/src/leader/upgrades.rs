@@ -1,7 +1,8 @@
-//! Finishes an upgrade: when the programs of all members have a higher level, the leader logs it (M3). A hold
-//! delays that (M12).
+//! Finishes a rolling upgrade by logging the new feature versions, or *levels*, that all members support
+//! (M3). An upgrade *hold* postpones this so that a rollback remains possible (M12).
 //!
-//! The leader decides only on the applied levels. So it waits until its earlier entries are applied.
+//! The leader bases its decisions on the applied levels, so it waits for the entries of each decision to be
+//! applied before it makes the next.
 
 use core::time::Duration;
 use std::collections::VecDeque;
@@ -19,28 +20,29 @@ use crate::node::holds::{self, BEGUN, ENDED, LoggedHold};
 use crate::output::{Notice, Output};
 use crate::reports::audit;
 
-/// Length of a hold that stands for the decision to finish.
+/// The length of the special hold that records a decision to finish the upgrade.
 const FINISHING: Option<u64> = Some(0);
-/// Time after the end of a hold by which a leader that knows holds would have acted.
+/// How long after a hold runs out any leader that supports holds would have finished the upgrade.
 const OVERDUE: Duration = Duration::from_secs(120);
 
-/// What a leader keeps of an upgrade for one term.
+/// The leader's progress with upgrades during its term.
 #[derive(Debug, Default)]
 pub(super) struct Upgrade {
-    /// At the last decision: the value of `MemberLevels::changes`, and whether the time of the hold was up.
+    /// The inputs to the last decision: the value of `MemberLevels::changes`, and whether the hold had run
+    /// out.
     decided_for: Option<(u64, bool)>,
-    /// The last entry that changes a level.
+    /// The index of the last entry that this module proposed.
     entry: Index,
-    /// What the log file gets when that entry is applied.
+    /// The notice to report once `entry` is applied.
     notice: Option<Notice>,
-    /// Requests of operators, at most one for each link.
+    /// Pending requests from operators, at most one per connection.
     requests: VecDeque<(LinkId, UpgradeAction)>,
-    /// The operator whose request waits for that entry.
+    /// The connection of the operator who gets a response once `entry` is applied.
     served: Option<LinkId>,
 }
 
 impl Upgrade {
-    /// Returns the links of operators that wait for an answer.
+    /// Returns the connections of the operators who are waiting for a response.
     pub(super) fn into_links(self) -> impl Iterator<Item = LinkId> {
         self.requests.into_iter().map(|(link, _)| link).chain(self.served)
     }
@@ -53,9 +55,11 @@ impl Leader {
         requests.push_back((link, action));
     }
 
-    /// Carries out the requests of operators, and logs the levels that all members with a state have by now.
+    /// Handles operators' upgrade requests, and enables the levels that all members with a copy of the state
+    /// now support, unless the upgrade is held.
     pub(super) fn raise_levels(&mut self, node: &mut Node) -> Result<(), Refused> {
-        // The entries of earlier leaders may have a hold. The first leader of a cluster has none to wait for.
+        // Wait until the entries of earlier leaders are applied, because they may contain a hold. A cluster's
+        // first leader has no such entries.
         if !node.is_established() && self.since > Index(1) {
             return Ok(());
         }
@@ -72,7 +76,8 @@ impl Leader {
                 let comparison = compare(node);
                 self.decide(node, &comparison, is_over)?;
                 self.housekeeping.upgrade.decided_for = situation;
-                // A live process answers a probe.
+                // Probe the members that appear to have been replaced, to close the connections of dead
+                // processes.
                 comparison.doubtful.into_iter().for_each(|link| node.challenge(link));
             } else {
                 break;
@@ -81,12 +86,13 @@ impl Leader {
         Ok(())
     }
 
-    /// Returns the end of the hold, if an entry with that time is still missing.
+    /// Returns when the current hold runs out, unless the applied log has already reached that time.
     pub(super) fn end_of_hold(node: &Node) -> Option<ClusterTime> {
         node.levels.hold?.end().filter(|end| *end > node.table.applied().1)
     }
 
-    /// Tells the log file and the operator what the applied entries have done.
+    /// Reports the outcome of the last decision, now that its entries are applied, as a notice and to any
+    /// waiting operator.
     fn report(&mut self, node: &mut Node) {
         let notice = self.housekeeping.upgrade.notice.take();
         if let Some(link) =
@@ -123,7 +129,8 @@ impl Leader {
                     self.finish(node, &comparison)?;
                     "begun"
                 } else {
-                    // The hold stays for the release that only some members have.
+                    // Enable what all members support, but keep the hold for the release that only some of
+                    // them run.
                     self.raise(node, &comparison)?;
                     "begun: some members aren't running the new release or aren't responding, so the \
                      upgrade is still held"
@@ -135,15 +142,17 @@ impl Leader {
         Ok(())
     }
 
-    /// Decides what follows from the members' programs. `is_over` tells whether the time of the hold is up.
+    /// Starts, renews or ends a hold, or enables new levels, depending on what the members support. `is_over`
+    /// says whether the current hold has run out.
     fn decide(&mut self, node: &mut Node, comparison: &Comparison, is_over: bool) -> Result<(), Refused> {
         let has_levels = has_levels(node);
+        // The sum of the new levels identifies the upgrade that an automatic hold applies to.
         let upgrade = comparison.common.iter().map(|level| u64::from(level.level)).sum();
         let setting = comparison.setting.map(holds::millis);
         let Some(hold) = node.levels.hold else {
             return match setting {
                 _ if comparison.common.is_empty() => Ok(()),
-                // A new cluster has no release to return to.
+                // Don't hold a new cluster, which has no earlier release to roll back to.
                 Some(millis) if has_levels => self.begin_hold(node, millis, Some(upgrade)),
                 _ => self.finish(node, comparison),
             };
@@ -154,15 +163,17 @@ impl Leader {
         let is_of_other_upgrade = hold.upgrade.is_some_and(|held| held != upgrade);
         if comparison.common.is_empty() {
             return match comparison.is_shared {
-                // The other members may only be restarting.
+                // All connected members support a new level, and the others may just be restarting.
                 true => Ok(()),
                 false if is_over => self.finish(node, comparison),
-                // A member has gone back. The next attempt will count as another upgrade, and get the whole time.
+                // A member was rolled back. Record that in a new hold, so that the next attempt counts as a
+                // different upgrade and is held for the full time.
                 false if is_of_other_upgrade => self.begin_hold(node, hold.millis, Some(upgrade)),
                 false => Ok(()),
             };
         }
-        // Servers that know no holds may have run meanwhile, so the time has proved nothing.
+        // If the hold ran out long ago, an older release that ignores holds may have been running in the
+        // meantime. The elapsed time then says nothing about the new release.
         let is_stale = hold.millis != FINISHING && node.table.applied().1.since(end) > OVERDUE;
         let renewal = setting.or(hold.upgrade.map(|_| hold.millis));
         match renewal {
@@ -195,10 +206,11 @@ impl Leader {
         self.log_level(node, hold.name(), BEGUN).map(|()| hold)
     }
 
-    /// Switches on what all members have, and ends the hold.
+    /// Enables the levels that all members support, and ends the hold if there is one.
     fn finish(&mut self, node: &mut Node, comparison: &Comparison) -> Result<(), Refused> {
         let mut hold = node.levels.hold;
-        // If this leader fails among the levels, the next one must log the rest, and not hold them.
+        // Log the decision to finish first. If this leader fails after logging only some of the levels, its
+        // successor must log the rest instead of holding them.
         if comparison.common.len() > 1 && (hold.is_some() || comparison.setting.is_some()) {
             hold = Some(self.log_hold(node, FINISHING, None)?);
         }
@@ -229,7 +241,7 @@ impl Leader {
     }
 }
 
-/// Returns false for a new cluster.
+/// Returns whether the cluster has enabled any level yet, which a new cluster hasn't.
 fn has_levels(node: &Node) -> bool {
     node.table.levels().iter().any(|(name, _)| !is_record(name))
 }

@@ -1,4 +1,4 @@
-//! Everything that a server can ask its driver to do.
+//! The actions that the engine asks its driver to perform.
 
 mod notice;
 mod stop_reason;
@@ -17,130 +17,143 @@ use crate::disk::scrub::ScrubStep;
 use crate::reads::waiting::Read;
 use crate::snapshots::restore::{RetiredState, StateLoader};
 
-/// One output. The driver carries outputs out in order.
+/// An action for the driver to perform. The driver must handle outputs in order.
+///
+/// Where a variant says to *report* something, the driver must pass the `Input` of that name to the engine.
 pub enum Output {
-    /// Open a link; report `Dialed` or `Closed`.
+    /// Open a connection to the address, and report `Dialed` or `Closed`.
     Dial(LinkId, Address),
-    /// Send a frame.
+    /// Send a frame on a connection.
     Send(LinkId, Bytes),
-    /// Send the answer to a read that only the leader's lease allows, if it is not too late.
+    /// Send the response to a read that relies on the leader's lease, unless the lease has expired.
     ///
-    /// Read the clock when this output is next, and not earlier. Up to `not_after`, send the frame. After
-    /// that, another server may have led when the state was read: drop the frame and report `TooLate`.
+    /// Read the clock when you reach this output, and no earlier. If the time is at most `not_after`, send
+    /// the frame. Otherwise, another server may have been the leader when the state was read, so drop the
+    /// frame and report `TooLate`.
     ///
-    /// The engine can't do that itself, because the machine may have been suspended since the engine was
-    /// given the time. What happens to the frame after the clock was read does not matter.
+    /// The engine can't make this check itself, because the machine may have been suspended since the engine
+    /// was last given the time. Any delay after you read the clock is harmless.
     Answer {
-        /// The link.
+        /// The client's connection.
         link: LinkId,
-        /// The frame.
+        /// The encoded response.
         frame: Bytes,
-        /// The end of the lease.
+        /// When the lease expires.
         not_after: LocalTime,
-        /// The read, for the report.
+        /// The read to pass back in `TooLate`.
         read: Read,
     },
-    /// Close a link after its earlier frames are sent. Nothing more is reported for it.
+    /// Close a connection after sending its earlier frames, and report nothing more about it.
     Close(LinkId),
-    /// Make a batch durable, then report `Written` or `NotWritten`. At most one write is outstanding.
+    /// Write a batch durably, and then report `Written` or `NotWritten`. At most one write is outstanding.
     Write(u64, WriteBatch),
-    /// Test the idle disk, on the storage thread; report `Probed`.
+    /// Check the idle disk on the storage thread, and report `Probed`.
     Probe,
-    /// Read entries for a follower, or for this server after its start; report `Fetched`.
+    /// Read log entries from storage, and report `Fetched`. The entries are for a follower, or for this
+    /// server to replay after it starts.
     Fetch {
-        /// The follower.
+        /// The server that needs the entries.
         to: ServerId,
-        /// First index.
+        /// The index of the first entry.
         from: Index,
-        /// Last index.
+        /// The index of the last entry.
         through: Index,
-        /// Maximum bytes of entries.
+        /// The maximum total size of the entries.
         bytes: u64,
     },
-    /// Write this state as a snapshot, on any thread. The description lacks size and checksum. Report
-    /// `SnapshotTaken`. The engine never asks for this while a received snapshot is being written.
+    /// Write this state as a snapshot on any thread, and report `SnapshotTaken`, `SnapshotNotTaken` or
+    /// `SnapshotDiskFull`.
+    ///
+    /// The metadata doesn't have a size or checksum yet. The engine never requests this while a received
+    /// snapshot is being written.
     TakeSnapshot(SnapshotMeta, Box<dyn SnapshotSource>),
-    /// Publish a finished snapshot, on the storage thread; report `Published`.
+    /// Publish a finished snapshot on the storage thread, and report `Published`.
     Publish(SnapshotMeta),
-    /// Compact the log, on the storage thread.
+    /// Compact the log up to this index, on the storage thread.
     Compact(Index),
-    /// Pass a task to the storage, on the storage thread. No report follows.
+    /// Run a task that manages disk space, on the storage thread. There is nothing to report.
     Space(SpaceTask),
-    /// Verify the next part of the stored data, beside the storage thread; report `Scrubbed`.
+    /// Verify the next part of the stored data outside the storage thread, and report `Scrubbed`.
     Scrub(ScrubStep),
-    /// Begin the repair of corrupt files, on the storage thread. No report follows.
+    /// Start repairing corrupt files, on the storage thread. There is nothing to report.
     BeginRepair,
-    /// Remove the files that a snapshot has replaced since, on the storage thread; report `RepairFinished`.
+    /// Delete the files that the repair's snapshot replaced, on the storage thread, and report
+    /// `RepairFinished`.
     FinishRepair,
-    /// Run the measurement beside the loop; report `Measured`.
+    /// Run the measurement outside the event loop, and report `Measured`.
     Measure(Measurement),
-    /// Run this work beside the loop; report `Checksums`.
+    /// Compute a page of checksums outside the event loop, and report `Checksums`.
     Checksums(Box<dyn FnOnce() -> Page + Send>),
-    /// Write this state into memory, beside the loop, because the disk has no space for it. The description
-    /// lacks size and checksum. Report `BackupEncoded`.
+    /// Encode this state into memory outside the event loop, and report `BackupEncoded`.
+    ///
+    /// This is used for a backup when the disk can't store a snapshot. The metadata doesn't have a size or
+    /// checksum yet.
     EncodeBackup(SnapshotMeta, Box<dyn SnapshotSource>),
-    /// Read a chunk of a published snapshot for a follower; report `ChunkRead`.
+    /// Read a chunk of a published snapshot for a follower, and report `ChunkRead`.
     ReadChunk {
         /// The follower.
         to: ServerId,
         /// The snapshot.
         meta: SnapshotMeta,
-        /// Where to begin.
+        /// The byte offset of the chunk in the snapshot.
         offset: u64,
-        /// Maximum bytes.
+        /// The maximum size of the chunk.
         bytes: usize,
     },
-    /// Read a chunk of a published snapshot for a client; report `BackupRead`.
+    /// Read a chunk of a published snapshot for a client's backup, and report `BackupRead`.
     ReadBackup {
-        /// The link of the client.
+        /// The client's connection.
         link: LinkId,
-        /// The last entry of the snapshot.
+        /// The last entry that the snapshot covers.
         last: EntryId,
-        /// Where to begin.
+        /// The byte offset of the chunk in the snapshot.
         offset: u64,
-        /// Maximum bytes.
+        /// The maximum size of the chunk.
         bytes: usize,
     },
-    /// Write a chunk of a received snapshot. This ends the writing of an own one. A chunk at offset zero
-    /// starts the snapshot again. After the last one, finish and verify the snapshot. Several may be
-    /// outstanding. Report `ChunkWritten` for each, in order.
+    /// Write a chunk of a snapshot received from the leader, and report `ChunkWritten`.
+    ///
+    /// This cancels any local snapshot that is being written. A chunk at offset zero starts the received
+    /// snapshot over. After the last chunk, finish and verify the snapshot. Several chunks may be
+    /// outstanding, and you must report them in order.
     WriteChunk {
         /// The snapshot.
         meta: SnapshotMeta,
-        /// Where the bytes begin.
+        /// The byte offset of the chunk in the snapshot.
         offset: u64,
-        /// The bytes.
+        /// The contents of the chunk.
         data: Bytes,
-        /// Whether these are the last.
+        /// Whether this is the last chunk.
         done: bool,
     },
-    /// Read the whole published snapshot; report `SnapshotLoaded`.
+    /// Read a whole published snapshot into memory, and report `SnapshotLoaded`.
     LoadSnapshot(SnapshotMeta),
-    /// Read the whole published snapshot into a new state, beside the loop; report `Restored`.
+    /// Load a published snapshot into a new state outside the event loop, and report `Restored`.
     Restore(SnapshotMeta, StateLoader),
-    /// Drop a state that is no longer needed, on a thread for which no client waits.
+    /// Drop a state that is no longer needed, on a thread where doing so won't delay clients.
     Retire(RetiredState),
-    /// Return free memory to the system, after the earlier `Retire`s. The state has shrunk, or was replaced.
+    /// Return free memory to the operating system once the earlier `Retire` outputs are done. The engine
+    /// requests this after the state shrinks or is replaced.
     ReleaseMemory,
-    /// Log an event.
+    /// Write a notice to the server's diagnostic log.
     Notice(Notice),
-    /// Stop this server now. No output follows.
+    /// Stop this server immediately. This is always the last output.
     Stop(StopReason),
 }
 
-/// A task about disk space. Each is a method of the storage.
+/// A task that manages disk space. Each variant corresponds to a method of the storage backend.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SpaceTask {
     /// Keep this many bytes free for the next snapshot.
     KeepFree(u64),
-    /// Begin a new segment, because a snapshot will replace the current log.
+    /// Start a new log segment, so that the next snapshot can replace all earlier segments.
     PrepareReclaim,
-    /// Remove older snapshots, spare files and the compacted log.
+    /// Delete older snapshots, spare files and the compacted part of the log.
     Reclaim,
 }
 
 impl Output {
-    /// Returns whether the driver needs the disk for this output.
+    /// Returns whether this output is dropped once the disk has failed.
     pub(crate) fn is_for_disk(&self) -> bool {
         match self {
             Output::Write(..)

@@ -1,4 +1,4 @@
-//! The events that a server asks its driver to log.
+//! The events that the engine reports to operators through the driver.
 
 use atomix_protocol::access::Denial;
 use atomix_protocol::missing_right::MissingRight;
@@ -11,250 +11,256 @@ use crate::autopilot::departure::KeptVote;
 use crate::node::differences::Split;
 use crate::reports::interventions::InterventionReport;
 
-/// An event for the log.
+/// An event that the driver should write to the server's diagnostic log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Notice {
-    /// Another server refuses this one, for a new reason.
+    /// Another server rejected this server. Repeated rejections for the same reason are reported only once.
     Rejected {
-        /// Address of that server.
+        /// The other server's address.
         address: Address,
-        /// Its reason.
+        /// The reason for the rejection.
         detail: String,
     },
-    /// A request or the link of a client was refused for a missing right or for a limit.
+    /// A client's request or connection was rejected because of a missing permission or a limit.
     Denied {
-        /// Name of the client.
+        /// The client's name.
         client: String,
-        /// Its host.
+        /// The client's host.
         host: String,
-        /// The reason.
+        /// The reason for the rejection.
         denial: Denial,
-        /// The right that would have allowed the request.
+        /// The permission that would have allowed the request.
         missing: Option<MissingRight>,
     },
-    /// Role, term or leader changed.
+    /// This server's Raft role, its term or its leader changed.
     Role {
-        /// The role now.
+        /// The current role.
         role: Role,
-        /// The term now.
+        /// The current term.
         term: Term,
         /// The leader, if it is known.
         leader: Option<ServerId>,
     },
-    /// This server is a member of a cluster from now on.
+    /// This server started running as a member of a cluster.
     Member {
         /// The cluster.
         cluster: ClusterId,
-        /// This server's id in it.
+        /// This server's ID in the cluster.
         server: ServerId,
     },
-    /// The listed servers have a cluster that does not name this data directory. This server stays up without
-    /// a vote.
+    /// The listed servers belong to a cluster that doesn't include this data directory. This server keeps
+    /// running without a vote.
     Joiner {
         /// The cluster.
         cluster: ClusterId,
-        /// Whether it was started to join, and so sends a join request.
+        /// Whether this server is configured to join a cluster, and therefore sends a join request.
         asks: bool,
     },
-    /// This server has a lower role than it was started to have. It does not ask for the higher one, since an
+    /// This server has a lower role than its settings ask for. It doesn't request a promotion, because an
     /// operator may have demoted it.
     PromotionNotRequested,
-    /// A configuration is committed.
+    /// A membership configuration was committed.
     Configuration {
-        /// Its index.
+        /// The log index of the configuration.
         index: Index,
-        /// How many members it has.
+        /// The number of members.
         members: usize,
-        /// Whether it is a joint configuration, which another one follows.
+        /// Whether this is a joint configuration, which will be followed by the final one.
         joint: bool,
     },
-    /// A member has moved, and this leader logs its new address.
+    /// A member moved, and this leader proposed to record its new address.
     Moved {
         /// The member.
         server: ServerId,
-        /// Its new address.
+        /// The member's new address.
         address: Address,
     },
-    /// This leader keeps the old address of a member that advertises a new one. The text says why.
+    /// This leader is keeping the old address of a member that advertises a new one. The message explains
+    /// why.
     AddressKept(String),
-    /// This leader adds or promotes a joining server.
+    /// This leader proposed to add or promote a joining server.
     Joining {
-        /// The joining server.
+        /// The joining server's address.
         address: Address,
         /// The index of the new configuration.
         index: Index,
     },
-    /// This leader changes the role of a member that has started from seeds.
+    /// This leader proposed to change the role of a member that has an automatic role.
     Step {
         /// The change and its reason.
         step: crate::Step,
-        /// The address of the member that gets a higher role.
+        /// The address of the member that is being promoted.
         promoted: Option<Address>,
-        /// The address of the member that gets a lower role, or is removed.
+        /// The address of the member that is being demoted or removed.
         demoted: Option<Address>,
     },
-    /// A voter has not answered this leader for some seconds, or answers again.
+    /// A voter hasn't responded to this leader for several seconds, or is responding again.
     Voter {
         /// The voter.
         server: ServerId,
-        /// Its address.
+        /// The voter's address.
         address: Address,
-        /// Whether it is silent.
+        /// Whether the voter is unresponsive.
         is_lost: bool,
-        /// How many more voters may fail.
+        /// How many more voters can fail before the cluster loses its quorum.
         tolerance: u64,
     },
-    /// This member has had no leader for longer than an election explains.
+    /// This member has been without a leader for longer than an election should take.
     Outage {
-        /// Time without a leader so far.
+        /// How long there has been no leader.
         time: core::time::Duration,
-        /// The cause, as far as this server can see.
+        /// The cause, as far as this server can tell.
         reason: String,
     },
-    /// That outage has ended.
+    /// The outage that was reported in `Outage` is over.
     OutageEnded {
-        /// Its length.
+        /// How long the outage lasted.
         time: core::time::Duration,
-        /// The leader. A reserve with a fixed role knows none.
+        /// The current leader. `None` on a reserve member with a fixed role, which never knows the leader.
         leader: Option<ServerId>,
     },
-    /// This server stops, and the voters that stay are no majority.
+    /// This server is stopping, and the remaining voters aren't a majority.
     StopTakesMajority,
     /// This server is stopping, and is still a voter.
     KeepsVote {
-        /// Why no other server took the vote.
+        /// Why no other server took over the vote.
         cause: KeptVote,
         /// Whether the voters that keep running are too few for a majority.
         is_needed: bool,
     },
-    /// The last voter stops, and its disk does not last. It waits at most this long for a successor.
+    /// This server is stopping, but it is the last voter and has an ephemeral disk. It will wait up to this
+    /// long for a successor.
     AwaitsSuccessor(core::time::Duration),
-    /// This server has ended its attempt to leave the cluster.
+    /// This server finished its attempt to leave the cluster.
     Leaving {
-        /// Whether it is no member any more.
+        /// Whether the server is no longer a member.
         has_left: bool,
-        /// Whether it stays because no other member can take its vote.
+        /// Whether the server remains a member because no other member can take over its vote.
         is_last: bool,
     },
     /// This server was removed from the cluster.
     Removed {
-        /// The index of the configuration without it.
+        /// The index of the configuration that removed this server.
         configuration: Index,
     },
-    /// This leader holds the upgrade, for this time or until an operator finishes it.
+    /// This leader put the upgrade on hold for the given time, or until an operator finishes it if `None`.
     UpgradeHeld(Option<core::time::Duration>),
-    /// This leader has ended the hold, with nothing to switch on.
+    /// This leader ended an upgrade hold, and there was nothing new to enable.
     HoldEnded,
-    /// This leader has switched these features, kinds and revisions on.
+    /// This leader finished an upgrade by enabling these features, resource types and code revisions.
     UpgradeFinished(Vec<String>),
-    /// The list of servers given at this start differs from the configuration, which counts.
+    /// The servers listed at startup differ from the cluster's stored configuration, which takes precedence.
     BootstrapDiffers,
-    /// This restored server does not lead before all listed servers have answered. The text has cause and
-    /// remedy.
+    /// This server was restored, and won't become the leader until all listed servers have responded. The
+    /// message gives the cause and how to fix it.
     RestoredWaits(String),
-    /// An address leads to another cluster, or may do so. The text has cause and remedy.
+    /// An address leads, or may lead, to another cluster. The message gives the cause and how to fix it.
     OtherCluster(String),
-    /// The seeds no longer name another cluster.
+    /// The seeds no longer lead to another cluster.
     OneCluster,
-    /// This directory without data has had the identity of another server, and takes a new one.
+    /// This data directory has no data but had the same identity as another server, so it is taking a new
+    /// identity.
     NewIdentity,
-    /// A link was refused or given up.
+    /// A connection or one of its requests was rejected by either end, or the connection was closed because
+    /// the other end was unresponsive.
     Refused {
-        /// The link.
+        /// The connection.
         link: LinkId,
         /// The reason.
         detail: String,
     },
-    /// The session of this client has expired.
+    /// The given client's session expired.
     Expired(SessionId, Box<ClientInfo>),
-    /// An operator has revoked a grant or ended a session, or a holder has ignored a revocation.
+    /// An operator revoked a lock or another grant or ended a session, or a holder ignored a revocation.
     Intervention(Box<InterventionReport>),
-    /// A client has requested something that belongs in the audit log.
+    /// A client made a request that belongs in the audit log.
     Audit(Box<crate::AuditRecord>),
-    /// A received snapshot is in use.
+    /// This server installed a snapshot from the leader that ends at this index.
     SnapshotInstalled(Index),
-    /// An own snapshot is published.
+    /// This server took and published a snapshot that ends at this index.
     SnapshotTaken(Index),
-    /// Servers have different copies of a program's own resource.
+    /// The servers' copies of a custom resource diverged.
     Differs {
         /// The path of the resource.
         path: String,
         /// The first entry at which the copies differed.
         index: Index,
-        /// The sides.
+        /// Which servers agree with each other.
         split: Split,
-        /// Whether the resource stops.
+        /// Whether the leader is stopping the resource.
         stopped: bool,
         /// Whether an upgrade is the probable cause.
         is_upgrade: bool,
     },
-    /// The comparison of all resources has found a new difference.
+    /// The background comparison of all resources found a new difference between the servers' copies.
     CopyDiffers {
         /// The path of the resource.
         path: String,
-        /// The sides.
+        /// Which servers agree with each other.
         split: Split,
     },
-    /// A follower with another executable has applied an entry with other replies, events or timers.
+    /// A follower that runs a different executable produced different responses, events or timers for an
+    /// entry.
     ReleasesDiffer {
         /// The path of the resource.
         path: String,
-        /// The entry.
+        /// The index of the entry.
         index: Index,
         /// The follower.
         follower: ServerId,
     },
-    /// The code of a program's own resource has panicked, and the resource has stopped.
+    /// A custom resource was stopped because its code panicked.
     Stopped {
         /// The path of the resource.
         path: String,
-        /// The reason that its clients receive.
+        /// The error message that the resource's clients receive.
         reason: String,
     },
-    /// The log records a panic of a resource at an entry that this server has applied without one.
+    /// The log says that a resource panicked at an entry that this server applied without a panic.
     MissedPanic,
-    /// The disk was found corrupt when this server started.
+    /// This server found corruption on its disk at startup.
     Corrupt {
         /// Descriptions of the corruption.
         damage: Vec<String>,
-        /// If entries may be lost, the index through which the log must be repaired before this server votes.
-        /// It is [`REACH_UNKNOWN`](atomix_protocol::durable::REACH_UNKNOWN) if the disk does not show how
-        /// many are lost.
+        /// If entries may have been lost, the index up to which the log must be repaired before this server
+        /// votes. This is [`REACH_UNKNOWN`](atomix_protocol::durable::REACH_UNKNOWN) if the server can't tell
+        /// how many entries were lost.
         repair_until: Option<Index>,
     },
-    /// The corrupt log is repaired through this index at least, and this server votes again.
+    /// The corrupt log was repaired at least up to this index, and this server is voting again.
     Repaired(Index),
-    /// This running server has found corruption in its files, and replaces them.
+    /// This server found corruption in its files while running, and is replacing them.
     FilesCorrupt {
-        /// Description of the corruption.
+        /// A description of the corruption.
         damage: String,
-        /// How many repairs have come right before this one.
+        /// The number of consecutive repairs before this one.
         repeats: u32,
     },
-    /// A snapshot has replaced the corrupt files.
+    /// A snapshot replaced the corrupt files.
     FilesReplaced,
-    /// A follower has lost entries that it had acknowledged, and has not reported corruption. Its data directory
+    /// A follower lost entries that it had acknowledged, without reporting any corruption. Its data directory
     /// may have been replaced by an older copy.
     Forgetful {
         /// The follower.
         server: ServerId,
-        /// Its address.
+        /// The follower's address.
         address: Address,
     },
-    /// Only the reserve of the disk is left, or there is space again.
+    /// The disk is full except for its reserved space (`true`), or has free space again (`false`).
     Full(bool),
-    /// A call of a resource takes long, or has returned after a long time.
+    /// A call into a resource's code is taking a long time, or returned after a long time.
     SlowCall(Box<SlowCall>),
-    /// A call of a resource has not returned in time. This server gives up the lead, and is not ready.
+    /// A call into a resource's code didn't return within the resource timeout. Until it does, this server
+    /// isn't ready and can't be the leader.
     HungCall(Box<SlowCall>),
-    /// The disk hangs or is slow, or has recovered from that.
+    /// The disk became slow or hung, or it recovered.
     Disk(crate::DiskChange),
-    /// The disk has failed, and this server no longer takes part in the cluster.
+    /// The disk failed, and this server no longer takes part in the cluster.
     Failed {
         /// The cause.
         why: String,
-        /// The server that was asked to lead instead, if this one led.
+        /// The server that was asked to take over, if this server was the leader.
         told: Option<ServerId>,
     },
 }

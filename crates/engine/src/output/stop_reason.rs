@@ -1,4 +1,4 @@
-//! The reasons for which a server stops by itself.
+//! The reasons why a server stops itself.
 
 use atomix_protocol::advice::REJOIN;
 use thiserror::Error;

@@ -1,4 +1,6 @@
-//! A read whose turn has come: the last checks, the queries that the engine answers itself, and the answer.
+//! The last step of a read: makes the final checks and sends the response.
+//!
+//! Most queries are passed to the state machine, but the engine answers a few itself.
 
 use atomix_protocol::client::{AnswerHeader, ClientResponse, Consistency, EndReason};
 use atomix_protocol::codec::Frame;
@@ -17,17 +19,20 @@ use crate::node::Node;
 use crate::output::Output;
 use crate::reports::overview;
 
-/// A read that is being answered. It waits no longer, so it has no timeout, and outlasts the leadership.
+/// A read that is being answered. It is no longer waiting, so it can't time out and isn't redirected if this
+/// server steps down.
 pub(crate) struct Query {
     pub(crate) read: Read,
     header: AnswerHeader,
-    /// The term and the end of the lease, if only that allows the answer.
+    /// If the read relies on the leader's lease, the term of that lease and when it expires.
     lease: Option<(Option<Term>, LocalTime)>,
 }
 
 impl Reads {
-    /// Begins to answer a read whose index is applied. Returns it if the state machine must answer. Otherwise
-    /// it has ended, or waits for something else.
+    /// Starts answering a read whose required index has been applied.
+    ///
+    /// Returns the query if the state machine has to answer it. Returns `None` if the read was answered,
+    /// rejected or redirected here, or if it has to wait for something else.
     pub(crate) fn begin(
         &mut self,
         node: &mut Node,
@@ -41,18 +46,18 @@ impl Reads {
             return None;
         };
         if info.last_sequence < asked.after_sequence {
-            // The query must see a command of its session that is not applied yet.
+            // The query must see one of its session's commands that hasn't been applied yet.
             node.stats.reads_waited += 1;
             self.waiting.by_sequence.push(waiting);
             return None;
         }
         let not_after = node.raft.as_ref().filter(|_| waiting.lease).and_then(Raft::lease_until);
         if waiting.lease && not_after.is_none_or(|until| until < node.now) {
-            // The read waited for longer than the lease lasts.
+            // The lease expired while the read was waiting.
             self.confirm_again(node, waiting);
             return None;
         }
-        // The rules are those of the state that the answer shows.
+        // Check permissions only now, so that the ACL rules come from the same state as the response (A1).
         let action = Action::Query(session, &waiting.read.query);
         if node.rules().is_some() && access::authorize(node, link, action).is_err() {
             self.end(node, waiting);
@@ -70,8 +75,8 @@ impl Reads {
         None
     }
 
-    /// Returns a read that can be answered now, with the answer if the engine gives it. Otherwise the read waits
-    /// again, or is left to the leader.
+    /// Returns the read if it can be answered now, along with the response if the engine produces it.
+    /// Otherwise, makes the read wait again or redirects it to the leader.
     fn prepare(
         &mut self,
         node: &mut Node,
@@ -88,7 +93,7 @@ impl Reads {
             }
             (Some(EngineQuery::Delivered(Delivered { index })), Some(leader)) => {
                 if let Some(held) = leader.hold(&node.table, index) {
-                    // Queries that have timed out are dropped, so that retries don't make the list grow.
+                    // Remove queries that timed out, so that retries don't keep growing the list.
                     held.reads.retain(|other| self.waiting.held.contains_key(other));
                     held.reads.push(waiting.number);
                     self.waiting.held.insert(waiting.number, waiting);
@@ -103,9 +108,10 @@ impl Reads {
                 }
                 None
             }
-            // The other reads have passed this check when they arrived.
+            // For weaker reads, `is_fresh` already checked the age of the logged time when they arrived.
             (None, None) if header.consistency != Consistency::Linearizable || is_time_fresh(node) => None,
-            // Only a leader knows what clients have acknowledged, and only a leader can log the time.
+            // Only the leader has the information for the remaining engine queries, and only the leader can
+            // log a time entry.
             (_, None) => {
                 self.redirect(node, waiting);
                 return None;
@@ -119,7 +125,7 @@ fn is_time_fresh(node: &Node) -> bool {
     logged_time::age(node) <= logged_time::MAX_AGE
 }
 
-/// A query that the engine answers itself.
+/// A query that the engine answers without calling the state machine.
 enum EngineQuery {
     Delivered(Delivered),
     Overview(overview::Query),
@@ -140,7 +146,8 @@ impl EngineQuery {
 }
 
 impl Query {
-    /// Sends the answer. One that relies on the lease must leave before its end.
+    /// Sends the response. If the read relies on the lease, the driver sends the response only if the lease
+    /// is still valid.
     pub(crate) fn answer(self, node: &mut Node, body: Bytes) {
         let Query { read, header, lease } = self;
         let (link, bytes) = (read.link, body.len());
@@ -148,7 +155,8 @@ impl Query {
         node.stats.queries_answered += 1;
         match lease {
             Some((term, until)) => {
-                // Heartbeats renew the lease during a slow query. Otherwise it would have to run twice.
+                // Heartbeats may have renewed the lease during a slow query. Use the new expiry if the term
+                // is unchanged, so that the query doesn't have to run again.
                 let renewed = node.raft.as_ref().and_then(Raft::lease_until);
                 let not_after = renewed.filter(|_| node.leads_in == term).unwrap_or(until);
                 node.stats.reads_by_lease += 1;
@@ -160,7 +168,7 @@ impl Query {
         node.count_result(link, bytes);
     }
 
-    /// Tells the client that the query does not return.
+    /// Sends the client an error because its query is hung (W2).
     pub(crate) fn abandon(self, node: &mut Node) {
         let reason = format!("its code has not returned within {:?}", node.options.resource_timeout);
         if let Some(body) = node.outline.stand_in.as_ref().map(|stand_in| stand_in.failed_answer(&reason)) {

@@ -1,4 +1,7 @@
-//! Serving reads: which server may answer a query, and when (Q1).
+//! Decides whether this server may answer a query, and makes the query wait until it can (Q1).
+//!
+//! `waiting` stores the reads and describes the stages that they go through. `rounds` confirms linearizable
+//! reads, `answering` sends the responses, and `readers` attaches read-only connections.
 
 pub(crate) mod answering;
 pub(crate) mod readers;
@@ -20,35 +23,37 @@ use crate::leader::{Leader, logged_time};
 use crate::node::Node;
 use crate::node::accounts::Amounts;
 
-/// Maximum number of waiting reads of one link.
+/// The maximum number of waiting reads per connection.
 const READS: usize = 4_096;
 
-/// Maximum memory that the waiting queries of all links take together.
+/// The maximum memory used by the waiting reads of all connections.
 const READ_BYTES: usize = 64 << 20;
 
-/// A follower answers from its own state while the last heartbeat is at most this many heartbeat intervals
-/// old (Q4).
+/// A follower serves weaker reads only if it heard from the leader within this many heartbeat intervals (Q4).
+/// This is also how long a linearizable read may wait at a follower (Q6).
 const FRESH_HEARTBEATS: u32 = 2;
 
-/// The reads of this server.
+/// The reads that are in progress on this server.
 #[derive(Debug, Default)]
 pub(crate) struct Reads {
     waiting: WaitingReads,
-    /// Whether an open read has come too late for the lease, so that heartbeats must confirm its round.
+    /// Whether the lease expired before one of the open reads was answered, in which case the next round must
+    /// use heartbeats.
     has_missed_lease: bool,
-    /// Requests of followers whose round has not begun.
+    /// The followers' requests for a read index that haven't been assigned to a round yet.
     index_requests: Vec<(LinkId, ReadIndexRequest)>,
-    /// Attachments of clients that have seen entries which this leader lacks. Each waits for the read that
-    /// confirms the leadership.
+    /// `Attach` requests from clients that have seen entries that this leader doesn't have (S12). Each is
+    /// keyed by the number of the Raft read that checks whether this server is still the leader.
     attachments: BTreeMap<u64, (LinkId, Attach)>,
-    /// Those that are confirmed, each with the index that must be applied before the decision.
+    /// The `Attach` requests for which that check succeeded, each with the index that must be applied before
+    /// the request is decided.
     confirmed: VecDeque<(Index, LinkId, Attach)>,
-    /// The latest leadership that was reported to clients that read here.
+    /// The most recent leader's no-op entry that was reported to the read-only connections (S12).
     reported: Option<Leadership>,
 }
 
 impl Reads {
-    /// Takes a query of a client.
+    /// Accepts a client's query, unless it exceeds a limit or has to be redirected to the leader.
     pub(crate) fn query(&mut self, node: &mut Node, conditions: &Conditions, read: Read) {
         let Read { link, header, ref query, .. } = read;
         let Some(client) = node.links.client(link) else { return };
@@ -64,7 +69,8 @@ impl Reads {
         let is_linearizable = header.consistency == Consistency::Linearizable;
         let wait = match is_linearizable {
             true if node.leads() => node.options.read_wait,
-            // A follower that lags must not delay a read that the leader could answer.
+            // Use a short timeout, so that a lagging follower doesn't delay a read that the leader could
+            // answer.
             true if rounds::link_to_leader(node).is_some() => node.options.raft.heartbeat * FRESH_HEARTBEATS,
             false if is_fresh(node) => node.options.read_wait,
             _ => return redirect(node, link, header.ticket),
@@ -73,7 +79,7 @@ impl Reads {
         if is_linearizable {
             self.waiting.open.push(read);
         } else {
-            // The read needs no quorum. It waits only for what its client has seen.
+            // A weaker read needs no quorum. It waits only for the entries that its client has already seen.
             self.await_index(node, read, Index::ZERO);
         }
     }
@@ -90,7 +96,8 @@ impl Reads {
         self.waiting.begin(read, node.now + wait, is_charged)
     }
 
-    /// Ends the wait of a read that is in no stage.
+    /// Releases the memory and limits charged for a read. The read must already have been removed from its
+    /// stage.
     fn end(&mut self, node: &mut Node, WaitingRead { read, is_charged, .. }: WaitingRead) -> Read {
         self.waiting.end(&read);
         if let Some(client) = node.links.client_mut(read.link) {
@@ -104,7 +111,7 @@ impl Reads {
         read
     }
 
-    /// Takes up a read whose answer came too late for the lease.
+    /// Retries a read whose lease expired before the driver could send the response.
     pub(crate) fn read_again(&mut self, node: &mut Node, late: Read) {
         if node.links.client(late.link).is_some() {
             let read = self.add(node, late, node.options.read_wait, false);
@@ -112,7 +119,7 @@ impl Reads {
         }
     }
 
-    /// Lets a round of heartbeats confirm a read that has missed the lease.
+    /// Queues a read for confirmation by a round of heartbeats, because the lease that it relied on expired.
     fn confirm_again(&mut self, node: &mut Node, mut read: WaitingRead) {
         read.lease = false;
         node.stats.reads_too_late += 1;
@@ -120,7 +127,8 @@ impl Reads {
         self.waiting.open.push(read);
     }
 
-    /// Lets a read wait until `index` is applied, and all that its client has seen.
+    /// Makes a read wait until this server has applied both `index` and the highest index that the client has
+    /// seen.
     fn await_index(&mut self, node: &mut Node, waiting: WaitingRead, index: Index) {
         let index = index.max(waiting.read.header.after_index);
         if index <= node.applied().0 {
@@ -131,7 +139,7 @@ impl Reads {
         }
     }
 
-    /// Sends the client of a read that this server can't answer to the leader.
+    /// Ends a read that this server can't answer, and redirects its client to the leader.
     fn redirect(&mut self, node: &mut Node, waiting: WaitingRead) {
         let read = self.end(node, waiting);
         redirect(node, read.link, read.header.ticket);
@@ -156,7 +164,8 @@ impl Reads {
         }
     }
 
-    /// Gives a turn to all reads that the state as it is now can answer.
+    /// Marks reads as ready if the log index, command or time entry that they were waiting for has been
+    /// applied.
     pub(crate) fn serve_all(&mut self, node: &mut Node, leader: Option<&mut Leader>) {
         if node.is_lent() {
             return;
@@ -178,32 +187,32 @@ impl Reads {
         }
     }
 
-    /// Gives a turn to the reads that have waited until the client at a link had taken earlier results.
+    /// Resumes a connection's reads after its client confirmed that it received earlier responses (S15).
     pub(crate) fn serve_link(&mut self, link: LinkId) {
         self.waiting.take_up(link);
     }
 
-    /// Gives a turn to a read that has waited for acknowledgements.
+    /// Marks a read as ready after the event acknowledgments that it was waiting for arrived (E6).
     pub(crate) fn release(&mut self, number: u64) {
         if let Some(read) = self.waiting.held.remove(&number) {
             self.waiting.make_ready(read);
         }
     }
 
-    /// Passes on the links whose reads have begun to wait for their turn.
+    /// Calls `enter` for each connection with newly ready reads, so that the call scheduler can give it time.
     pub(crate) fn take_ready(&mut self, enter: impl FnMut(LinkId)) {
         if self.has_ready() {
             self.waiting.newly_ready.drain(..).for_each(enter);
         }
     }
 
-    /// Returns whether [`Reads::take_ready`] has links.
+    /// Returns whether [`Reads::take_ready`] has any connections to report.
     pub(crate) fn has_ready(&self) -> bool {
         !self.waiting.newly_ready.is_empty()
     }
 
-    /// Returns whether a link has reads that the end of its session must wait for. A question about deliveries
-    /// does not count, because it may wait for that very session.
+    /// Returns whether a connection has reads that must finish before its session is closed. `Delivered`
+    /// queries don't count, because they may be waiting for that same session.
     pub(crate) fn delays_close(&self, node: &Node, link: LinkId) -> bool {
         node.links.client(link).is_some_and(|client| client.reads > 0)
             && self
@@ -212,12 +221,13 @@ impl Reads {
                 .any(|WaitingRead { read, .. }| read.link == link && Delivered::decode(&read.query).is_none())
     }
 
-    /// Takes the next read of a link, unless its client must take earlier results first.
+    /// Removes and returns a connection's next ready read, unless its client first has to catch up with
+    /// earlier responses (S15).
     pub(crate) fn next_ready(&mut self, node: &Node, link: LinkId) -> Option<WaitingRead> {
         if node.is_congested(link) { None } else { self.waiting.pop_ready(link) }
     }
 
-    /// Forgets the reads of a closed link.
+    /// Discards the reads of a closed connection.
     pub(crate) fn forget(&mut self, node: &mut Node, link: LinkId) {
         for read in self.waiting.extract(|waiting| waiting.read.link == link) {
             self.end(node, read);
@@ -229,14 +239,16 @@ impl Reads {
     }
 }
 
-/// Returns whether this server may answer a read without a quorum round. A follower can't log the time, so it
-/// leaves a read to the leader if the logged time is too old (Q5).
+/// Returns whether this server is current enough to answer a read without a quorum round (Q4).
+///
+/// A follower can't log a time entry, so it must also redirect the read if the logged time is too old (Q5).
 fn is_fresh(node: &Node) -> bool {
     let Some(raft) = &node.raft else { return false };
     let Some(left) = logged_time::MAX_AGE.checked_sub(logged_time::age(node)) else {
         return raft.is_established();
     };
-    // The follower's cluster time is that of the last heartbeat, whose age therefore counts too.
+    // A follower learns the cluster time from heartbeats, so the logged time is older than it appears by the
+    // age of the last heartbeat.
     raft.is_fresh(node.now, left.min(node.options.raft.heartbeat * FRESH_HEARTBEATS))
 }
 

@@ -1,5 +1,8 @@
-//! Links that only read, and attachments that need a read: those of clients that have seen more than this
-//! server has.
+//! Handles two kinds of `Attach` request: those for read-only connections, and those from clients that are
+//! ahead.
+//!
+//! A client is *ahead* if it has seen entries that this server doesn't have. Either this server is out of
+//! date, or the cluster was restored from older data and lost those entries (S12).
 
 use core::time::Duration;
 
@@ -10,12 +13,13 @@ use super::Reads;
 use crate::admission::sessions;
 use crate::node::Node;
 
-/// How long a client that only reads waits for this server to apply the opening of its session.
+/// How long a read-only `Attach` request waits for this server to apply the entries that the client has seen,
+/// including the one that opened its session.
 const ATTACH_WAIT: Duration = Duration::from_millis(500);
 
 impl Reads {
-    /// Confirms the leadership before it is decided whether a client that is ahead comes from another
-    /// history. A deposed leader lacks entries too.
+    /// Starts a quorum round for a client that is ahead. A deposed leader is also missing entries, so this
+    /// server must confirm its leadership before it concludes that the cluster lost them.
     pub(crate) fn confirm_before_attaching(&mut self, node: &mut Node, id: LinkId, attach: Attach) {
         let read = self.waiting.next_number();
         match node.raft.as_mut().map(|raft| raft.read_by_round(node.now, read)) {
@@ -26,8 +30,8 @@ impl Reads {
         }
     }
 
-    /// Notes that a quorum has confirmed reads. So this server led when the clients among them attached, and
-    /// has every entry of its cluster that they can have seen.
+    /// Advances the `Attach` requests whose quorum round succeeded. This server was still the leader after
+    /// they arrived, so it has every entry of its cluster's history that their clients could have seen.
     pub(crate) fn confirm_attachments(&mut self, reads: &[u64], index: Index) {
         if !self.attachments.is_empty() {
             let confirmed = reads.iter().filter_map(|read| self.attachments.remove(read));
@@ -35,9 +39,11 @@ impl Reads {
         }
     }
 
-    /// Decides on the clients that were ahead. Returns the request of the next one that may attach now (S12).
+    /// Decides the confirmed `Attach` requests, and returns the next one that may proceed. Clients that are
+    /// still ahead are told that their session ended because of a restore (S12).
     pub(crate) fn next_attachment(&mut self, node: &mut Node) -> Option<(LinkId, Attach)> {
-        // The table shows a client's history only once the confirmed index is applied.
+        // The session table can be compared with what the client saw only once the confirmed index is
+        // applied.
         let (applied, _) = node.table.applied();
         while let Some((_, id, attach)) = self.confirmed.pop_front_if(|(index, ..)| *index <= applied) {
             if sessions::is_ahead(node, id) {
@@ -46,14 +52,15 @@ impl Reads {
                     ClientResponse::Ended { session: attach.session, reason: EndReason::Restored },
                 );
             } else if node.links.client(id).is_some() {
-                // Otherwise the client has disconnected, and may be attached on another link.
+                // Only a client that is still connected may proceed. One that disconnected may have attached
+                // on another connection since.
                 return Some((id, attach));
             }
         }
         None
     }
 
-    /// Sends clients that are ahead to the next leader, because this server no longer leads.
+    /// Redirects the clients whose quorum round failed because this server is no longer the leader.
     pub(crate) fn redirect_unconfirmed(&mut self, node: &mut Node, reads: &[u64]) {
         for read in reads {
             if let Some((id, _)) = self.attachments.remove(read) {
@@ -62,7 +69,8 @@ impl Reads {
         }
     }
 
-    /// Reports a new leadership to the clients that read here, before any answer that shows its entries.
+    /// Tells read-only connections about a new leader's no-op entry. This must happen before they get any
+    /// response that reflects that leader's entries (S12).
     pub(crate) fn tell_readers(&mut self, node: &mut Node) {
         let latest = node.table.leadership();
         if self.reported == latest {
@@ -77,9 +85,10 @@ impl Reads {
     }
 }
 
-/// Attaches a link that only reads, at any server that knows the session. A session's id is the index of the
-/// entry that opened it, so the table is complete for it once that index is applied. The same holds for the
-/// entries that the client has seen.
+/// Attaches a read-only connection to a session. Any server that knows the session can do this.
+///
+/// The request waits until this server has applied the entries that the client has seen, and the one that
+/// opened the session, whose index is the session's ID.
 pub(crate) fn attach_to_read(node: &mut Node, id: LinkId, attach: Attach) {
     if node.failed().is_some() {
         return node.respond(id, node.not_leader());
@@ -87,7 +96,7 @@ pub(crate) fn attach_to_read(node: &mut Node, id: LinkId, attach: Attach) {
     let session = attach.session;
     let seen = node.links.client(id).and_then(|client| client.seen).unwrap_or_default();
     if node.is_lent() || node.table.applied().0 < seen.index.max(Index(session.0)) {
-        // A parked request comes here again and again, and must keep its first deadline.
+        // A parked request is retried here repeatedly, and must keep its original deadline.
         if node.links.link(id).is_some_and(|link| !link.has_deadline()) {
             node.links.set_deadline(id, Some(node.now + ATTACH_WAIT));
         }
@@ -96,7 +105,7 @@ pub(crate) fn attach_to_read(node: &mut Node, id: LinkId, attach: Attach) {
     }
     node.links.set_deadline(id, None);
     if sessions::is_ahead(node, id) {
-        // Only a leader decides that the session has ended.
+        // Only the leader can decide that the session was lost in a restore.
         return node.respond(id, node.not_leader());
     }
     let Some(info) = sessions::find(node, id, &attach) else { return };
@@ -107,7 +116,7 @@ pub(crate) fn attach_to_read(node: &mut Node, id: LinkId, attach: Attach) {
     node.respond(id, sessions::attached(session, &info));
 }
 
-/// The session did not become known here in time. The client tries another server.
+/// Redirects a read-only client whose `Attach` request timed out, so that it tries another server.
 pub(crate) fn on_attach_deadline(node: &mut Node, id: LinkId) {
     let parked = node.links.client_mut(id).and_then(|client| client.parked.take());
     if node.links.parked.remove(&id) && parked.is_some() {

@@ -1,7 +1,8 @@
-//! Confirms linearizable reads, all those of one turn together (Q1, Q6).
+//! Confirms linearizable reads in batches called *rounds* (Q3, Q6).
 //!
-//! A leader asks consensus. A follower asks the leader for a read index, and answers from its own state once it
-//! has applied that index. In both cases a round begins only after its reads have arrived.
+//! The leader asks Raft to confirm its leadership. A follower asks the leader for a read index, and answers
+//! from its own state once it has applied that index. Either way, a round covers only the reads that arrived
+//! before it started.
 
 use core::mem;
 
@@ -15,11 +16,14 @@ use crate::leader::Leader;
 use crate::node::Node;
 use crate::output::Output;
 
-/// Maximum number of a follower's requests without a reply. Further reads gather for the next one, so the
-/// leader's cost does not grow with the follower's load.
+/// The maximum number of read index requests that a follower has outstanding. Additional reads are batched
+/// into the next request, so the leader's work doesn't grow with the follower's load.
 const MAX_REQUESTS: usize = 2;
 
-/// Returns the link on which this server can ask for a read index, if it can be expected to reach that index.
+/// Returns the connection on which to ask the leader for a read index.
+///
+/// Returns `None` if there is no connection to a leader that supports the request. Also returns `None` while
+/// a snapshot is being installed or a call is hung, because this server wouldn't reach the index in time.
 pub(super) fn link_to_leader(node: &Node) -> Option<LinkId> {
     let raft = node.raft.as_ref().filter(|raft| !raft.is_installing())?;
     let id = *node.peers.outgoing.get(&raft.leader()?)?;
@@ -27,7 +31,7 @@ pub(super) fn link_to_leader(node: &Node) -> Option<LinkId> {
 }
 
 impl Reads {
-    /// Begins the rounds for what has arrived since the last call.
+    /// Starts rounds for the reads and read index requests that are waiting for one.
     pub(crate) fn begin_rounds(&mut self, node: &mut Node, leader: Option<&mut Leader>) {
         let Some(leader) = leader else {
             for (id, request) in self.index_requests.drain(..) {
@@ -40,9 +44,11 @@ impl Reads {
             let needs_heartbeat = mem::take(&mut self.has_missed_lease);
             self.ask_consensus(node, round, needs_heartbeat);
         }
-        // A follower can't log the time, so its read index must include a fresh one.
+        // A follower can't log a time entry, so delay its request until the read index covers a recent one
+        // (Q5).
         if !self.index_requests.is_empty() && !leader.delays_reads(node) {
-            // Without a heartbeat, a follower would learn of the commit only with the next entry.
+            // Force a heartbeat if a follower's commit index is behind. Otherwise, it might not learn that
+            // the read index is committed until the next entry is sent.
             let commit = node.raft.as_ref().map_or(Index::ZERO, |raft| raft.commit_index());
             let needs_heartbeat = self.index_requests.iter().any(|(_, request)| request.commit < commit);
             let followers = self.index_requests.drain(..).map(|(id, request)| (id, request.number)).collect();
@@ -78,12 +84,14 @@ impl Reads {
         self.waiting.rounds.insert(request.number, round);
     }
 
-    /// Takes rounds that consensus has confirmed. With `lease`, only the lease allows their reads for now (Q3).
+    /// Advances the reads of the rounds that Raft confirmed at `index`. If `lease` is set, the rounds were
+    /// confirmed by the leader's lease rather than by heartbeats (Q3).
     pub(crate) fn on_confirmed(&mut self, node: &mut Node, rounds: &[u64], index: Index, lease: bool) {
         for number in rounds {
             let Some(Round { reads, followers, .. }) = self.waiting.rounds.remove(number) else { continue };
             node.stats.reads_confirmed += (reads.len() + followers.len()) as u64;
-            // The lease has held after these requests arrived, so a late reply does no harm.
+            // The lease or the quorum confirmed the index after these requests arrived, so the response stays
+            // valid even if it is delayed.
             for (id, number) in followers {
                 reply(node, id, number, Some(index));
             }
@@ -94,7 +102,7 @@ impl Reads {
         }
     }
 
-    /// Takes rounds that consensus can't confirm, because this server no longer leads.
+    /// Fails the rounds that Raft couldn't confirm because this server is no longer the leader.
     pub(crate) fn on_failed(&mut self, node: &mut Node, rounds: &[u64]) {
         for number in rounds {
             if let Some(round) = self.waiting.rounds.remove(number) {
@@ -107,8 +115,10 @@ impl Reads {
         self.index_requests.push((id, request));
     }
 
-    /// Takes the leader's reply. It counts only on the link of its request, because an earlier process of this
-    /// server has used the same numbers.
+    /// Handles the leader's response to a read index request.
+    ///
+    /// The response is accepted only on the connection that carried the request, because request numbers are
+    /// reused after this server restarts.
     pub(crate) fn on_index_reply(&mut self, node: &mut Node, id: LinkId, reply: ReadIndexReply) {
         let asked = self
             .waiting
@@ -122,7 +132,8 @@ impl Reads {
         }
     }
 
-    /// Redirects the reads whose request was sent on a link that has closed, or on any link with `None`.
+    /// Redirects the reads whose read index request was sent on `link`, or on any connection if `link` is
+    /// `None`.
     pub(crate) fn abandon_index_requests(&mut self, node: &mut Node, link: Option<LinkId>) {
         let is_lost = |round: &Round| round.asked_on.is_some_and(|id| link.is_none_or(|link| link == id));
         for (_, round) in Vec::from_iter(self.waiting.rounds.extract_if(.., |_, round| is_lost(round))) {

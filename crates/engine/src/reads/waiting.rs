@@ -1,8 +1,10 @@
-//! Reads that wait. A read moves from one stage to the next, and is in exactly one of them.
+//! Stores the reads that haven't been answered yet. Each read is in exactly one *stage*, depending on what it
+//! is waiting for.
 //!
-//! A linearizable read is *open* until its round begins. The reads of a round move on together: they wait for an
-//! index, and then for their turn. At its turn, a read may have to wait for a command of its session, for a fresh
-//! time, or for acknowledgements.
+//! A linearizable read is *open* until its round starts, and then waits for the round to be confirmed. Every
+//! read then waits for a log index to be applied, after which it is *ready* for the call scheduler to pick.
+//! When picked, a read may have to wait again for one of its session's commands, for a time entry, or for
+//! event acknowledgments.
 
 use core::time::Duration;
 use std::collections::btree_map::Entry;
@@ -12,13 +14,13 @@ use atomix_protocol::client::QueryHeader;
 use atomix_protocol::{Index, LinkId, LocalTime, SessionId};
 use bytes::Bytes;
 
-/// Memory that a waiting query takes beside its own bytes.
+/// The memory that a waiting read uses in addition to its query.
 const READ_OVERHEAD: usize = 256;
-/// Minimum time between two searches for reads whose deadline has passed. Each looks at all reads.
+/// The minimum time between two sweeps for expired reads, because each sweep visits every read.
 const SWEEP_PAUSE: Duration = Duration::from_millis(20);
 
-/// A query of a client. If its answer comes after the end of the lease that allowed it, the driver gives it
-/// back with [`Input::TooLate`](crate::Input::TooLate).
+/// A client's query. If the lease that the query relied on expires before the response is sent, the driver
+/// passes it back in [`Input::TooLate`](crate::Input::TooLate).
 #[derive(Clone, Debug)]
 pub struct Read {
     pub(crate) link: LinkId,
@@ -28,56 +30,58 @@ pub struct Read {
 }
 
 impl Read {
-    /// Returns the memory that the read takes while it waits.
+    /// Returns the memory that the read uses while it waits.
     pub(super) fn size(&self) -> usize {
         self.query.len() + READ_OVERHEAD
     }
 }
 
-/// A query that has no answer yet.
+/// A read that hasn't been answered yet.
 #[derive(Debug)]
 pub(crate) struct WaitingRead {
     pub(super) read: Read,
-    /// Ascends in the order of arrival.
+    /// A unique number that increases in the order in which reads arrive.
     pub(super) number: u64,
     deadline: LocalTime,
-    /// Whether only the lease confirmed it.
+    /// Whether the read was confirmed by the leader's lease rather than by a round of heartbeats.
     pub(super) lease: bool,
-    /// Whether it counts for its client's account.
+    /// Whether the read's memory counts against its client's limits.
     pub(super) is_charged: bool,
 }
 
-/// What waits for one confirmation of the leadership.
+/// The reads and follower requests that share one confirmation of leadership.
 #[derive(Debug, Default)]
 pub(super) struct Round {
     pub(super) reads: Vec<WaitingRead>,
-    /// At a leader: the link and the number of each request for a read index.
+    /// On the leader, the connection and request number of each follower's request for a read index.
     pub(super) followers: Vec<(LinkId, u64)>,
-    /// At a follower: the link on which it has asked the leader.
+    /// On a follower, the connection on which it asked the leader for a read index.
     pub(super) asked_on: Option<LinkId>,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct WaitingReads {
     last: u64,
-    /// Memory that all reads take.
+    /// The memory used by all waiting reads.
     pub(super) bytes: usize,
-    /// No later than the first deadline, or than the end of the pause after the last sweep.
+    /// When to next sweep for expired reads. This is no later than the earliest deadline, unless the pause
+    /// after the previous sweep delays it.
     sweep_at: Option<LocalTime>,
+    /// Linearizable reads whose round hasn't started yet.
     pub(super) open: Vec<WaitingRead>,
     pub(super) rounds: BTreeMap<u64, Round>,
-    /// Reads whose index is not applied yet.
+    /// Reads that are waiting for a log index to be applied.
     pub(super) by_index: BTreeMap<Index, Vec<WaitingRead>>,
-    /// Reads that wait for a command of their session.
+    /// Reads that are waiting for one of their session's commands to be applied.
     pub(super) by_sequence: Vec<WaitingRead>,
-    /// Reads that wait for an entry with a fresh time.
+    /// Reads that are waiting for a time entry (Q5).
     pub(super) by_time: Vec<WaitingRead>,
-    /// Reads that wait for acknowledgements of events, by number.
+    /// `Delivered` queries that are waiting for event acknowledgments, by read number.
     pub(super) held: BTreeMap<u64, WaitingRead>,
-    /// Reads that wait for their turn, or until their client has taken earlier results. Invariant: each queue
-    /// is in the order of arrival, and not empty.
+    /// Reads that are waiting for the call scheduler, or for their client to catch up with earlier responses.
+    /// Invariant: each queue is nonempty and in arrival order.
     ready: BTreeMap<LinkId, VecDeque<WaitingRead>>,
-    /// Links that have got such reads since the turns last learned of them.
+    /// The connections with ready reads that the call scheduler hasn't been told about yet.
     pub(super) newly_ready: Vec<LinkId>,
 }
 
@@ -88,7 +92,8 @@ impl WaitingReads {
         self.last
     }
 
-    /// Counts a read. The caller puts it into a stage, and later passes it to [`WaitingReads::end`].
+    /// Starts tracking a read. The caller must put it into a stage, and eventually pass it to
+    /// [`WaitingReads::end`].
     pub(super) fn begin(&mut self, read: Read, deadline: LocalTime, is_charged: bool) -> WaitingRead {
         self.bytes += read.size();
         self.sweep_at = Some(self.sweep_at.map_or(deadline, |at| at.min(deadline)));
@@ -102,7 +107,8 @@ impl WaitingReads {
         }
     }
 
-    /// Moves the reads whose index is applied on. An index that a hostile client makes up costs only the wait.
+    /// Marks the reads whose index has been applied as ready. If a client made up an index that is never
+    /// reached, its read simply times out.
     pub(super) fn take_reached(&mut self, applied: Index) {
         while let Some(first) = self.by_index.first_entry().filter(|first| *first.key() <= applied) {
             for read in first.remove() {
@@ -124,14 +130,14 @@ impl WaitingReads {
         }
     }
 
-    /// Gives a link a turn again, if it has reads that wait for one.
+    /// Reports a connection to the call scheduler again if it has ready reads.
     pub(super) fn take_up(&mut self, link: LinkId) {
         if self.ready.contains_key(&link) {
             self.newly_ready.push(link);
         }
     }
 
-    /// Takes the oldest read of a link that waits for its turn.
+    /// Removes and returns a connection's oldest ready read.
     pub(super) fn pop_ready(&mut self, link: LinkId) -> Option<WaitingRead> {
         let Entry::Occupied(mut queue) = self.ready.entry(link) else { return None };
         let oldest = queue.get_mut().pop_front();
@@ -151,7 +157,7 @@ impl WaitingReads {
             .chain(self.ready.values().flatten())
     }
 
-    /// Takes reads out of all stages, in the order of their arrival.
+    /// Removes the matching reads from all stages, and returns them in arrival order.
     pub(super) fn extract(&mut self, is_wanted: impl Fn(&WaitingRead) -> bool) -> Vec<WaitingRead> {
         let mut taken = Vec::new();
         let rounds = self.rounds.values_mut().map(|round| &mut round.reads);
@@ -172,7 +178,7 @@ impl WaitingReads {
         taken
     }
 
-    /// Takes the reads whose deadline has passed.
+    /// Removes and returns the reads whose deadline has passed, if a sweep is due.
     pub(super) fn take_expired(&mut self, now: LocalTime) -> Vec<WaitingRead> {
         if self.sweep_at.is_none_or(|at| now < at) {
             return Vec::new();

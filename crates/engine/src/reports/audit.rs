@@ -1,7 +1,7 @@
-//! Records for the audit log: which operator has done what, and with which result.
+//! Creates the audit log's records of who did what, and with what result.
 //!
-//! Each server reports the commands that it applies. A request without a session is reported by the server that
-//! decides on it.
+//! Every server reports the audited commands that it applies. A request without a session is reported only by
+//! the server that handles it.
 
 use atomix_protocol::change::Change;
 use atomix_protocol::overview::ClientInfo;
@@ -10,29 +10,29 @@ use atomix_protocol::{Index, LinkId};
 use crate::node::Node;
 use crate::output::Notice;
 
-/// One act. It has no secrets, and no values of resources.
+/// One action in the audit log. A record never contains secrets or values stored in resources.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct AuditRecord {
-    /// What was requested, such as `delete`.
+    /// The action that was requested, such as `delete`.
     pub act: &'static str,
-    /// What it concerns.
+    /// The target of the action.
     pub object: String,
-    /// What came of it.
+    /// The outcome of the action.
     pub result: String,
-    /// The client that has requested it. Its session is zero if the request needs none.
+    /// The client that made the request. Its session ID is zero if the request doesn't use a session.
     pub operator: ClientInfo,
-    /// The entry of a command. All servers report the same.
+    /// The log index, if the action was a command. All servers report the same index.
     pub index: Option<Index>,
 }
 
-/// Reports a request of the client at a link.
+/// Adds an audit record for a request from the client on `link`.
 pub(crate) fn report(node: &mut Node, link: LinkId, act: &'static str, object: String, result: String) {
     let operator = node.client_at(link).unwrap_or_default();
     node.notice(Notice::Audit(Box::new(AuditRecord { act, object, result, operator, index: None })));
 }
 
-/// Returns the result of a request that goes on after its decision.
+/// Formats the audit result of a request that, once accepted, completes in the background.
 pub(crate) fn begun_or_refused<T>(decision: &Result<T, impl ToString>) -> String {
     decision.as_ref().map_or_else(|reason| format!("refused: {}", reason.to_string()), |_| "begun".into())
 }

@@ -1,6 +1,8 @@
-//! The terms that began recently, each with its cause, for operators (D8).
+//! Records recent elections and their causes, so that operators can see why the leader changed (D8).
 //!
-//! Only a leader knows why it gives up, so it tells the other members. If it has not, it has fallen silent.
+//! Only the leader knows why it steps down, so it sends the reason to the other members in a *resignation*.
+//! If a leader is replaced without a resignation or a transfer, the members assume that it became
+//! unresponsive.
 
 use core::time::Duration;
 use std::collections::VecDeque;
@@ -14,25 +16,27 @@ use bytes::Bytes;
 use crate::node::Node;
 use crate::output::Output;
 
-/// Time for which an election counts as recent.
+/// How long an election counts as recent.
 const RECENT: Duration = Duration::from_mins(10);
-/// Limit on the elections that are kept.
+/// The maximum number of elections to remember.
 const MAX_KEPT: usize = 1_024;
-/// Time after which a hand-over has failed for certain, and so explains no later election.
+/// The time after which a leadership transfer has certainly failed, so that its resignation no longer
+/// explains an election.
 const HAND_OVER: Duration = Duration::from_secs(30);
 
 /// The elections that this server has seen.
 #[derive(Debug)]
 pub(crate) struct Elections {
-    /// Latest term seen.
+    /// The highest term seen so far.
     term: Term,
-    /// Whether a leader of that term was known.
+    /// Whether this server knew of a leader in `term`.
     had_leader: bool,
-    /// Whether this server has seen neither a leader nor a new term since its start.
+    /// Whether this server has seen neither a leader nor a new term since it started. A new term in this
+    /// state isn't counted as an election.
     is_starting: bool,
-    /// The last resignation of a leader, and when this server learned of it.
+    /// The most recent resignation, and when this server learned of it.
     resignation: Option<(Resignation, LocalTime)>,
-    /// The oldest first.
+    /// The recorded elections, oldest first.
     recent: VecDeque<Election>,
 }
 
@@ -48,7 +52,7 @@ impl Elections {
         Elections { term, had_leader: false, is_starting: true, resignation: None, recent: VecDeque::new() }
     }
 
-    /// Returns the number of recent elections that were not planned, and the number for each cause.
+    /// Returns gauges for the number of recent unplanned elections, in total and by cause.
     pub(crate) fn gauges(&self, now: LocalTime) -> impl Iterator<Item = (String, u64)> {
         let recent = self.recent.iter().filter(move |election| now.since(election.at) < RECENT);
         let causes = recent.map(|election| election.cause);
@@ -61,22 +65,24 @@ impl Elections {
 
     fn on_resignation(&mut self, now: LocalTime, resignation: Resignation) {
         self.resignation = Some((resignation, now));
-        // The successor's request for votes comes on another link, and may have been faster.
+        // The successor's vote request uses another connection, so it may have arrived before the
+        // resignation. If so, correct the cause that was recorded.
         if let Some(election) = self.recent.back_mut().filter(|last| last.term == resignation.term.next()) {
             election.cause = resignation.cause;
         }
     }
 
-    /// Returns the cause that the leader of the latest term has given.
+    /// Returns the reason that the leader of the latest term gave for resigning, if it still applies.
     fn announced_cause(&self, now: LocalTime) -> Option<ElectionCause> {
         let (Resignation { term, cause, .. }, at) = self.resignation?;
-        // A leader without a quorum has stepped down, and may learn of the next term much later.
+        // A lost quorum remains the cause indefinitely, because a leader that stepped down for that reason
+        // may not learn of the next term until much later.
         let is_current = cause == ElectionCause::QuorumLost || now.since(at) < HAND_OVER;
         (term == self.term && is_current).then_some(cause)
     }
 }
 
-/// Records the term and the leader that consensus has reported.
+/// Records the term and leader that Raft reported, and counts an election if the term is new.
 pub(crate) fn on_role_changed(node: &mut Node, term: Term, leader: Option<ServerId>) {
     if term > node.elections.term {
         let election = Election { at: node.now, term, cause: cause_of_new_term(node) };
@@ -102,7 +108,7 @@ fn cause_of_new_term(node: &Node) -> ElectionCause {
     }
     let Some(raft) = &node.raft else { return ElectionCause::Other };
     if raft.began_by_transfer() {
-        // A leader of an earlier version gives no cause.
+        // Older leaders transfer leadership without giving a reason.
         ElectionCause::Planned
     } else if node.elections.had_leader {
         ElectionCause::LeaderSilent
@@ -113,14 +119,14 @@ fn cause_of_new_term(node: &Node) -> ElectionCause {
     }
 }
 
-/// Tells the members why this server gives up its leadership, if consensus has just decided so.
+/// Tells the other members why this server is giving up leadership, if Raft just decided to do so.
 pub(crate) fn announce_resignation(node: &mut Node) {
     if let Some(resignation) = node.raft.as_mut().and_then(Raft::take_resignation) {
         announce(node, resignation);
     }
 }
 
-/// Tells the members that this server's disk has failed, if it leads.
+/// Tells the other members that this server's disk failed, if this server is the leader.
 pub(crate) fn on_disk_failed(node: &mut Node) {
     if let Some(term) = node.leads_in {
         announce(node, Resignation::new(term, ElectionCause::FailedDisk));
@@ -136,7 +142,7 @@ fn announce(node: &mut Node, resignation: Resignation) {
     }
 }
 
-/// Takes a frame if it is the resignation of a member. Returns whether it was.
+/// Handles a frame if it is a resignation from a member. Returns `false` for any other frame.
 pub(crate) fn on_frame(node: &mut Node, id: LinkId, bytes: &Bytes) -> bool {
     let Some(resignation) = node.links.peer(id).and_then(|_| Resignation::decode(bytes)) else {
         return false;

@@ -1,4 +1,5 @@
-//! Reports what operators do to sessions, for the log of each server.
+//! Reports operators' interventions, such as revoking a lock or ending a session, on every server that
+//! applies them.
 
 use atomix_protocol::overview::ClientInfo;
 use atomix_protocol::peer::AppendEntries;
@@ -10,22 +11,24 @@ use crate::node::Node;
 use crate::output::Notice;
 use crate::reports::audit::AuditRecord;
 
-/// Maximum age in milliseconds at which an arriving entry counts as new. A log line has the time of its report.
+/// The maximum age, in milliseconds, at which an entry arriving at a follower still counts as new. Reports
+/// are timestamped when the entry is applied, which would be misleading for an older entry.
 const MAX_AGE_MS: u64 = 2_000;
 
-/// A step of an operator's command, with the clients that it concerns.
+/// One step of an operator's intervention, and the clients involved.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct InterventionReport {
-    /// The entry.
+    /// The index of the log entry that caused the step.
     pub index: Index,
-    /// Whether the entry is old: it was in the log when this server started, or the server is catching up.
+    /// Whether the entry is old, because it was already in the log when this server started or because the
+    /// server is catching up.
     pub is_replayed: bool,
     /// What was done.
     pub intervention: Intervention,
-    /// The operator. `None` if the step is not the operator's command itself.
+    /// The operator's client. `None` unless this step is the operator's command itself.
     pub operator: Option<ClientInfo>,
-    /// The client that loses something. `None` if its session had ended before.
+    /// The client affected by the intervention. `None` if its session had already ended.
     pub client: Option<ClientInfo>,
 }
 
@@ -35,7 +38,8 @@ pub(crate) fn report(node: &mut Node, index: Index) {
     for intervention in node.table.interventions().to_vec() {
         let operator = intervention.operator().and_then(|session| node.table.client(session));
         if let Intervention::Audited { act, object, result, .. } = intervention {
-            // Each restart and each new member would repeat the record, with a wrong time.
+            // Skip old entries. Otherwise, every restart and every new member would repeat the audit record
+            // with the wrong time.
             if !is_replayed {
                 let operator = operator.unwrap_or_default();
                 node.notice(Notice::Audit(Box::new(AuditRecord {
@@ -54,8 +58,10 @@ pub(crate) fn report(node: &mut Node, index: Index) {
     }
 }
 
-/// Notes the entries that are already old when they first reach this follower. The age at their arrival counts, so
-/// that a command that is slow to commit keeps its records on all servers, even if its leader dies.
+/// Records which entries were already old when they first reached this follower.
+///
+/// The age is measured on arrival rather than when the entry is applied. A command that is slow to commit is
+/// therefore still audited on every server, even if its leader dies.
 pub(crate) fn note_late_entries(node: &mut Node, append: &AppendEntries) {
     let is_stored =
         |id: EntryId| node.raft.as_ref().and_then(|raft| raft.entry_term(id.index)) == Some(id.term);
@@ -65,8 +71,8 @@ pub(crate) fn note_late_entries(node: &mut Node, append: &AppendEntries) {
     node.stats.last_late_entry = node.stats.last_late_entry.max(late.unwrap_or_default());
 }
 
-/// Returns whether this server got an entry by catching up. A leader reports such an entry all the same, because it
-/// may be the first server to apply the entry.
+/// Returns whether this follower received an entry while catching up. Always returns `false` on the leader,
+/// which may be the first server to apply the entry and must therefore report it.
 fn has_arrived_late(node: &Node, index: Index) -> bool {
     let follower = node.raft.as_ref().filter(|raft| raft.role() != Role::Leader);
     let term = follower.and_then(|raft| raft.entry_term(index));

@@ -1,4 +1,4 @@
-//! What a server tells operators about itself and its cluster.
+//! The information that a server reports to operators about itself and its cluster.
 
 pub(crate) mod audit;
 pub(crate) mod elections;

@@ -1,5 +1,5 @@
-//! Warns once when this member has lacked a leader for longer than an election explains, and reports the end
-//! of that (O1).
+//! Warns once when this member has been without a leader for longer than an election should take, and reports
+//! when it has a leader again (O1).
 
 use core::time::Duration;
 
@@ -13,10 +13,10 @@ use crate::node::membership::Membership;
 use crate::output::Notice;
 use crate::reports::status;
 
-/// Time that an election with split votes may take: a multiple of the maximum election timeout.
+/// How long an election with split votes may take, as a multiple of the maximum election timeout.
 const ELECTIONS: u32 = 5;
 
-/// The current time without a leader.
+/// Tracks the current period without a leader.
 #[derive(Debug, Default)]
 pub(crate) struct Outage {
     since: Option<LocalTime>,
@@ -24,10 +24,11 @@ pub(crate) struct Outage {
 }
 
 impl Outage {
-    /// Looks at the leader. It needs no deadline, because an idle driver still has a turn in each second.
+    /// Checks whether an outage should be reported or has ended. This needs no timer, because even an idle
+    /// driver runs its event loop once a second.
     pub(crate) fn observe(&mut self, node: &mut Node, forming: &Forming) {
         let (Membership::Member { .. }, Some(raft)) = (&node.membership, &node.raft) else {
-            // A server that joins, was removed or has a failed disk logs that instead.
+            // A server that is joining, was removed or has a failed disk reports that condition instead.
             *self = Outage::default();
             return;
         };
@@ -37,7 +38,7 @@ impl Outage {
             }
             return;
         }
-        // A restored server has its own warning.
+        // Warn only once, and not at all for a restored server that is waiting, which has its own warning.
         if self.is_reported || forming.why_restored_waits(node).is_some() {
             return;
         }
@@ -52,7 +53,8 @@ impl Outage {
     }
 }
 
-/// Returns whether this member knows a leader. A reserve with a fixed role never does, so any member will do.
+/// Returns whether this member knows a leader. A reserve member with a fixed role never does, so it only
+/// needs to reach any other member.
 fn is_in_contact(node: &Node, raft: &Raft) -> bool {
     node.known_leader().is_some() || (is_fixed_reserve(node, raft) && !node.peers.outgoing.is_empty())
 }
@@ -62,7 +64,8 @@ fn is_fixed_reserve(node: &Node, raft: &Raft) -> bool {
     is_reserve && !node.is_managed_reserve()
 }
 
-/// Returns the time without a leader that deserves a warning. Without a majority, no election will end it.
+/// Returns how long to wait without a leader before warning. There is no extra time for an election if this
+/// server can't reach a majority of the voters.
 fn patience(node: &Node, raft: &Raft) -> Duration {
     let can_elect = raft.is_majority(|server| server == raft.server() || node.peers.reaches(server));
     if can_elect { REPORT_AFTER.max(node.options.raft.election_timeout.1 * ELECTIONS) } else { REPORT_AFTER }

@@ -1,5 +1,8 @@
-//! Answers for operators: the sessions, and what they hold, wait for and watch. Only a leader gives them,
-//! because clients are connected to it.
+//! Answers operators' queries about sessions and their *participation* in resources, which is what they hold,
+//! wait for or watch.
+//!
+//! Only the leader answers these queries, because the answers include details of the clients' connections to
+//! it.
 
 use core::time::Duration;
 
@@ -19,13 +22,14 @@ use crate::leader::Leader;
 use crate::node::Node;
 use crate::output::Output;
 
-/// Bytes after which a page ends.
+/// The size at which a page of results ends, in bytes.
 const PAGE_BYTES: usize = 1 << 20;
-/// Maximum bytes of a row beside its texts.
+/// The maximum size of a row, excluding its strings.
 const ROW_BYTES: usize = 100;
-/// Resources after which a page ends, so that other requests need not wait long.
+/// The maximum number of resources in a page, so that building one doesn't delay other requests for long.
 const PAGE_RESOURCES: usize = 4_096;
-/// Time after which a watcher is late with an acknowledgement. Each watcher of a busy topic owes one briefly.
+/// How long a watcher must owe an acknowledgment before it is listed as late. Every watcher of a busy topic
+/// owes one briefly.
 const LATE: Duration = Duration::from_millis(300);
 
 /// A query that this module answers.
@@ -40,7 +44,8 @@ impl Query {
         sessions.or_else(|| ListParticipants::decode(query).map(Query::Participants))
     }
 
-    /// Answers the session at a link. The caller has checked the right to read the query's path.
+    /// Answers the query for the session on `link`. The caller must have checked that the client may read the
+    /// query's path.
     pub(crate) fn answer(&self, node: &Node, leader: &Leader, link: LinkId, session: SessionId) -> Bytes {
         let (_, applied) = node.table.applied();
         let now = node.raft.as_ref().map_or(applied, |raft| raft.cluster_time(node.now));
@@ -55,7 +60,7 @@ impl Query {
     }
 }
 
-/// The client that asks, and the state that it looks at.
+/// The client that sent a query, and the state needed to answer it.
 struct Viewer<'a> {
     node: &'a Node,
     leader: &'a Leader,
@@ -69,13 +74,13 @@ impl Viewer<'_> {
     /// Returns the client of an open session, if the viewer may see that session.
     fn visible_client(&self, session: SessionId) -> Option<ClientInfo> {
         let client = self.leader.client(self.node, session)?;
-        // Anonymous clients are not one client.
+        // Anonymous clients share a name, but that doesn't let them see each other's sessions.
         let is_own =
             session == self.session || self.name != ANONYMOUS && client.name.as_deref() == Some(self.name);
         (is_own || self.sees_all_sessions).then_some(client)
     }
 
-    /// Returns the bytes after which a page ends. A further row still fits into the frame.
+    /// Returns the size at which a page ends, leaving enough space in the frame for one more row.
     fn page_bytes(&self) -> usize {
         PAGE_BYTES.min(self.node.options.reply_bytes / 2)
     }
@@ -131,8 +136,10 @@ impl Viewer<'_> {
         self.node.machine.participants(&query).next()
     }
 
-    /// Fills a page. It ends within a resource only if that resource alone fills it. So the participants of
-    /// all but the largest resources are those of one moment.
+    /// Builds a page of participants, starting at `from`.
+    ///
+    /// A resource is split across pages only if it doesn't fit in a page by itself. Except for the largest
+    /// resources, each resource's participants therefore reflect a single point in time.
     fn page<'a>(
         &self,
         resources: impl Iterator<Item = ResourceParticipants<'a>>,
@@ -167,7 +174,8 @@ impl Viewer<'_> {
         page
     }
 
-    /// Returns the first other sessions before the viewer's waiting request, and that request.
+    /// Lists what the viewer is waiting behind at `path`: the first few holders and waiters from other
+    /// sessions, followed by the viewer's own request.
     fn awaited(&self, path: &str) -> Option<Vec<Participant>> {
         let found = &self.resource_at(path)?;
         let is_own = |entry: &Participation| entry.session == self.session;
@@ -178,7 +186,7 @@ impl Viewer<'_> {
         Some(others.chain(self.row(found, own)).collect())
     }
 
-    /// Returns the first watchers of a resource for whose acknowledgements writers have to wait.
+    /// Lists the first few watchers of a resource whose late acknowledgments are keeping writers waiting.
     fn late_watchers(&self, path: &str) -> Option<Vec<Participant>> {
         let resource = self.resource_at(path)?.resource;
         let late = |session| {
@@ -198,7 +206,8 @@ impl Viewer<'_> {
         Some(self.node.table.withheld().filter_map(late).take(MOST_AWAITED).collect())
     }
 
-    /// Returns `None` for a session that has ended, and whose clean-up has not reached the resource yet.
+    /// Builds the row for one participant. Returns `None` if its session ended but hasn't been cleaned up
+    /// from the resource yet.
     fn row(&self, found: &ResourceParticipants<'_>, entry: &Participation) -> Option<Participant> {
         let mut row = Participant::default();
         row.client = self.leader.client(self.node, entry.session)?;
@@ -217,28 +226,30 @@ impl Viewer<'_> {
     }
 }
 
-/// Returns the bytes of a row that names this client, without the row's own texts.
+/// Estimates the size of a row that describes this client, excluding the row's other strings.
 fn row_bytes(client: &ClientInfo) -> usize {
     let known = [&client.name, &client.address].into_iter().flatten();
     let reported = client.reported.iter().flat_map(|it| [&it.program, &it.host, &it.version, &it.label]);
     ROW_BYTES + known.chain(reported).map(String::len).sum::<usize>()
 }
 
-/// Keeps what the client at a link reports of itself, for the description of its session.
+/// Stores what the client on connection `id` reports about itself, for use in its session's description
+/// (S16).
 pub(crate) fn on_introduction(node: &mut Node, id: LinkId, introduction: Introduction) {
     if let Some(client) = node.links.client_mut(id) {
         client.introduction = Some(Box::new(introduction));
     }
 }
 
-/// Takes the report of a follower. A server that no longer leads has no use for it.
+/// Handles a follower's report of the queries that it served. Ignores the report if this server is no longer
+/// the leader.
 pub(crate) fn on_query_count(node: &mut Node, leader: Option<&mut Leader>, count: QueryCount) {
     if let Some(leader) = leader {
         leader.on_query_count(node, count);
     }
 }
 
-/// Reports the queries of a link that only reads to the leader, which may be this server.
+/// Reports the number of queries on a read-only connection to the leader, which may be this server.
 pub(crate) fn report_queries(node: &mut Node, leader: Option<&mut Leader>, count: QueryCount) {
     if let Some(leader) = leader {
         return leader.on_query_count(node, count);

@@ -1,7 +1,9 @@
-//! Whether this member has caught up with the leader, and has the vote that it joined for.
+//! The readiness checks for whether this member has caught up with the leader and received the vote that it
+//! joined for.
 //!
-//! A busy follower is always some entries behind. So the measure is time: how long the follower needs to
-//! reach a commit index that the leader has announced. Two limits keep the result from flapping.
+//! A follower in a busy cluster is always a few entries behind, so lag is measured in time: how long the
+//! follower takes to reach a commit index that the leader announced. Catching up and falling behind have
+//! different thresholds, so that the result doesn't flap.
 
 use core::time::Duration;
 
@@ -12,32 +14,32 @@ use atomix_raft::Raft;
 use crate::node::Node;
 use crate::node::membership::Membership;
 
-/// A follower has caught up when it reaches an announced commit index within this time.
+/// A follower counts as caught up once it reaches an announced commit index within this time.
 const CLOSE: Duration = Duration::from_secs(1);
-/// A follower has fallen behind when it does not reach an announced commit index within this time.
+/// A follower counts as behind once it fails to reach an announced commit index within this time.
 const FAR: Duration = Duration::from_secs(3);
 
-/// How this member keeps up with the leader.
+/// Tracks whether this member is keeping up with the leader.
 #[derive(Debug, Default)]
 pub(crate) struct Lag {
     pub(crate) is_caught_up: bool,
-    /// A commit index that this member has not reached yet, and when the leader announced it.
+    /// The commit index that this member is trying to reach, and when it was chosen as the goal.
     goal: Option<(Index, LocalTime)>,
 }
 
-/// The place of a follower in the leader's log.
+/// A follower's progress relative to the leader's commit index.
 #[derive(Clone, Copy)]
 struct LogPosition {
-    /// Last index that is both applied and durable.
+    /// The last index that the follower has both applied and stored durably.
     own: Index,
     leaders_commit: Index,
-    /// Whether an entry of the leader's term is applied. Before that, the leader's commit index may be far
-    /// too low.
+    /// Whether the follower has applied an entry from the leader's term. Until then, the leader's commit
+    /// index may be far too low.
     is_in_term: bool,
 }
 
 impl Lag {
-    /// Notes the current state of consensus.
+    /// Updates the lag from Raft's current state.
     pub(crate) fn observe(&mut self, now: LocalTime, raft: Option<&Raft>) {
         if raft.is_some_and(Raft::is_established) {
             *self = Lag { is_caught_up: true, goal: None };
@@ -50,7 +52,7 @@ impl Lag {
     }
 
     fn follow(&mut self, now: LocalTime, position: LogPosition) {
-        // The goal stays until it is reached, however far the leader moves on.
+        // Keep the same goal until it is reached, however far the leader advances in the meantime.
         let (goal, since) = self.goal.unwrap_or((position.leaders_commit, now));
         let lag = now.since(since);
         if lag > FAR {
@@ -68,7 +70,8 @@ impl Lag {
     }
 }
 
-/// Returns `None` if the server follows no leader's log, or needs the leader's snapshot.
+/// Returns this server's progress, or `None` if it isn't following a leader's log or is installing a
+/// snapshot.
 fn position(raft: &Raft) -> Option<LogPosition> {
     if raft.leader().is_none() || raft.is_installing() {
         return None;
@@ -80,7 +83,7 @@ fn position(raft: &Raft) -> Option<LogPosition> {
     })
 }
 
-/// Returns a notice if this member knows a leader, but has not caught up with it.
+/// Returns a status notice if this member knows a leader but hasn't caught up with it.
 pub(crate) fn behind(node: &Node) -> Option<String> {
     let raft = node.raft.as_ref().filter(|raft| raft.leader().is_some() && !node.lag.is_caught_up)?;
     let what = match position(raft) {
@@ -93,8 +96,8 @@ pub(crate) fn behind(node: &Node) -> Option<String> {
     Some(format!("{}: {what}", Status::CATCHING_UP))
 }
 
-/// Returns whether the change that gives this server its vote has not ended. Until then, a majority of the
-/// former voters is needed too.
+/// Returns whether the membership change that makes this server a voter is still in progress. Until it
+/// completes, the cluster also needs a majority of the old voters.
 pub(crate) fn is_being_promoted(node: &Node) -> bool {
     let (Some(own), Some(used), Some(committed)) =
         (node.server(), node.configuration(), &node.roster.committed)

@@ -1,4 +1,4 @@
-//! Tells a manager this server's version and settings.
+//! Reports this server's version, settings and diagnostics to clients that have the `manage` permission.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,8 @@ use crate::node::Node;
 use crate::options::Options;
 use crate::output::Output;
 
-/// Answers a client's request. It needs the right `manage`, because the settings name the superusers.
+/// Responds to a `Setup` request. This requires the `manage` permission, because the settings list the
+/// superusers.
 pub(crate) fn on_request(node: &mut Node, presences: &Presences, id: LinkId) {
     if let Err(denial) = access::authorize(node, id, Action::Manage) {
         return access::deny(node, id, denial);
@@ -28,19 +29,22 @@ pub(crate) fn on_request(node: &mut Node, presences: &Presences, id: LinkId) {
     setup.load = node.sampler.report(node.now);
     setup.outlooks = autopilot::outlooks(node, presences);
     setup.held_votes = autopilot::held_votes(node, presences);
-    // A reserve and a server that is no member have no rules, so they can't tell a manager from other clients.
+    // Reserve members and non-members don't have the ACL rules, so they can't check that permission and must
+    // omit the settings.
     let own = node.server().and_then(|server| node.configuration()?.member(server));
     if own.is_some_and(|own| own.kind != MemberKind::Reserve) {
         setup.settings = shared_settings(&node.options);
     }
-    // A new member may lack the rules too. Without rules, superusers have no effect.
+    // A new member may not have received the rules yet either. Omitting the superusers loses nothing if there
+    // really are no rules, because the setting then has no effect.
     if node.rules().is_none() {
         setup.settings.remove("superuser");
     }
     node.push(Output::Send(id, setup.encode()));
 }
 
-/// Returns the settings that change the cluster's behaviour with its leader, if servers differ in them.
+/// Returns the settings that should be the same on all servers. If they differ, the cluster's behavior
+/// depends on which server is the leader.
 fn shared_settings(options: &Options) -> BTreeMap<String, String> {
     let (shortest, longest) = options.raft.election_timeout;
     let mut superusers = options.superusers.clone();
@@ -59,7 +63,7 @@ fn shared_settings(options: &Options) -> BTreeMap<String, String> {
         settings.insert("replace-after".into(), format!("{:?}", autopilot.replace_after));
     }
     settings.insert("cluster-name".into(), options.cluster_name.clone().unwrap_or_else(|| "not set".into()));
-    // The number of connections may follow the size of each machine.
+    // The total connection limit is left out, because it may reasonably depend on the size of each machine.
     for limit in Limit::ALL.iter().filter(|limit| **limit != Limit::AllConnections) {
         let value = options.limits.get(limit).map_or("the default".into(), u64::to_string);
         settings.insert(limit.name().into(), value);

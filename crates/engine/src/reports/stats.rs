@@ -1,103 +1,111 @@
-//! Counters of a server. The status shows some of them. A simulator reads the others, to see which cases a
-//! run has tested.
+//! A server's counters. Some appear in its status, and the simulator reads the others to check which
+//! situations a run exercised.
 
 use atomix_protocol::{EntryId, Index};
 
-/// How often each case has occurred since this server started.
+/// Counts how often various things have happened since this server started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stats {
     /// Commands applied for the first time.
     pub commands_applied: u64,
-    /// Retries answered with a kept reply.
+    /// Retried commands that were answered with a stored response.
     pub answered_from_table: u64,
     /// Queries answered.
     pub queries_answered: u64,
-    /// Linearizable reads that this leader has confirmed. A follower's request counts as one.
+    /// Linearizable reads that this server confirmed as the leader. A follower's request for a read index
+    /// counts as one read.
     pub reads_confirmed: u64,
-    /// Linearizable reads for which this follower has got a read index.
+    /// Linearizable reads for which this server, as a follower, received a read index.
     pub follower_reads: u64,
-    /// Calls of resources that have taken a second or more.
+    /// Calls into resources that took a second or more.
     pub slow_calls: u64,
-    /// Commands that have waited before the log, for the end of a call or for their session's turn.
+    /// Commands that were queued before being logged, because a call was running or their session had too
+    /// much unapplied work.
     pub commands_queued: u64,
-    /// Own snapshots published.
+    /// Snapshots that this server took and published.
     pub snapshots_taken: u64,
-    /// Received snapshots in use.
+    /// Snapshots that this server received from a leader and installed.
     pub snapshots_installed: u64,
-    /// Frames that violated the protocol.
+    /// Connections that this server closed because it rejected a frame or handshake, or got no handshake in
+    /// time.
     pub frames_refused: u64,
-    /// Retries answered with the reply to an entry of an earlier leader.
+    /// Retries that were answered with the stored response to an earlier leader's entry.
     pub retries_after_failover: u64,
-    /// Retries answered with the reply to an entry that was in the log when this server started.
+    /// Retries that were answered with the stored response to an entry that was already in the log when this
+    /// server started.
     pub retries_after_restart: u64,
-    /// Retries answered with a reply from a snapshot.
+    /// Retries that were answered with a stored response that came from a snapshot.
     pub retries_after_snapshot: u64,
-    /// Sessions that have expired.
+    /// Sessions that expired.
     pub sessions_expired: u64,
-    /// Times that this server lost leadership while clients waited for a reply.
+    /// Times that this server lost its leadership while clients were waiting for a response.
     pub deposed_in_flight: u64,
-    /// Gaps in the sequence of a session's commands that were reported to its client.
+    /// Times that a client was told about a gap in the sequence numbers of its commands.
     pub gaps: u64,
-    /// Commands refused before they were logged.
+    /// Commands that were rejected without being logged.
     pub not_logged: u64,
-    /// Links of a session that a later link has replaced.
+    /// Connections that were closed because their session attached to a newer one.
     pub links_replaced: u64,
-    /// Connections of clients that this server has relayed to another one.
+    /// Client connections that this server relayed to another server.
     pub relays: u64,
-    /// Reads that had to wait for an entry, or for a command of their session.
+    /// Times that a read had to wait for a log entry or for one of its session's commands to be applied.
     pub reads_waited: u64,
     /// Reads redirected to another server.
     pub reads_redirected: u64,
-    /// Own snapshots abandoned for a received one.
+    /// Local snapshots that were abandoned in favor of one from the leader.
     pub snapshots_abandoned: u64,
     /// Entries proposed to log the cluster time.
     pub time_entries: u64,
-    /// Indexes with events that were sent to sessions.
+    /// Event frames sent to sessions. Each contains one session's events from one log entry.
     pub events_sent: u64,
-    /// Those of them that were published before the link was attached that carried them.
+    /// Event frames whose events were published before their connection was attached, and which may therefore
+    /// have been sent before.
     pub events_resent: u64,
-    /// Applied acknowledgements that removed events, while this server led.
+    /// `Acknowledge` entries that discarded events or stored responses while this server was the leader.
     pub acknowledge_entries: u64,
-    /// Sessions given up for a full outbox, while this server led.
+    /// Sessions that were abandoned while this server was the leader, because their outbox was full or
+    /// because they were readers that acknowledged an event too late.
     pub overflows: u64,
-    /// Replies that waited for acknowledgements of events.
+    /// Responses that were held until their events were acknowledged.
     pub replies_held: u64,
-    /// Complete comparisons of all resources, while this server led.
+    /// Background comparisons of all resources that this server completed as the leader.
     pub comparisons: u64,
-    /// Resources that this leader has stopped because their copies differed.
+    /// Resources that this server stopped as the leader because their copies diverged.
     pub stopped_for_differences: u64,
-    /// Processes refused because an older live process has the same identity.
+    /// Connections that were rejected because another running process already had the same identity.
     pub duplicate_refused: u64,
-    /// Times that this server continued the interrupted forming of a cluster.
+    /// Times that this server resumed forming a cluster after an interruption.
     pub bootstrap_resumed: u64,
-    /// Joining servers that this leader has added.
+    /// Joining servers that this server added as the leader.
     pub joins: u64,
-    /// Joining servers that this leader has promoted.
+    /// Joining servers that this server promoted as the leader.
     pub promotions: u64,
-    /// Records of wiped servers that this leader has replaced.
+    /// Members with wiped data directories that this server replaced as the leader.
     pub replacements: u64,
-    /// Times that this server became a member of a cluster that it had joined.
+    /// Times that this server was admitted to an existing cluster.
     pub taken_in: u64,
-    /// Times that this server learned of its removal.
+    /// Times that this server learned that it was removed from the cluster.
     pub left: u64,
-    /// Refused handshakes of removed servers, or of directories in their place.
+    /// Handshakes that were rejected because the other server has an ID but isn't a member, as after its
+    /// removal or replacement.
     pub removed_refused: u64,
-    /// Leadership transfers before a shutdown.
+    /// Leadership transfers that this server attempted before shutting down.
     pub handed_over_at_shutdown: u64,
-    /// Sessions whose commands were delayed by a failed leadership transfer.
+    /// Sessions that were asked to resend their commands after a failed leadership transfer.
     pub resumed_after_hand_over: u64,
-    /// Linearizable reads answered under the lease alone.
+    /// Linearizable reads that were answered based on the lease, without a round of heartbeats.
     pub reads_by_lease: u64,
-    /// Reads that were too late for the lease. A heartbeat round confirmed them.
+    /// Reads that needed a round of heartbeats because their lease expired before they were answered.
     pub reads_too_late: u64,
-    /// Commands and openings of sessions refused because a disk was full.
+    /// Commands and requests to open a session that were rejected because a disk was full.
     pub full_refused: u64,
-    /// Handshakes and requests refused for a missing right, certificate or token.
+    /// Handshakes and requests that were rejected because of a missing permission, certificate or token.
     pub denied: u64,
-    /// Last entry in the log or in the snapshot when this server started.
+    /// The index of the last entry in the log or snapshot when this server started.
     pub(crate) recovered_index: Index,
-    /// Last entry in the snapshot from which the state was last restored.
+    /// The last index of the snapshot from which the state was most recently restored.
     pub(crate) restored_index: Index,
-    /// Last entry that this server got long after the leader wrote it, because the server was catching up.
+    /// The last entry that this server received long after the leader wrote it, because the server was
+    /// catching up.
     pub(crate) last_late_entry: EntryId,
 }

@@ -1,4 +1,7 @@
-//! The status of this server, with a notice for operators if something keeps it from its role.
+//! Builds this server's status and counters.
+//!
+//! The status includes a *notice*, which tells operators about anything that keeps the server from fulfilling
+//! its role.
 
 use atomix_protocol::access::Limit;
 use atomix_protocol::feature::needed_release;
@@ -18,7 +21,7 @@ use crate::reports::{readiness, vacancies};
 
 const NO_VOTE_YET: &str = Status::NO_VOTE_YET;
 
-/// Returns the status that clients can request.
+/// Builds the response to a status request.
 pub(crate) fn status(node: &Node, forming: &Forming, now: LocalTime) -> Status {
     if let Some(failed) = node.failed() {
         return (*failed.status).clone();
@@ -55,7 +58,7 @@ pub(crate) fn status(node: &Node, forming: &Forming, now: LocalTime) -> Status {
         status.time = raft.cluster_time(now);
     }
     if status.role == "removed" {
-        // No leader sends to this server any more, so the one that it has last heard may be gone.
+        // A removed server no longer hears from any leader, so the last one that it knew may be out of date.
         status.leader = None;
         status.votes = false;
     }
@@ -72,7 +75,7 @@ pub(crate) fn status(node: &Node, forming: &Forming, now: LocalTime) -> Status {
     status
 }
 
-/// Returns the counters and gauges that [`Counters`] lacks. The name of a counter ends with `_total`.
+/// Returns the counters and gauges that aren't part of [`Counters`]. Counter names end in `_total`.
 pub(crate) fn named_counters(node: &Node) -> Vec<(String, u64)> {
     let needed = needed_release(|feature| node.levels.agreed(feature) > 0);
     let own = [
@@ -106,19 +109,19 @@ pub(crate) fn named_counters(node: &Node) -> Vec<(String, u64)> {
     own.chain(limits).chain(node.disk_watch.gauges(node.now)).chain(node.elections.gauges(node.now)).collect()
 }
 
-/// Returns a version of Atomix with three digits for each part, as in 1003 for 0.1.3.
+/// Encodes an Atomix version as a number with three digits per component. For example, 0.1.3 becomes 1003.
 fn version_number(version: &str) -> u64 {
     version.split(['.', '-', '+']).take(3).fold(0, |number, part| number * 1_000 + part.parse().unwrap_or(0))
 }
 
-/// Returns the counters of consensus together with those of this crate.
+/// Combines Raft's counters with the engine's.
 fn all_counters(node: &Node) -> Counters {
     let raft = node.raft.as_ref().map(atomix_raft::Raft::counters).unwrap_or_default();
     Counters {
         commands_applied: node.stats.commands_applied,
         answered_from_table: node.stats.answered_from_table,
         queries_answered: node.stats.queries_answered,
-        // Consensus counts batches of reads.
+        // Override Raft's count, which counts a whole batch of reads as one.
         reads_confirmed: node.stats.reads_confirmed,
         sessions_expired: node.stats.sessions_expired,
         snapshots_taken: node.stats.snapshots_taken,
@@ -209,7 +212,7 @@ fn notice_of_role(node: &Node, forming: &Forming) -> Option<String> {
     let own = own_record(node);
     let reserve = own.is_some_and(|own| own.kind == MemberKind::Reserve);
     let heard = match &node.raft {
-        // A reserve member does not know the leader.
+        // Raft doesn't track the leader on a reserve member, so reaching any member is enough.
         Some(_) if reserve => !node.peers.outgoing.is_empty(),
         Some(raft) => raft.leader().is_some(),
         None => true,
@@ -218,11 +221,12 @@ fn notice_of_role(node: &Node, forming: &Forming) -> Option<String> {
         && matches!(node.membership, Membership::Member { recovered: false });
     match own {
         _ if !heard => forming.why_restored_waits(node).or_else(|| Some(why_no_leader(node, reserve))),
-        // A standby that was ready stays so while it takes a vote.
+        // A standby that was already ready remains ready while it is being promoted.
         _ if !node.roster.arrival.has_been_ready() && readiness::is_being_promoted(node) => {
             Some(format!("{NO_VOTE_YET}: this server's promotion to voter is still in progress"))
         }
-        // A deployment must not go on to replace the voters by servers that would never get their votes.
+        // Report this server as not ready, so that a rolling deployment doesn't go on to replace the voters
+        // with servers that would never get a vote.
         Some(own) if is_newcomer_from_seeds && own.kind != MemberKind::Voter && node.has_fixed_leader() => {
             Some(format!(
                 "{NO_VOTE_YET}: the leader has a fixed role, so it doesn't promote servers automatically. \
@@ -258,8 +262,10 @@ pub(super) fn why_no_leader(node: &Node, reserve: bool) -> String {
     }
 }
 
-/// Returns why no leader is elected, as far as this server can see. A voter does not send its reason for a
-/// refused vote, but its own status shows it.
+/// Explains why no leader has been elected, as far as this server can tell.
+///
+/// Voters don't say why they reject a vote, so the message lists both possible reasons. Each voter's own
+/// status shows which one applies.
 fn why_not_elected(node: &Node) -> String {
     let Some(raft) = &node.raft else { return "no leader is known".into() };
     let reached = |server| server == raft.server() || node.peers.reaches(server);
@@ -279,7 +285,7 @@ fn why_not_elected(node: &Node) -> String {
     }
 }
 
-/// Returns why a member that joined has a lower role than it wants.
+/// Explains why a member that joined has a lower role than its settings ask for.
 fn why_lower_role(node: &Node, forming: &Forming, own: &Member) -> String {
     if !forming.is_joining() && node.options.kind == MemberKind::Voter && readiness::replaces_voter(node) {
         return format!(
@@ -292,7 +298,7 @@ fn why_lower_role(node: &Node, forming: &Forming, own: &Member) -> String {
         return "no vote: an operator may have demoted this server, so it does not ask to be promoted again. \
             If it should have a higher role, run `atomix member promote`".into();
     }
-    // An older record at the same address does not count, since this server takes its place.
+    // Don't count an older member at the same address, because this server will replace it.
     let others = node.configuration().into_iter().flat_map(|configuration| &configuration.members);
     let others = others.filter(|m| m.kind == MemberKind::Voter && m.peer_address != own.peer_address);
     if node.options.kind == MemberKind::Voter && others.count() >= limits::VOTERS {
@@ -329,7 +335,7 @@ fn what_forming_waits_for(node: &Node) -> String {
     )
 }
 
-/// Returns whether a server votes. During a change, a vote in the old or in the new configuration counts.
+/// Returns whether a server is a voter in either the old or the new half of a configuration.
 fn votes(configuration: &Configuration, server: ServerId) -> bool {
     let outgoing = configuration.outgoing_voters.as_ref();
     configuration.is_voter(server) || outgoing.is_some_and(|outgoing| outgoing.contains(&server))

@@ -1,8 +1,10 @@
-//! Votes that the cluster has had, still wants, and lacks (O3).
+//! Counts *vacancies*, which are voters that the cluster used to have and still wants, but is now missing
+//! (O3).
 //!
-//! A configuration does not tell a cluster that has shrunk from one that has yet to grow. So before the leader
-//! goes below the wanted voters, it logs their current number as a record among the levels, which all releases
-//! keep without reading it. If the change is lost, the record is still true.
+//! A configuration doesn't show whether a cluster has shrunk or has yet to grow. Before the leader reduces
+//! the voters below the configured number, it therefore logs how many there are. That record is stored among
+//! the feature versions, which every release preserves without interpreting them. It remains true even if the
+//! membership change is never committed.
 
 use atomix_protocol::ClusterId;
 use atomix_protocol::change::Change;
@@ -11,13 +13,14 @@ use atomix_protocol::session::{RaiseLevel, SessionEntry};
 use crate::autopilot::wanted_voters;
 use crate::node::Node;
 
-/// Returns the name of the record. It has the cluster's id, because a restored cluster grows anew.
+/// Returns the name of the record. The name includes the cluster ID, because a restored cluster starts
+/// growing from scratch.
 fn name_of(cluster: ClusterId) -> String {
     // Logs store this name and other versions match on it, so never reword it.
     format!("(voters) {:x}", cluster.0)
 }
 
-/// Logs the number of voters, if a change is about to lower it below the wanted one.
+/// Logs the current number of voters if `change` would reduce it and leave fewer than the configured number.
 pub(crate) fn before_change(node: &mut Node, change: &Change) {
     let (Some(raft), Some(decided_in), Some(wanted)) = (&node.raft, node.leads_in, wanted_voters(node))
     else {
@@ -29,12 +32,13 @@ pub(crate) fn before_change(node: &mut Node, change: &Change) {
     let kind = name_of(raft.configuration().cluster);
     if shrinks && usize::from(node.levels.agreed(&kind)) < before {
         let entry = SessionEntry::RaiseLevel(RaiseLevel { kind, level: before as u16, decided_in });
-        // The change may save the majority, so it goes ahead even if the log has no room for the record.
+        // The change may be needed to preserve a quorum, so it goes ahead even if the record can't be logged.
         let _ = node.propose(entry.encode(), Some(decided_in));
     }
 }
 
-/// Returns the number of vacant votes. A cluster with fixed roles has none, since it has no wanted number.
+/// Returns the number of vacancies. A cluster with fixed roles has none, because it has no configured number
+/// of voters.
 pub(crate) fn count(node: &Node) -> u64 {
     let Some((configuration, wanted)) = node.configuration().zip(wanted_voters(node)) else { return 0 };
     let former = usize::from(node.levels.agreed(&name_of(configuration.cluster)));

@@ -1,5 +1,6 @@
-//! Backups: a client reads a published snapshot in parts. If the disk has no space for one, or keeps
-//! corrupting it, the client reads it from memory.
+//! Serves backups, which clients make by reading a published snapshot in chunks.
+//!
+//! If the disk has no space for a snapshot, or keeps corrupting it, the server encodes one in memory instead.
 
 use core::time::Duration;
 
@@ -14,18 +15,19 @@ use crate::node::Node;
 use crate::output::Output;
 use crate::reports::audit;
 
-/// How long a request for a snapshot counts. A client that still waits repeats it well within this time.
+/// How long a backup counts as active after its last request. A client that is still waiting repeats its
+/// request well within this time.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a snapshot stays after its last use by a backup.
+/// How long a snapshot is kept after a backup last read from it.
 const RETENTION: Duration = Duration::from_secs(30);
 
-/// The backups that clients read (D9).
+/// Tracks the backups in progress (D9).
 #[derive(Debug, Default)]
 pub(super) struct Backups {
-    /// When a client has last begun one, or asked for a part.
+    /// When a client last started a backup or requested a chunk.
     last_read: Option<LocalTime>,
     is_encoding: bool,
-    /// A snapshot for which the disk had no space, and the time at which it is dropped.
+    /// A snapshot that couldn't be stored on the disk, and when it will be dropped.
     in_memory: Option<(SnapshotMeta, Bytes, LocalTime)>,
 }
 
@@ -42,7 +44,8 @@ impl Backups {
         [self.last_read.map(|at| at + REQUEST_TIMEOUT), self.in_memory.as_ref().map(|(_, _, until)| *until)]
     }
 
-    /// Has the state written into memory, if it has reached `index`. Memory holds one snapshot at a time.
+    /// Starts encoding a snapshot in memory, once the state has reached `index`. Memory holds only one
+    /// snapshot at a time, so this does nothing while another is being encoded or read.
     fn encode(&mut self, node: &mut Node, index: Index) {
         let Some(raft) = &node.raft else { return };
         let is_taken = self.is_encoding || (self.in_memory.is_some() && self.is_read(node.now));
@@ -55,7 +58,7 @@ impl Backups {
         node.push(output);
     }
 
-    /// Returns a part of the snapshot that ends at `last`, if that one is in memory.
+    /// Returns a chunk of the snapshot that ends at `last`, if that snapshot is in memory.
     fn read(&mut self, now: LocalTime, last: EntryId, offset: u64, max: usize) -> Option<Bytes> {
         let (_, bytes, until) = self.in_memory.as_mut().filter(|(meta, ..)| meta.last == last)?;
         *until = now + RETENTION;
@@ -70,13 +73,13 @@ impl Snapshots {
         self.reclaiming.on_read(now + RETENTION);
     }
 
-    /// The state is written into memory, unless it can't be encoded.
+    /// Stores a snapshot that was encoded in memory. `encoded` is `None` if encoding failed.
     pub(crate) fn on_backup_encoded(&mut self, node: &Node, encoded: Option<(SnapshotMeta, Bytes)>) {
         self.backups.is_encoding = false;
         self.backups.in_memory = encoded.map(|(meta, bytes)| (meta, bytes, node.now + RETENTION));
     }
 
-    /// Handles a request for the description of a snapshot, or for a part of it.
+    /// Handles a client's request to start a backup or to read a chunk of one.
     pub(crate) fn on_backup(
         &mut self,
         node: &mut Node,
@@ -87,7 +90,8 @@ impl Snapshots {
         if node.raft.is_none() {
             return node.refuse_and_close(link, "this server has no copy of the data: use another member");
         }
-        // A server that is cut off, or has just started, may not know the rule that forbids this backup.
+        // Start a backup only with current ACL rules. A server that is partitioned or has just started may be
+        // missing the rule that forbids it (A2).
         let is_current = node.is_current();
         let Some(client) = node.links.client_mut(link) else { return };
         if !client.backs_up {
@@ -127,7 +131,7 @@ impl Snapshots {
     }
 }
 
-/// Sends a part that storage has read. `None` if that snapshot is replaced or corrupt.
+/// Sends a backup chunk to the client. `data` is `None` if the snapshot was replaced or is corrupt.
 pub(crate) fn on_backup_read(node: &mut Node, link: LinkId, offset: u64, data: Option<Bytes>) {
     if node.links.client(link).is_none() {
         return;

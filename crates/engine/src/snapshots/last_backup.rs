@@ -1,6 +1,8 @@
-//! The time of the last backup. The replicated levels keep it, so it outlasts restarts and rollbacks.
+//! Records the time of the last backup in the replicated state.
 //!
-//! A level counts minutes of cluster time. It has 16 bits, so each period of about six weeks gets a name of its own.
+//! The time is stored among the feature versions, or *levels*, which every release preserves. It therefore
+//! survives restarts and rollbacks. The level's value counts minutes of cluster time. A level has only 16
+//! bits, so each period of about six weeks uses a new name.
 
 use core::time::Duration;
 
@@ -18,13 +20,13 @@ use crate::reports::audit;
 const MINUTE_MS: u64 = 60_000;
 const PERIOD_MINUTES: u64 = 60_000;
 
-/// Returns the name and the level that stand for a time. Level zero would not be kept.
+/// Returns the name and level that encode a time. Levels start at one, because a level of zero isn't stored.
 fn level_of(time: ClusterTime) -> (String, u16) {
     let minutes = time.0 / MINUTE_MS;
     (Record::Backup.name(&(minutes / PERIOD_MINUTES).to_string()), (minutes % PERIOD_MINUTES) as u16 + 1)
 }
 
-/// Returns the beginning of the minute of the last backup.
+/// Returns the time of the last backup, rounded down to the minute.
 pub(crate) fn find(levels: &Levels) -> Option<ClusterTime> {
     let minutes = levels.iter().filter_map(|(name, level)| {
         let period: u32 = Record::Backup.text_of(name)?.parse().ok()?;
@@ -33,12 +35,12 @@ pub(crate) fn find(levels: &Levels) -> Option<ClusterTime> {
     minutes.max().map(|minutes| ClusterTime(minutes.saturating_mul(MINUTE_MS)))
 }
 
-/// Returns the time since the last backup. `None` before the first one.
+/// Returns the time since the last backup, or `None` if no backup was ever recorded.
 pub(crate) fn age(node: &Node) -> Option<Duration> {
     Some(node.raft.as_ref()?.cluster_time(node.now).since(node.levels.last_backup?))
 }
 
-/// Takes the report of a client whose backup is complete.
+/// Handles a client's report that its backup is complete, by logging the current time.
 pub(crate) fn on_report(node: &mut Node, link: LinkId) {
     if let Err(denial) = access::authorize(node, link, Action::Manage) {
         return access::deny(node, link, denial);
@@ -55,7 +57,7 @@ pub(crate) fn on_report(node: &mut Node, link: LinkId) {
     } else {
         let entry = SessionEntry::RaiseLevel(RaiseLevel { kind, level, decided_in });
         if node.propose(entry.encode(), Some(decided_in)).is_err() {
-            // The client retries.
+            // The redirect makes the client retry.
             return node.respond(link, node.not_leader());
         }
         "done"

@@ -1,4 +1,7 @@
-//! Snapshots: those of this server's own state, and those received from a leader.
+//! Takes snapshots of this server's state, and installs the snapshots that it receives from the leader.
+//!
+//! Either kind is first written and then *published*, which durably makes it the newest snapshot in storage.
+//! A received snapshot is then loaded to replace the state.
 
 pub(crate) mod backups;
 pub(crate) mod last_backup;
@@ -22,50 +25,54 @@ use crate::node::Node;
 use crate::output::{Notice, Output, StopReason};
 use crate::snapshots::restore::{LoadedState, RetiredState, StateLoader};
 
-/// On a full disk a snapshot is due when the log has grown by this share of the usual limit.
+/// On a full disk, the log size that triggers a snapshot is divided by this number.
 const FULL_SHARE: u64 = 8;
-/// Pause after a snapshot that found no space. It had taken all free space, which the log may need.
+/// The pause after a snapshot ran out of disk space. Each attempt temporarily uses all the free space, which
+/// the log may need.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
-/// The snapshot that is being taken or installed. One at a time.
+/// The progress of the snapshot that is being taken or installed. There is at most one at a time.
 #[derive(Debug, Default)]
 enum Work {
     #[default]
     Nothing,
-    /// The own state is being written.
+    /// A local snapshot is being written.
     Taking(EntryId),
-    /// An own snapshot is being published. Chunks of a received one wait until that is done.
+    /// A local snapshot is being published. Chunks from the leader have to wait until that is done.
     Publishing(SnapshotMeta),
-    /// A received snapshot waits for the end of a call, to be compared with the state.
+    /// A received snapshot is waiting for the running state machine call to return, so that its history can
+    /// be checked against the state.
     Received(SnapshotMeta),
     /// A received snapshot is being published.
     Installing(SnapshotMeta),
-    /// A received snapshot is published, and is being read into a state.
+    /// A received snapshot was published, and is being loaded into a state.
     Loading(SnapshotMeta),
-    /// A received snapshot could not be read. At this time the leader is asked to send it again.
+    /// A received snapshot couldn't be read back. The leader will be asked to resend it at the given time.
     Unreadable(EntryId, LocalTime),
 }
 
-/// Snapshots of this server.
+/// Decides when to take snapshots, and tracks the one in progress.
 #[derive(Debug, Default)]
 pub(crate) struct Snapshots {
     work: Work,
-    /// Chunks that wait for a publication. Consensus limits their number.
+    /// Received chunks that are waiting for a local snapshot to be published. Raft limits their number.
     held: Vec<Output>,
-    /// The history of the snapshot that is being received.
+    /// Extracts the history of leaders from the snapshot that is being received, for the check in `install`.
     pub(crate) received: HistoryScan,
-    /// The newest published snapshot. The next one is due when the log has outgrown its size.
+    /// The newest published snapshot.
     newest: Option<SnapshotMeta>,
-    /// Last index of a received snapshot that is published, but could not be read. A storage may refuse an
-    /// older one.
+    /// The last index of a received snapshot that was published but couldn't be read back. No local snapshot
+    /// is taken before this index, because storage may reject an older snapshot.
     unreadable: Index,
-    /// The index that a client's backup has to reach, and until when that request counts.
+    /// The index that a snapshot must reach for a client's backup, and when that request expires.
     wanted: Option<(Index, LocalTime)>,
-    /// If the state could not be written, the log size at which the next attempt is due. Otherwise zero.
+    /// If the state couldn't be encoded for the last snapshot, the log size at which to try again. Otherwise
+    /// zero.
     failed: u64,
-    /// Whether acknowledgements were logged for the snapshot that is due.
+    /// Whether the leader already had its chance to log event acknowledgments before the snapshot that is due
+    /// (E2).
     folded: bool,
-    /// If the last snapshot found no space, the time of the next attempt.
+    /// If the last snapshot ran out of disk space, when to try again.
     retry_at: Option<LocalTime>,
     reclaiming: Reclaiming,
     backups: Backups,
@@ -110,8 +117,12 @@ impl Snapshots {
         all.flatten().filter(|at| *at > node.now).min()
     }
 
-    /// Starts a snapshot if the log since the last one has outgrown that one. On a full disk it is due
-    /// sooner, and the size of the state does not count, since only a shorter log frees space (R6).
+    /// Starts a snapshot if one is due and can be taken now.
+    ///
+    /// A snapshot is normally due when the log has grown by both `snapshot_log_bytes` and the size of the
+    /// previous snapshot (R6). A full disk lowers the first threshold and ignores the second, because only a
+    /// shorter log frees space. A panic, a backup, a repair or the need to reclaim space can also trigger a
+    /// snapshot.
     pub(crate) fn begin(&mut self, node: &mut Node, leader: Option<&mut Leader>) {
         if node.is_lent() {
             return;
@@ -128,7 +139,8 @@ impl Snapshots {
             |(index, until): (Index, LocalTime)| node.now < until && newest < index && index <= applied;
         let is_wanted = self.wanted.is_some_and(wanted);
         let log_bytes = raft.bytes_since_snapshot();
-        // Even a full disk waits for a backup that reads without a pause.
+        // Don't start a snapshot to reclaim space while a backup is actively reading, even if the disk is
+        // full.
         let is_for_space = !self.backups.is_read(node.now) && self.reclaiming.is_due(node, log_bytes);
         let repairs = node.disk.repair.needs_snapshot(raft, node.now);
         let is_due = log_bytes > limit || has_panic || is_wanted || is_for_space || repairs;
@@ -144,8 +156,8 @@ impl Snapshots {
             return;
         }
         let first = !core::mem::replace(&mut self.folded, true);
-        // Logging acknowledgements first could block the snapshot for ever. It may need space that only the
-        // snapshot makes.
+        // Don't wait for acknowledgments to be logged on a full disk or during a repair. That entry may not
+        // be able to commit until the snapshot is done, so the wait could last forever.
         if !node.disk.full
             && !repairs
             && let Some(leader) = leader
@@ -170,8 +182,10 @@ impl Snapshots {
         node.push(Output::TakeSnapshot(meta, source));
     }
 
-    /// Returns whether a snapshot is due after a panic, or to replace corrupt files. During a call, only its
-    /// end can tell.
+    /// Returns whether this server should take a snapshot before it shuts down, because of a panic (M5) or
+    /// corrupt files (D11).
+    ///
+    /// The answer isn't known during a state machine call, so this returns `true` unless the call is hung.
     pub(crate) fn is_owed(&self, node: &mut Node) -> bool {
         if node.is_lent() {
             return !node.call_watch.hangs();
@@ -179,7 +193,7 @@ impl Snapshots {
         (has_panic_in_log(node) || node.disk.repair.is_pending()) && self.can_be_written() && !node.disk.full
     }
 
-    /// The own state is written.
+    /// Publishes a local snapshot that was written successfully.
     pub(crate) fn on_taken(&mut self, node: &mut Node, meta: SnapshotMeta) {
         if matches!(self.work, Work::Taking(last) if last == meta.last) {
             node.push(Output::Publish(meta.clone()));
@@ -187,19 +201,21 @@ impl Snapshots {
         }
     }
 
-    /// The own state can't be written. The log keeps all entries meanwhile, so nothing is lost.
+    /// Handles a failure to encode the state for a local snapshot. Nothing is lost, because the log isn't
+    /// compacted.
     pub(crate) fn on_not_taken(&mut self, node: &mut Node, last: EntryId) {
         if matches!(self.work, Work::Taking(taking) if taking == last) {
             self.work = Work::Nothing;
             self.reclaiming.on_given_up(node);
             node.disk.repair.on_snapshot_failed();
             let grown = node.raft.as_ref().map_or(0, atomix_raft::Raft::bytes_since_snapshot);
-            // The next attempt will probably fail too, so it waits until the log has doubled.
+            // The next attempt will probably fail too, so wait until the log has doubled in size.
             self.failed = (2 * grown).max(node.options.snapshot_log_bytes);
         }
     }
 
-    /// The own snapshot found no space. The next attempt takes the state as it is then, which may be smaller.
+    /// Handles a local snapshot that ran out of disk space. The next attempt captures the state again, which
+    /// may have shrunk by then.
     pub(crate) fn on_disk_full(&mut self, node: &mut Node, last: EntryId) {
         if matches!(self.work, Work::Taking(taking) if taking == last) {
             self.work = Work::Nothing;
@@ -209,12 +225,12 @@ impl Snapshots {
         }
     }
 
-    /// Returns whether the state could be written at the last attempt.
+    /// Returns `false` if encoding the state failed and no local snapshot has succeeded since.
     fn can_be_written(&self) -> bool {
         self.failed == 0
     }
 
-    /// Writes a chunk of the leader's snapshot. An own snapshot that is being written is abandoned for it.
+    /// Writes a chunk of the leader's snapshot, abandoning any local snapshot that is being written.
     pub(crate) fn write_chunk(&mut self, node: &mut Node, chunk: Output) {
         match self.work {
             Work::Publishing(_) => {
@@ -235,7 +251,8 @@ impl Snapshots {
         node.push(chunk);
     }
 
-    /// Publishes a received snapshot that is complete and verified, unless it lacks entries that are applied here (R9).
+    /// Publishes a received snapshot that is complete and verified, unless its history is missing entries
+    /// that this server already applied (R9).
     pub(crate) fn install(&mut self, node: &mut Node, meta: SnapshotMeta) {
         if node.raft.as_ref().is_some_and(|raft| raft.contradicted_at().is_some()) {
             self.work = Work::Nothing;
@@ -257,7 +274,8 @@ impl Snapshots {
         self.work = Work::Installing(meta);
     }
 
-    /// A snapshot is durably published.
+    /// Continues after a snapshot was durably published: compacts the log for a local snapshot, or starts
+    /// loading a received one.
     pub(crate) fn on_published(&mut self, node: &mut Node, last: EntryId) {
         match core::mem::take(&mut self.work) {
             Work::Publishing(meta) if meta.last == last => {
@@ -276,7 +294,7 @@ impl Snapshots {
                 compact(node);
                 self.reclaiming.on_published(node, size);
                 repair::on_published(node, last.index);
-                // Chunks of a received snapshot have waited for this publication.
+                // Write the received chunks that were held back while this snapshot was being published.
                 for chunk in core::mem::take(&mut self.held) {
                     node.push(chunk);
                 }
@@ -292,7 +310,8 @@ impl Snapshots {
         }
     }
 
-    /// A received snapshot was corrupted after its verification. The current state is unchanged.
+    /// Handles a received snapshot that became corrupt after it was verified. The server keeps its current
+    /// state.
     pub(crate) fn on_unreadable(&mut self, node: &mut Node, last: EntryId) {
         if matches!(&self.work, Work::Loading(meta) if meta.last == last) {
             self.unreadable = last.index;
@@ -301,14 +320,13 @@ impl Snapshots {
         }
     }
 
-    /// Restores the state machine from a received snapshot, in place, because it can't be created a second
-    /// time. Returns whether the state is replaced.
+    /// Restores a received snapshot directly into the existing state machine, for state machines that can't
+    /// create a fresh instance. Returns whether the state was replaced.
     pub(crate) fn on_loaded(&mut self, node: &mut Node, last: EntryId, bytes: &Bytes) -> bool {
         self.replace_state(node, last, |node| node.table.restore(bytes, &mut *node.machine))
     }
 
-    /// Takes the state that was read from a received snapshot. Returns whether it has replaced the present
-    /// one.
+    /// Swaps in the state that was loaded from a received snapshot. Returns whether the state was replaced.
     pub(crate) fn on_restored(&mut self, node: &mut Node, last: EntryId, restored: LoadedState) -> bool {
         self.replace_state(node, last, |node| {
             let (sessions, machine) = restored.0?;
@@ -351,8 +369,8 @@ impl Snapshots {
     }
 }
 
-/// Returns whether the code of a resource has panicked at an entry that no snapshot covers. After a restart,
-/// a corrected program would apply that entry without a panic, and its state would differ.
+/// Returns whether a resource panicked at an entry that no snapshot covers yet. If the server restarted with
+/// fixed code, it would replay that entry without the panic, and its state would diverge (M5).
 fn has_panic_in_log(node: &mut Node) -> bool {
     let panicked = node.machine.traced().map(|traced| traced.last_panic()).unwrap_or_default();
     node.raft
@@ -360,8 +378,10 @@ fn has_panic_in_log(node: &mut Node) -> bool {
         .is_some_and(|raft| raft.snapshot_index() < panicked && panicked <= raft.applied_index())
 }
 
-/// Stops passing on an entry at which a resource has panicked, once a snapshot covers it. A server that was down
-/// may return with corrected code, so it needs the snapshot. The majority that has the entry keeps its copies.
+/// Stops replicating the entry at which a resource panicked, once a snapshot covers that entry (M5).
+///
+/// A follower that was down may return with fixed code, and would apply the entry differently, so it gets the
+/// snapshot instead. Servers that already have the entry keep their own state.
 fn release_panic(node: &mut Node) {
     let panicked = node.machine.traced().map(|traced| traced.last_panic()).unwrap_or_default();
     if panicked > Index::ZERO
@@ -371,7 +391,7 @@ fn release_panic(node: &mut Node) {
     }
 }
 
-/// Lets storage drop the entries that neither this server nor a follower needs.
+/// Tells storage to discard the entries that neither this server nor any follower needs.
 pub(crate) fn compact(node: &mut Node) {
     if let Some(through) = node.raft.as_ref().map(atomix_raft::Raft::compactable_index) {
         node.push(Output::Compact(through));

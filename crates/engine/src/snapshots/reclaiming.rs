@@ -1,7 +1,9 @@
-//! Snapshots that give disk space back: after the state has shrunk, and when space is tight.
+//! Decides when to take snapshots that free disk space, after the state shrinks or when the disk is nearly
+//! full (D9).
 //!
-//! A usual snapshot leaves the one before it on the disk, with its log. A *reclaiming* one replaces all that.
-//! Storage first begins a new segment, so that the snapshot covers the earlier ones completely.
+//! A normal snapshot leaves the previous snapshot and its log on the disk. A *reclaiming* snapshot replaces
+//! those too. Storage first starts a new log segment, so that the snapshot can cover all earlier segments
+//! completely.
 
 use core::time::Duration;
 
@@ -13,40 +15,44 @@ use crate::disk::storage::Taken;
 use crate::node::Node;
 use crate::output::{Output, SpaceTask};
 
-/// How long the state must stay smaller. A queue that fills and drains needs no snapshot each time.
+/// How long the state must remain smaller before space is reclaimed, so that a queue that keeps filling and
+/// draining doesn't cause a snapshot each time.
 const SHRUNK_FOR: Duration = Duration::from_secs(3);
-/// Minimum pause after a reclaiming snapshot, before the lack of space makes another one due.
+/// The minimum pause after a reclaiming snapshot before another one is triggered to free space.
 const PAUSE: Duration = Duration::from_secs(1);
-/// Maximum wait for the entries of the ended segment. They may be committed only after there is space.
+/// The maximum wait for the entries in the old segments to be applied. The wait must be limited, because
+/// those entries may not commit until the snapshot frees space.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(1);
-/// The state has shrunk when it has lost this share of its largest size.
+/// The state counts as having shrunk once it has lost more than its peak size divided by this number.
 const SHRUNK_SHARE: u64 = 4;
-/// The loss must also reach this share of the log size that makes a snapshot due.
+/// The state must also have lost more than `snapshot_log_bytes` divided by this number.
 const SHRUNK_LOG_SHARE: u64 = 16;
-/// Share of either that is worth a snapshot when space is tight.
+/// The divisor for the lower thresholds that apply when the disk is full or nearly full.
 const TIGHT_SHARE: u64 = 64;
-/// Storage keeps this share more than the estimate free. So it needs no news of each command.
+/// The space kept free for the next snapshot exceeds its estimated size by that size divided by this number.
+/// The margin avoids having to update storage after every command.
 const MARGIN_SHARE: u64 = 32;
 
-/// What decides on reclaiming snapshots (D9).
+/// The state that determines when a reclaiming snapshot is due, and the progress of the current one (D9).
 #[derive(Debug, Default)]
 pub(super) struct Reclaiming {
-    /// Largest size of the state since the last reclaiming snapshot began.
+    /// The largest size of the state since the last reclaiming snapshot started.
     peak: u64,
     shrunk_since: Option<LocalTime>,
     stage: Stage,
     pause_until: LocalTime,
-    /// Size of the state when the last snapshot began.
+    /// The size of the state when the last snapshot started.
     state_at_begin: u64,
-    /// Bytes of the newest snapshot beside those of the resources, such as sessions and their events.
+    /// The bytes in the newest snapshot that don't belong to resources, such as sessions and their events.
     other_bytes: u64,
-    /// The bytes that storage was last told to keep free.
+    /// The number of bytes that storage was last told to keep free.
     kept_free: Option<u64>,
-    /// The index through which the log was compacted, while a follower holds the rest back.
+    /// If a follower kept the log from being compacted all the way to the snapshot, the index that compaction
+    /// reached.
     compacted: Option<Index>,
-    /// Until when a backup may still read a snapshot.
+    /// The time until which older snapshots are kept, because a backup may still be reading one.
     read_until: LocalTime,
-    /// Whether the removal of earlier snapshots waits for a backup.
+    /// Whether the deletion of older snapshots was postponed for a backup.
     is_deferred: bool,
 }
 
@@ -54,19 +60,22 @@ pub(super) struct Reclaiming {
 enum Stage {
     #[default]
     Idle,
-    /// The segment has ended. The snapshot waits until its last entry is applied.
+    /// Storage was told to start a new segment. The snapshot waits until `last` is applied, but no longer
+    /// than `until`.
     Applying { last: Index, until: LocalTime },
-    /// The snapshot is being written. If that fails, the earlier peak counts again.
+    /// The snapshot is being written. `peak` is the previous peak size, which is restored if the snapshot
+    /// fails.
     Writing { peak: u64 },
 }
 
 impl Reclaiming {
-    /// Follows the size of the state, and tells storage how much space the next snapshot needs.
+    /// Tracks the size of the state, tells storage how much space the next snapshot needs, and resumes any
+    /// postponed deletion.
     pub(super) fn observe(&mut self, node: &mut Node) {
         let state = sizes::state_bytes(node);
         self.peak = self.peak.max(state);
         self.shrunk_since = self.has_shrunk(node).then(|| self.shrunk_since.unwrap_or(node.now));
-        // A storage that has never reported its space has no use for the rest.
+        // A storage backend that doesn't report its space has no use for the estimate.
         if node.disk.space.is_some() {
             let needed = sizes::projected_bytes(node) + self.other_bytes;
             let margin = needed / MARGIN_SHARE + node.options.snapshot_log_bytes / (8 * MARGIN_SHARE);
@@ -82,7 +91,7 @@ impl Reclaiming {
         }
     }
 
-    /// A backup reads a snapshot, and may go on until this time.
+    /// Keeps older snapshots until the given time, because a backup is reading one.
     pub(super) fn on_read(&mut self, until: LocalTime) {
         self.read_until = until;
     }
@@ -101,7 +110,7 @@ impl Reclaiming {
         }
     }
 
-    /// Returns whether a snapshot is due for the sake of space.
+    /// Returns whether a snapshot is due in order to free space.
     pub(super) fn is_due(&self, node: &Node, log_bytes: u64) -> bool {
         if matches!(self.stage, Stage::Applying { .. }) {
             return true;
@@ -112,18 +121,21 @@ impl Reclaiming {
         let has_shrunk =
             self.shrunk_since.is_some_and(|since| node.disk.full || since + SHRUNK_FOR <= node.now);
         let Some(space) = node.disk.space else { return has_shrunk };
-        // Half of the headroom is still left, so commands go on while the snapshot is written.
+        // Start once the log has used half of the headroom, so that commands can use the other half while the
+        // snapshot is written.
         let least = node.options.snapshot_log_bytes / TIGHT_SHARE;
         let runs_out = space.is_tight && log_bytes > space.headroom.max(least);
-        // On a volume that other files have filled, each attempt would take the last free bytes. For a
-        // small snapshot, storage takes space from the log.
+        // Don't try a snapshot that clearly won't fit, as when other files have filled the volume, because
+        // each attempt would use up the last free bytes. Storage can take space from the log for a small
+        // snapshot.
         let state = sizes::state_bytes(node);
         let may_fit = space.free >= state / 2 || state <= least;
         has_shrunk || (may_fit && (runs_out || node.disk.needs_snapshot))
     }
 
-    /// Returns whether a snapshot may end the transfer of the newest one, which has `size` bytes. A follower
-    /// without space for that one would otherwise keep the leader from writing a smaller one.
+    /// Returns whether a new snapshot may cancel the transfer of the current one, which has `size` bytes.
+    /// Otherwise, a follower without space for that snapshot would keep the leader from writing a smaller
+    /// one.
     pub(super) fn may_end_transfer(&self, node: &Node, size: u64) -> bool {
         self.shrunk_since.is_some() && (node.disk.full || sizes::state_bytes(node) <= size / 2)
     }
@@ -134,7 +146,8 @@ impl Reclaiming {
         self.shrunk_since.is_some() || lacks_space
     }
 
-    /// Prepares a snapshot that is due. Returns whether it may begin now.
+    /// Starts a new log segment if the snapshot that is due should be a reclaiming one. Returns whether the
+    /// snapshot may start now.
     pub(super) fn prepare(&mut self, node: &mut Node) -> bool {
         let Some(raft) = &node.raft else { return false };
         let applied = raft.applied_index();
@@ -145,7 +158,7 @@ impl Reclaiming {
         !matches!(self.stage, Stage::Applying { last, until } if applied < last && node.now < until)
     }
 
-    /// An own snapshot begins.
+    /// Records that a local snapshot started.
     pub(super) fn on_begun(&mut self, node: &mut Node) {
         self.state_at_begin = sizes::state_bytes(node);
         if matches!(self.stage, Stage::Applying { .. }) {
@@ -156,7 +169,7 @@ impl Reclaiming {
         }
     }
 
-    /// The own snapshot will not be published.
+    /// Records that the local snapshot failed or was abandoned.
     pub(super) fn on_given_up(&mut self, node: &mut Node) {
         if let Stage::Writing { peak } = core::mem::take(&mut self.stage) {
             self.peak = self.peak.max(peak);
@@ -164,7 +177,8 @@ impl Reclaiming {
         }
     }
 
-    /// An own snapshot of `size` bytes is published.
+    /// Records that a local snapshot of `size` bytes was published. If it was a reclaiming one, deletes the
+    /// files that it replaces.
     pub(super) fn on_published(&mut self, node: &mut Node, size: u64) {
         self.other_bytes = size.saturating_sub(self.state_at_begin);
         if let Stage::Writing { peak } = core::mem::take(&mut self.stage) {
@@ -173,14 +187,16 @@ impl Reclaiming {
                 node.disk.taken = Taken::default();
             }
             self.reclaim(node);
-            // Until now the log in memory, or the copy for an earlier snapshot, may have kept the deleted data.
+            // Until now, the in-memory log or the state captured for an earlier snapshot may have kept the
+            // deleted data alive.
             if peak.saturating_sub(self.state_at_begin) > peak / SHRUNK_SHARE {
                 node.push(Output::ReleaseMemory);
             }
         }
     }
 
-    /// The state is now that of a snapshot of `size` bytes: the one found at the start, or a received one.
+    /// Records that the state was restored from a snapshot of `size` bytes, either at startup or from the
+    /// leader.
     pub(super) fn on_restored(&mut self, node: &mut Node, size: u64) {
         let state = sizes::state_bytes(node);
         self.on_given_up(node);
@@ -193,7 +209,8 @@ impl Reclaiming {
         }
     }
 
-    /// Has storage remove all that the newest snapshot replaces, once no backup reads it.
+    /// Tells storage to delete everything that the newest snapshot replaces, or postpones that while a backup
+    /// may still need it.
     fn reclaim(&mut self, node: &mut Node) {
         self.is_deferred = self.waits_for_backup(node);
         if self.is_deferred {
@@ -206,7 +223,7 @@ impl Reclaiming {
         node.push(Output::Space(SpaceTask::Reclaim));
     }
 
-    /// Returns the times at which a snapshot may become due, or may begin.
+    /// Returns the times at which a snapshot may become due or be allowed to start.
     pub(super) fn deadlines(&self) -> [Option<LocalTime>; 4] {
         let until = match self.stage {
             Stage::Applying { until, .. } => Some(until),

@@ -1,4 +1,4 @@
-//! Applies a log without a server, for a restore.
+//! Applies log entries without a running server, as part of a restore.
 
 use atomix_protocol::Entry;
 use atomix_session::StateMachine;
@@ -6,10 +6,11 @@ use atomix_session::table::Table;
 
 use crate::node::levels::MemberLevels;
 
-/// Applies entries to a state, which is empty or comes from a snapshot.
+/// Applies entries to a state that is either empty or was loaded from a snapshot.
 ///
 /// # Errors
-/// The cause and the remedy, wherever a server with this program would stop (M2).
+/// Fails in the same cases in which a server would stop because its binary is too old (M2). The message gives
+/// the cause and how to fix it.
 pub fn replay(table: &mut Table, machine: &mut dyn StateMachine, entries: &[Entry]) -> Result<(), String> {
     let mut levels = MemberLevels::new(machine.kinds(), machine.further_levels());
     levels.follow(table.levels())?;

@@ -1,5 +1,6 @@
-//! Reading a snapshot into a new state, beside the loop. If it is a received one, the current state serves until
-//! the new one is complete.
+//! Loads a snapshot into a new state outside the event loop.
+//!
+//! While a snapshot from the leader is loading, the server keeps using its current state.
 
 use std::fmt;
 use std::io::Read;
@@ -7,36 +8,36 @@ use std::io::Read;
 use atomix_session::table::Restored as SessionTable;
 use atomix_session::{RestoreError, StateMachine};
 
-/// An empty state machine that takes the bytes of a snapshot, on any thread.
+/// Loads a snapshot into an empty state machine. You can use it on any thread.
 pub struct StateLoader(pub(crate) Box<dyn StateMachine>);
 
-/// The state that was read, or why it could not be.
+/// The state that was loaded from a snapshot, or the reason why loading failed.
 pub struct LoadedState(pub(crate) Result<(Box<SessionTable>, Box<dyn StateMachine>), RestoreError>);
 
-/// A state or a part of it that is no longer needed. Dropping a large one takes time, so it belongs on a thread for which no
-/// client waits.
+/// A state, or a part of one, that is no longer needed. Dropping a large state is slow, so you should drop it
+/// on a thread where that won't delay clients.
 #[expect(dead_code, reason = "held only to be dropped")]
 pub struct RetiredState(pub(crate) Box<dyn Send>);
 
 impl StateLoader {
-    /// Takes a state machine that has applied nothing.
+    /// Creates a loader from a state machine that hasn't applied any entries.
     #[must_use]
     pub fn new(machine: Box<dyn StateMachine>) -> Self {
         StateLoader(machine)
     }
 
-    /// Returns the state of a server without a snapshot.
+    /// Returns the initial state, for a server that has no snapshot.
     #[must_use]
     pub fn empty(self) -> LoadedState {
         LoadedState(Ok((Box::default(), self.0)))
     }
 
-    /// Reads a snapshot of `size` bytes. Takes long if it is large.
+    /// Loads a snapshot of `size` bytes. This can take a long time for a large snapshot.
     #[must_use]
     pub fn read(self, snapshot: &mut dyn Read, size: u64) -> LoadedState {
         let StateLoader(mut machine) = self;
         let sessions = SessionTable::read_from(snapshot, size, machine.as_mut());
-        // The box keeps every input of the engine small.
+        // Box the session table to keep the engine's `Input` type small.
         LoadedState(sessions.map(|sessions| (Box::new(sessions), machine)))
     }
 }

@@ -1,9 +1,10 @@
-//! Compares the members' copies of all resources, in the background, and reports those that differ (M14).
+//! Compares the members' copies of all resources in the background, and reports any differences (M14).
 //!
-//! A *pass* covers all resources, in *rounds* of one page each. All members compute the page of a round at the
-//! same entry, so the comparison logs nothing.
+//! A *pass* covers all resources, and is divided into *rounds*. In each round, every member computes
+//! checksums for one *page* of resources. All members do so after applying the same log entry, so the
+//! comparison doesn't need to write to the log.
 //!
-//! The leader neither replaces a copy nor hands over, because it can't know which copy is right.
+//! The leader can't know which copy is right, so it never replaces a copy or transfers leadership.
 
 mod verdict;
 
@@ -20,20 +21,22 @@ use crate::copies::checksums::Checksums;
 use crate::node::Node;
 use crate::output::{Notice, Output};
 
-/// Maximum pause before the first pass of a leader.
+/// The maximum delay between an election and the new leader's first pass.
 const SHORT_INTERVAL: Duration = Duration::from_secs(10);
-/// The pause between two passes lasts at least this many times as long as the work of one.
+/// The pause between two passes is at least this many times the leader's work for one pass.
 const PASS_PAUSE_FACTOR: u32 = 100;
-/// The same for the pause between two rounds.
+/// The pause between two rounds is at least this many times the leader's work for one round.
 const ROUND_PAUSE_FACTOR: u32 = 10;
 const MIN_ROUND_PAUSE: Duration = Duration::from_millis(50);
-/// How much longer than the leader a member may take for a page. A slower one misses the rest of the pass.
+/// How long the leader waits for other members' reports after computing its own page, in addition to the time
+/// that its own page took. A member that is slower is left out of the rest of the pass.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What a leader keeps of its comparisons.
+/// The progress of the background comparison.
 #[derive(Debug)]
 pub(super) struct Comparison {
-    /// When the next round begins, or when the current one ends without the missing reports.
+    /// When the next round starts or, during a round, when the leader stops waiting for reports. `None` while
+    /// the leader computes its own page, or if comparisons are disabled.
     pub(super) due: Option<LocalTime>,
     pass: Option<Pass>,
 }
@@ -41,13 +44,13 @@ pub(super) struct Comparison {
 #[derive(Debug)]
 struct Pass {
     begun: LocalTime,
-    /// The members that have taken part in each round, with the leader.
+    /// The members that took part in every round so far, including the leader.
     members: BTreeSet<ServerId>,
-    /// The resource at which the next or the current round begins.
+    /// The first resource of the current round, or of the next one if no round is in progress.
     first: ResourceId,
-    /// The entry of the current round, and its reports so far.
+    /// The log index at which the current round compares the copies, and the reports received so far.
     round: Option<(Index, BTreeMap<ServerId, ChecksumReport>)>,
-    /// The leader's time for its latest page, and for all.
+    /// The time that the leader spent on its latest page, and on all pages of this pass.
     work: (Duration, Duration),
     verdict: Verdict,
 }
@@ -60,7 +63,8 @@ impl Comparison {
 }
 
 impl Leader {
-    /// Takes a member's report. Returns whether the current round has waited for it.
+    /// Records a member's report if the current round is waiting for it. Returns whether the report was
+    /// recorded.
     pub(crate) fn on_checksums(&mut self, from: ServerId, report: ChecksumReport) -> bool {
         let Some(Pass { members, first, round: Some((index, reports)), .. }) = &mut self.comparison.pass
         else {
@@ -71,7 +75,8 @@ impl Leader {
             && reports.insert(from, report).is_none()
     }
 
-    /// Begins or ends a round, if that is due. `since` is the index of the snapshot with which this state began.
+    /// Starts or finishes a round if one is due. `since` is the index of the snapshot from which this server
+    /// built its state.
     pub(crate) fn compare_copies(&mut self, node: &mut Node, checksums: &mut Checksums, since: Index) {
         if let Some(((report, took), own)) = checksums.own.take().zip(node.server())
             && self.on_checksums(own, report)
@@ -109,7 +114,8 @@ impl Leader {
         if pass.members.len() < 2 || !pass.members.contains(&own) {
             return self.end_pass(node, Duration::ZERO);
         }
-        // The request reaches each member before any later entry does.
+        // The request reaches each member before any entry after `index` does, so no member can have applied
+        // past that index.
         let index = raft.last().index;
         let request = ChecksumRequest { index, first: pass.first, version: env!("CARGO_PKG_VERSION").into() };
         for link in Vec::from_iter(pass.members.iter().filter_map(|member| link_to(node, *member))) {
@@ -151,7 +157,8 @@ impl Leader {
         }
     }
 
-    /// Ends a complete pass, and with it the differences that it has not found again.
+    /// Finishes a pass that covered all resources. Earlier differences count as resolved if this pass didn't
+    /// find them again, and the members that differed either took part or left the cluster.
     fn conclude(&mut self, node: &mut Node) {
         let Some(Pass { begun, members, work: (_, work), .. }) = self.comparison.pass.take() else {
             return;
@@ -163,7 +170,7 @@ impl Leader {
         node.differences.settle(begun, |member| members.contains(&member) || !is_member(member));
     }
 
-    /// Plans the next pass, after one that has taken the leader this much `work`.
+    /// Ends the current pass and schedules the next. `work` is the time that the leader spent on the pass.
     fn end_pass(&mut self, node: &Node, work: Duration) {
         let pause = node.options.compare_interval.map(|interval| interval.max(work * PASS_PAUSE_FACTOR));
         self.comparison.pass = None;
@@ -171,7 +178,8 @@ impl Leader {
     }
 }
 
-/// Returns the link on which a member gets this leader's entries, if it understands the request.
+/// Returns the connection on which the leader replicates to `member`, if that member supports checksum
+/// requests.
 fn link_to(node: &Node, member: ServerId) -> Option<LinkId> {
     let link = *node.peers.outgoing.get(&member)?;
     (node.links.link(link)?.feature_level >= UPGRADES).then_some(link)

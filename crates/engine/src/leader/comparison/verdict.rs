@@ -1,4 +1,4 @@
-//! Finds out from the members' checksums which copies differ.
+//! Compares the members' checksums to find out whose copies of a resource differ.
 
 use std::collections::BTreeMap;
 
@@ -7,22 +7,24 @@ use atomix_protocol::{ResourceId, ServerId};
 
 use crate::node::differences::Split;
 
-/// Maximum number of differences of one member that a pass names. One cause can hit all resources.
+/// The maximum number of differences that a pass reports for one member, because a single fault can affect
+/// every resource.
 const MAX_NAMED: usize = 4;
 
-/// A resource, and how its copies differ.
+/// A resource whose copies differ, and which members agree with each other.
 type Finding = (ResourceId, Split);
 
-/// What the rounds of a pass have shown.
+/// The differences found during one pass.
 #[derive(Debug, Default)]
 pub(super) struct Verdict {
     findings: Vec<Finding>,
-    /// Number of findings for each odd member.
+    /// The number of findings so far for each member whose copy differs.
     named: BTreeMap<ServerId, usize>,
 }
 
 impl Verdict {
-    /// Compares the pages of a round. Returns the resource at which the next round begins, if any is left (M14).
+    /// Compares the pages of one round (M14). Returns the first resource of the next round, or `None` if the
+    /// pass is complete.
     pub(super) fn add_round(
         &mut self,
         reports: &BTreeMap<ServerId, ChecksumReport>,
@@ -30,7 +32,8 @@ impl Verdict {
         is_majority: &dyn Fn(&[ServerId]) -> bool,
     ) -> Option<ResourceId> {
         let pages = || reports.iter().filter_map(|(member, report)| Some((*member, report.page.as_ref()?)));
-        // Pages may end at different resources. Only what all of them cover counts.
+        // The members' pages may end at different resources, so compare only the range that all of them
+        // cover.
         let ends = pages().filter(|(_, page)| page.has_more);
         let last = ends.map(|(_, page)| page.checksums.last().map_or(ResourceId(0), |it| it.resource)).min();
         let program = reports.get(&leader).map_or(0, |report| report.program);
@@ -47,7 +50,7 @@ impl Verdict {
             if reports.keys().all(|member| values.get(member) == values.get(&leader)) {
                 continue;
             }
-            // The members that lack the resource form a group too.
+            // Members that don't have the resource at all form a side of their own.
             let hashes = BTreeMap::from_iter(reports.keys().map(|member| (*member, values.get(member))));
             let split = Split::of(&hashes, leader, is_majority);
             if split.odd.iter().any(|member| self.named.get(member).is_none_or(|named| *named < MAX_NAMED)) {
@@ -58,7 +61,7 @@ impl Verdict {
         last.map(|last| ResourceId(last.0.saturating_add(1)))
     }
 
-    /// Takes the differences that were found since the last call.
+    /// Removes and returns the differences found since the last call.
     pub(super) fn take_findings(&mut self) -> Vec<Finding> {
         core::mem::take(&mut self.findings)
     }
