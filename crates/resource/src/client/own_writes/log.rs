@@ -95,7 +95,7 @@ pub(crate) struct OwnWrite {
     /// The [`Moment`] at which the write was known to have taken effect, or `NEVER` until then.
     answered_at: AtomicU64,
     is_not_done: AtomicBool,
-    /// Whether the write's commit includes conditions that prevent it from changing the closure's reads.
+    /// Whether the write's commit has the conditions that make each `Influence::Unless` harmless.
     is_checked: AtomicBool,
 }
 

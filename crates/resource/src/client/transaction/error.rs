@@ -257,7 +257,7 @@ impl Refusal {
 
     fn cause(&self) -> Option<Cause> {
         let Rejection { text, is_custom, .. } = &*self.0;
-        // The bytes of another error type could decode as a `FenceRefusal` by chance, so compare the text too.
+        // Another error type's bytes could decode as a `FenceRefusal` by chance, so compare the text too.
         if self.error::<FenceRefusal>().is_some_and(|refusal| refusal.to_string() == *text) {
             return Some(Cause::Fenced);
         }
