@@ -1,4 +1,4 @@
-//! Everything that can happen to a server.
+//! The events that a driver passes to the engine.
 
 use std::collections::BTreeMap;
 
@@ -16,116 +16,128 @@ use crate::disk::repair::Reading;
 use crate::reads::waiting::Read;
 use crate::snapshots::restore::LoadedState;
 
-/// One input.
+/// An event that the engine must handle, such as an incoming frame or a completed disk write.
 #[derive(Debug)]
 pub enum Input {
-    /// Time has passed.
+    /// Time has passed, so timers may be due.
     Tick,
-    /// A dialled link is open.
+    /// An outgoing connection was established.
     Dialed(LinkId),
-    /// A client or another server has connected. The id comes from [`Engine::accept`](crate::Engine::accept).
+    /// A client or another server connected. The driver gets the ID from
+    /// [`Engine::accept`](crate::Engine::accept).
     Accepted(LinkId),
-    /// What the transport knows about the other end. It follows [`Input::Dialed`] or [`Input::Accepted`] at
-    /// once.
+    /// Reports what the transport knows about the other end of a connection. This input immediately follows
+    /// [`Input::Dialed`] or [`Input::Accepted`].
     Identified(LinkId, Origin),
-    /// Frames arrived on a link.
+    /// Frames arrived on a connection.
     Frames(LinkId, Vec<Bytes>),
-    /// A link could not be dialled, or has closed.
+    /// A connection closed, or an attempt to connect failed.
     Closed(LinkId),
-    /// The write with that number is durable.
+    /// The write with the given number is durable.
     Written(u64),
-    /// Answer to [`Output::Probe`](crate::Output::Probe): whether the device has completed a write for it.
+    /// The response to [`Output::Probe`](crate::Output::Probe). The value is `true` if the probe actually
+    /// wrote to the device.
     Probed(bool),
-    /// Answer to [`Output::Fetch`](crate::Output::Fetch).
+    /// The response to [`Output::Fetch`](crate::Output::Fetch).
     Fetched {
         /// The follower that needs the entries.
         to: ServerId,
-        /// The first index of the request.
+        /// The first index that was requested.
         from: Index,
-        /// The entries; `None` if they are not available.
+        /// The entries, or `None` if they aren't available.
         entries: Option<Vec<Entry>>,
     },
-    /// A snapshot of [`Output::TakeSnapshot`](crate::Output::TakeSnapshot) is finished. This is its complete
-    /// description.
+    /// The snapshot requested by [`Output::TakeSnapshot`](crate::Output::TakeSnapshot) was written. The value
+    /// is its complete metadata.
     SnapshotTaken(SnapshotMeta),
-    /// That snapshot can't be written, because the state can't be encoded.
+    /// The requested snapshot wasn't written, because the state can't be encoded.
     SnapshotNotTaken(EntryId),
-    /// There was no space for that snapshot, and its bytes are removed. The engine asks again later.
+    /// The requested snapshot didn't fit on the disk, and the partly written data was removed. The engine
+    /// tries again later.
     SnapshotDiskFull(EntryId),
-    /// Answer to [`Output::EncodeBackup`](crate::Output::EncodeBackup): the complete description and the
-    /// bytes. `None` if the state can't be encoded.
+    /// The response to [`Output::EncodeBackup`](crate::Output::EncodeBackup). It contains the backup's
+    /// complete metadata and its bytes, or `None` if the state can't be encoded.
     BackupEncoded(Option<(SnapshotMeta, Bytes)>),
-    /// Answer to [`Output::Measure`](crate::Output::Measure).
+    /// The response to [`Output::Measure`](crate::Output::Measure).
     Measured(Vec<Measured>),
-    /// Answer to [`Output::Checksums`](crate::Output::Checksums).
+    /// The response to [`Output::Checksums`](crate::Output::Checksums).
     Checksums(Page),
-    /// The snapshot of [`Output::Publish`](crate::Output::Publish) is durably published.
+    /// The response to [`Output::Publish`](crate::Output::Publish). The snapshot was published durably.
     Published(EntryId),
-    /// Answer to [`Output::ReadChunk`](crate::Output::ReadChunk).
+    /// The response to [`Output::ReadChunk`](crate::Output::ReadChunk).
     ChunkRead {
         /// The follower that needs the chunk.
         to: ServerId,
         /// The last entry of the snapshot.
         last: EntryId,
-        /// Where the bytes begin.
+        /// The offset of `data` in the snapshot.
         offset: u64,
-        /// The bytes; `None` if the snapshot no longer exists.
+        /// The bytes that were read, or `None` if the snapshot no longer exists.
         data: Option<Bytes>,
     },
-    /// Answer to [`Output::ReadBackup`](crate::Output::ReadBackup).
+    /// The response to [`Output::ReadBackup`](crate::Output::ReadBackup).
     BackupRead {
-        /// The link of the client.
+        /// The connection of the client that requested the backup.
         link: LinkId,
-        /// Where the bytes begin.
+        /// The offset of `data` in the snapshot.
         offset: u64,
-        /// The bytes; `None` if the snapshot no longer exists.
+        /// The bytes that were read, or `None` if the snapshot no longer exists.
         data: Option<Bytes>,
     },
-    /// Answer to [`Output::WriteChunk`](crate::Output::WriteChunk).
+    /// The response to [`Output::WriteChunk`](crate::Output::WriteChunk).
     ChunkWritten {
         /// The last entry of the snapshot.
         last: EntryId,
-        /// The result.
+        /// The result of writing the chunk.
         outcome: ChunkOutcome,
     },
-    /// Answer to [`Output::LoadSnapshot`](crate::Output::LoadSnapshot): the whole snapshot.
+    /// The response to [`Output::LoadSnapshot`](crate::Output::LoadSnapshot), which contains the whole
+    /// snapshot.
     SnapshotLoaded(EntryId, Bytes),
-    /// Answer to [`Output::Restore`](crate::Output::Restore).
+    /// The response to [`Output::Restore`](crate::Output::Restore).
     Restored(EntryId, LoadedState),
-    /// The answer of [`Output::Answer`](crate::Output::Answer) was dropped, because it came too late for the
-    /// lease.
+    /// The query response in an [`Output::Answer`](crate::Output::Answer) was dropped, because the leader's
+    /// lease expired before the response could be sent.
     TooLate(Read),
-    /// The server is to be shut down, and transfers its leadership first. If it has started from seeds, it also
-    /// hands over its vote. It may be shut down as soon as
-    /// [`Engine::is_handing_over`](crate::Engine::is_handing_over) returns false.
+    /// Starts a graceful shutdown, in which the server first transfers its leadership.
+    ///
+    /// A server that was started from seeds also hands off its vote. The driver may shut the server down as
+    /// soon as [`Engine::is_handing_over`](crate::Engine::is_handing_over) returns `false`.
     HandOver,
-    /// As [`Input::HandOver`], but a server that has started from seeds also leaves the cluster.
+    /// Like [`Input::HandOver`], but a server that was started from seeds also leaves the cluster
+    /// permanently.
     Leave,
-    /// The addresses that the seeds have now.
+    /// Reports the addresses that the seeds currently resolve to.
     Seeds(Vec<Address>),
     /// Replaces [`Options::limits`](crate::Options::limits).
     Limits(BTreeMap<Limit, u64>),
-    /// The transport has another certificate, or trusts other CAs.
+    /// The transport's certificate or its trusted CAs changed.
     NewCredentials,
-    /// Answer to [`Output::Scrub`](crate::Output::Scrub): the bytes that were read. Zero ends the pass.
+    /// The response to [`Output::Scrub`](crate::Output::Scrub), which contains the number of bytes read. Zero
+    /// means that the pass is complete.
     Scrubbed(u64),
-    /// Stored data is corrupt, missing or unreadable; the text says where. If a read has met the corruption, this
-    /// input takes the place of its answer.
+    /// Stored data is corrupt, missing or unreadable, and the string says where. If a read ran into the
+    /// corruption, the driver sends this input instead of that read's response.
     Corrupt(Reading, String),
-    /// Answer to [`Output::FinishRepair`](crate::Output::FinishRepair): whether all corrupt files are gone.
+    /// The response to [`Output::FinishRepair`](crate::Output::FinishRepair). The value is `true` if all
+    /// corrupt files were removed.
     RepairFinished(bool),
-    /// A write or a sync has failed for good; the text is the cause. The engine sends no more outputs
-    /// for the disk. The process stays up, so that operators can read the cause in its status.
-    DiskFailed(String),
-    /// There was no space for the write with that number, and its batch is given back.
+    /// A write or a sync failed, and the string describes the cause.
     ///
-    /// No entry of the batch counts, although other parts of it may be durable. [`Input::Room`] must follow
-    /// from time to time until the write succeeds, since entries are written again only after it. Term and
-    /// vote are written again at once, without the entries.
+    /// The failure is permanent, so the engine produces no more outputs for the disk. The process keeps
+    /// running so that operators can see the cause in its status.
+    DiskFailed(String),
+    /// The write with the given number didn't fit on the disk, so the driver returns its batch.
+    ///
+    /// None of the batch's entries count as written, although its other parts may be durable. If the batch
+    /// changed the log, the engine immediately retries the other parts, such as the term and vote. Everything
+    /// else is retried only after an [`Input::Room`], so the driver must send that input periodically until
+    /// the write succeeds.
     NotWritten(u64, WriteBatch),
-    /// Whether the disk has more space than its reserve. Until the first such input, the engine assumes that
-    /// it has.
+    /// Reports whether the disk has free space in addition to its reserved space. The engine assumes that it
+    /// does until it is told otherwise.
     Room(bool),
-    /// The space of the storage, if it can tell: at the start, and about once a second.
+    /// Reports the storage's disk usage, if the storage can measure it. The driver sends this input at
+    /// startup and periodically afterward.
     Space(Space),
 }

@@ -1,7 +1,8 @@
-//! Refusals for clients of earlier releases, which can't decode the present ones.
+//! Chooses rejections that clients from older releases can decode.
 //!
-//! Each function returns the present refusal if the client knows it, and otherwise the closest earlier one. A
-//! frame without an earlier form needs nothing here: its sender checks the link's feature level, and omits it.
+//! Each function returns the current form of a rejection if the client supports it, and the closest older
+//! form otherwise. A frame that has no older form needs no function here, because its sender checks the
+//! connection's feature level and simply doesn't send it.
 
 use atomix_protocol::LinkId;
 use atomix_protocol::access::{Denial, Limit};
@@ -10,8 +11,8 @@ use atomix_protocol::handshake::{ACCESS, NON_MEMBERS, OPERATORS};
 
 use crate::node::Node;
 
-/// Returns the denial to send, if the client knows any. The last release without denials is 0.1.0, and the last
-/// one without [`Denial::NotAMember`] is 0.1.1.
+/// Returns the denial to send, or `None` if the client doesn't support denials (0.1.0). Clients up to 0.1.1
+/// don't know [`Denial::NotAMember`], so they get `Denial::Forbidden` instead.
 pub(crate) fn denial(node: &Node, id: LinkId, denial: Denial) -> Option<Denial> {
     if !has_feature_level(node, id, ACCESS) {
         None
@@ -22,19 +23,19 @@ pub(crate) fn denial(node: &Node, id: LinkId, denial: Denial) -> Option<Denial> 
     }
 }
 
-/// Returns the refusal of a query for which the client has no right. The last release without it is 0.1.0.
+/// Returns the rejection for a query that the client has no permission for. A 0.1.0 client gets `Busy`.
 pub(crate) fn forbidden_query(node: &Node, id: LinkId) -> NotAnswered {
     if has_feature_level(node, id, ACCESS) { NotAnswered::Forbidden } else { NotAnswered::Busy }
 }
 
-/// Returns the refusal of a command that exceeds a client's limit. The last release without it is 0.1.0.
+/// Returns the rejection for a command that exceeds a per-client limit. A 0.1.0 client gets `Busy`.
 pub(crate) fn exceeded_limit(node: &Node, id: LinkId, limit: Limit) -> NotLogged {
     if has_feature_level(node, id, ACCESS) { NotLogged::Limit(limit) } else { NotLogged::Busy }
 }
 
-/// Returns the refusal of a command at a quota of the state. The last release without it is 0.1.1.
+/// Returns the rejection for a command when the state has reached a quota. Clients up to 0.1.1 get `Full`.
 pub(crate) fn reached_quota(node: &Node, id: LinkId) -> NotLogged {
-    // No client needs to know which quota it is.
+    // Both quotas are reported as `StateBytes`, because clients don't need to tell them apart.
     if has_feature_level(node, id, OPERATORS) { NotLogged::Limit(Limit::StateBytes) } else { NotLogged::Full }
 }
 

@@ -1,34 +1,38 @@
-//! One whole server without its environment: consensus, sessions, reads, and membership as one state machine.
+//! The logic of an Atomix server, including consensus, sessions, reads and membership, as one state machine.
 //!
-//! Sockets, files, threads and clocks are outside. The resources are outside too: a boxed
-//! [`StateMachine`](atomix_session::StateMachine) is passed in. Two drivers feed inputs and carry out
-//! outputs: the one in `atomix-server`, and the simulator in `atomix-testkit`. All decisions about Raft and
-//! sessions are in here.
+//! This crate makes all decisions about Raft and sessions, but it uses no sockets, files, threads or clocks.
+//! Instead, a *driver* passes inputs to the [`Engine`] and carries out its outputs. The real driver is in
+//! `atomix-server`, and the simulator in `atomix-testkit` is a second one. Resources are also defined
+//! elsewhere, and are passed in as a boxed [`StateMachine`](atomix_session::StateMachine).
 //!
-//! [`Engine`] passes each input to the parts that it concerns. It applies no entry and answers no query itself:
-//! it lends the replicated state to a [`StateMachineCall`], which the driver runs. Each part does one job, and owns the
-//! state for it:
+//! The engine doesn't apply entries or run queries itself. It lends the replicated state to a
+//! [`StateMachineCall`], which the driver runs.
 //!
-//! | part | job |
+//! The engine is divided into *parts*, and routes each input to the parts that need it. Each part has one
+//! job, and owns the state for that job:
+//!
+//! | Part | Job |
 //! |---|---|
-//! | `connections` | dialling, handshakes, relays for clients, and closing links that are dead or no longer allowed |
-//! | `forming` | forming a cluster, joining one, and checking that the directory belongs to it |
-//! | `members` | changes of the configuration, of the leader, and of members' addresses |
-//! | `autopilot` | the roles of servers that have started from seeds, and this server's graceful stop |
-//! | `leader` | sessions, commands and events; it exists for one term, and only while this server leads |
-//! | `calls` | whose entry or query gets the replicated state next, and calls that are slow or hang |
-//! | `reads` | queries, and links that only read |
-//! | `admission` | what a client may do, and how much: rights, limits, the size of the state and its quotas |
-//! | `disk` | slow, full and failed disks, the scrub that looks for corruption, and the repair by a snapshot |
-//! | `snapshots` | own and received snapshots, the disk space that they give back, backups and restores |
-//! | `copies` | digests and checksums of resources, in which the leader looks for a divergence |
-//! | `reports` | for operators: status, readiness, counters, audit log, holders, and why recent terms began |
+//! | `connections` | Handles dialing, handshakes and relays, and closes dead or forbidden connections. |
+//! | `forming` | Forms or joins a cluster, and checks that the data directory belongs to that cluster. |
+//! | `members` | Handles membership changes, leadership transfers and changes to members' addresses. |
+//! | `autopilot` | Assigns roles to servers that were started from seeds, and stops this server gracefully. |
+//! | `leader` | Handles sessions, commands and events. It exists for one term of leadership. |
+//! | `calls` | Decides which entry or query gets the replicated state next, and detects slow or hung calls. |
+//! | `reads` | Handles queries and read-only connections. |
+//! | `admission` | Enforces permissions, per-client limits and quotas, and tracks the size of the state. |
+//! | `disk` | Handles slow, full and failed disks, and finds and repairs corrupt files. |
+//! | `snapshots` | Takes and installs snapshots, reclaims disk space, and handles backups and restores. |
+//! | `copies` | Hashes this server's copies of resources, so that the leader can detect divergence. |
+//! | `reports` | Reports status, readiness, counters, audit records, holders and the causes of elections. |
 //!
-//! The parts work on `node`, which holds what they share: consensus, the replicated state, the links, and the
-//! outputs. `node` calls no part, and no part calls the engine. A part that needs another one gets it as an
-//! argument. `legacy` chooses the refusals for clients of earlier releases.
+//! The parts share the `node` module, which holds the Raft instance, the replicated state, the connections
+//! and the pending outputs. Calls go in one direction only: `node` doesn't call the parts, and the parts
+//! don't call the engine. If one part needs another, the engine passes it in as an argument. The `legacy`
+//! module chooses rejections that older clients can decode.
 //!
-//! The rules behind the decisions are in docs/internals/protocol.md.
+//! In identifiers, a connection is called a *link*, and an iteration of the event loop is called a *turn*.
+//! Codes such as (D4) refer to the protocol rules in docs/internals/protocol.md.
 
 #![forbid(unsafe_code)]
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]

@@ -1,4 +1,4 @@
-//! Settings of one server.
+//! The settings that a driver passes to the engine.
 
 use core::time::Duration;
 use std::collections::BTreeMap;
@@ -11,92 +11,104 @@ use crate::admission::origin::Origin;
 use crate::autopilot::AutopilotOptions;
 use crate::disk::scrub::ScrubPace;
 
-/// Settings of one server.
+/// The settings of one server.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Address at which the other servers reach this one.
+    /// The address at which other servers reach this one.
     pub address: Address,
-    /// Address at which clients reach it; usually the same.
+    /// The address at which clients reach this server. It is usually the same as `address`.
     pub client_address: Address,
     /// The servers that form a new cluster, including this one.
     pub bootstrap: Vec<Address>,
-    /// Servers of the cluster to join, instead of `bootstrap`. The server repeats its request until it has
-    /// had the role of `kind`. After a restart it goes on, if its directory shows that it never had that
-    /// role.
+    /// The addresses of an existing cluster to join, as an alternative to `bootstrap`.
+    ///
+    /// The server repeats its request until it gets the role in `kind`. After a restart, it keeps asking only
+    /// if its data directory shows that it never had that role.
     pub join: Vec<Address>,
-    /// Set if the server starts from seeds. `join` then has their addresses, and `kind` has no effect.
+    /// The settings for automatic roles, if the server starts from seeds. In that case, `join` contains the
+    /// addresses of the seeds, and `kind` has no effect.
     pub autopilot: Option<AutopilotOptions>,
-    /// The cluster's name, as `parse_name` returns it.
+    /// The cluster's name, in the form that `parse_name` returns.
     pub cluster_name: Option<String>,
-    /// Role to ask for in the cluster to join.
+    /// The role to request when joining a cluster.
     pub kind: MemberKind,
-    /// Priority to ask for there.
+    /// The leadership priority to request when joining a cluster.
     pub priority: u8,
-    /// Settings of consensus.
+    /// The Raft settings.
     pub raft: atomix_raft::Config,
-    /// Maximum wait for a handshake.
+    /// How long to wait for the other end of a connection to send its handshake.
     pub handshake_timeout: Duration,
-    /// Maximum wait of a read for its confirmation, and for the entries that it must follow.
+    /// How long a read may wait to be confirmed, and for the entries that it must see to be applied.
     pub read_wait: Duration,
-    /// Bounds of a session's timeout.
+    /// The shortest and longest session timeout that a client can get.
     pub session_timeouts: (Duration, Duration),
-    /// Maximum session timeout of a client that may only read.
+    /// The longest session timeout for a client that has only read permissions.
     pub reader_session_timeout: Duration,
-    /// Maximum number of open sessions. It must be equal on all servers, because it decides the effect of log entries. So
-    /// users can't set it.
+    /// The maximum number of open sessions.
+    ///
+    /// This value affects what log entries do, so it must be the same on all servers. For that reason, users
+    /// can't configure it.
     pub sessions: usize,
-    /// Maximum number of commands of one session in flight, with the reserve. It must be equal on all servers too.
+    /// The maximum number of commands that one session can have in flight, including its reserved capacity.
+    /// Like `sessions`, this value must be the same on all servers.
     pub window: u64,
-    /// Maximum number of unacknowledged events of a session. A session with more is given up.
+    /// The maximum number of unacknowledged events for one session. The leader abandons a session that has
+    /// more.
     pub outbox_events: u64,
-    /// Maximum bytes of these events.
+    /// The maximum total size of one session's unacknowledged events, in bytes.
     pub outbox_bytes: u64,
-    /// Maximum bytes of one command or query.
+    /// The maximum size of one command or query, in bytes.
     pub command_bytes: usize,
-    /// Listed addresses that stand for several servers.
+    /// The addresses in `bootstrap` or `join` that resolve to several servers.
     pub shared_addresses: Vec<Address>,
-    /// Maximum size of a reply or answer that the transport carries.
+    /// The maximum size of a response to a command or query that the transport can carry, in bytes.
     pub reply_bytes: usize,
-    /// Limits that an operator has set.
+    /// The limits and quotas that an operator configured.
     pub limits: BTreeMap<Limit, u64>,
-    /// Names of clients to which this server allows everything.
+    /// The names of the clients that this server allows to do everything, regardless of the ACL rules.
     pub superusers: Vec<String>,
-    /// This server, as its transport names it to others.
+    /// The identity that this server's transport presents to others.
     pub certificate: Origin,
-    /// Whether other machines can connect without authentication.
+    /// Whether other machines can connect without authenticating.
     pub exposed: bool,
-    /// Size of the log since the last snapshot that makes the next one due. If the last snapshot is larger,
-    /// its size counts instead.
+    /// How many bytes of log since the last snapshot trigger the next one. If the last snapshot is larger
+    /// than this, its size is the threshold instead.
     pub snapshot_log_bytes: u64,
-    /// Whether memory drops the entries that storage may compact, even if it has room for them.
+    /// Whether to drop entries from memory as soon as storage may compact them, even if the log is below its
+    /// memory limit.
     pub releases_compactable: bool,
-    /// Time without a write after which the server tests its disk. `None` for no tests.
+    /// How long the disk can be idle before the server probes it. `None` disables probes.
     pub probe_interval: Option<Duration>,
-    /// How fast the server looks for corruption in its files. `None` for no scrub.
+    /// How fast the server checks its files for corruption. `None` disables the scrub.
     pub scrub: Option<ScrubPace>,
-    /// Bytes of events after which a leader leaves those of further sessions to its next turn.
+    /// How many bytes of events the leader sends in one event loop iteration. Once it reaches this amount,
+    /// the remaining sessions wait for the next iteration.
     pub event_bytes_per_turn: usize,
-    /// Time after which a call of a resource counts as hung.
+    /// How long a call into a resource can run before it counts as hung.
     pub resource_timeout: Duration,
-    /// Pause between two comparisons of all copies while this server leads. `None` for no comparisons.
+    /// The pause between background comparisons of the members' copies while this server leads. `None`
+    /// disables the comparisons.
     pub compare_interval: Option<Duration>,
-    /// How long the leader holds each upgrade. `None` if this server asks for no hold.
+    /// How long this server wants the leader to hold each upgrade, or `None` if it doesn't request a hold.
     pub hold: Option<Hold>,
-    /// Hash of the program. Only servers with equal programs compare their states. With zero, this server
-    /// compares with none.
+    /// A hash of the executable.
+    ///
+    /// The state of custom resources is compared only between servers that have the same hash. If the hash is
+    /// zero, this server is left out of those comparisons.
     pub program: u64,
-    /// Incarnation for an empty data directory. The driver draws it.
+    /// The incarnation to use if the data directory is empty. The driver chooses it randomly.
     pub fresh_incarnation: Incarnation,
-    /// Id for a cluster that this server forms. The driver draws it.
+    /// The cluster ID to use if this server forms a new cluster. The driver chooses it randomly.
     pub fresh_cluster: ClusterId,
-    /// Identifies this process. The driver draws it at each start.
+    /// Identifies this process. The driver chooses it randomly on every start.
     pub boot_nonce: BootNonce,
-    /// Seed of all random delays. The driver draws it.
+    /// The seed for all random delays. The driver chooses it randomly.
     pub seed: u64,
 }
 
 impl Options {
-    /// Returns the defaults for a server at `address`. The values that the driver draws are zero.
+    /// Returns the default settings for a server at `address`. The values that the driver must choose
+    /// randomly are set to zero.
     #[must_use]
     pub fn new(address: Address, bootstrap: Vec<Address>) -> Self {
         Options {

@@ -1,4 +1,7 @@
-//! Permissions. [`authorize`] makes every decision: about handshakes, requests, events and joining servers.
+//! Access control for handshakes, requests, events and joining servers.
+//!
+//! [`authorize`] checks an action against the ACL rules. This module also verifies that a server's
+//! certificate matches the identity that the server claims.
 
 use atomix_protocol::access::{ANONYMOUS, AccessToken, Denial};
 use atomix_protocol::change::NewMember;
@@ -16,17 +19,17 @@ use crate::node::links::LinkStage;
 use crate::output::{Notice, Output};
 use crate::reports::audit;
 
-/// Warning of a server that other machines can reach without TLS and without rules.
+/// The warning for a server that other machines can reach with neither TLS nor ACL rules.
 // Other versions match on "warning: " and take the remedy from after the last ": ", so keep both.
 const OPEN: &str = "warning: no TLS and no rules are set up, so any process that can reach this server can \
     read, change and delete all data: set up TLS, or listen only on loopback";
-/// The same with rules.
+/// The warning for a server that has ACL rules, but that other machines can reach without TLS.
 // Other versions match on "warning: " and take the remedy from after the last ": ", so keep both.
 const UNENCRYPTED: &str = "warning: no TLS is set up, so tokens travel in the clear, and any process that \
     can reach this server can pose as a cluster member: set up TLS";
 
-/// Returns what a request needs before the server looks at it. Commands, queries and attachments need a
-/// second decision, which depends on their resources.
+/// Returns the action that must be authorized before the server handles a request. Commands, queries and
+/// `Attach` requests are checked a second time later, against the resources that they involve.
 pub(crate) fn action_of(request: &ClientRequest) -> Action<'static> {
     match request {
         ClientRequest::Manage(_) | ClientRequest::Backup(_) => Action::Manage,
@@ -43,24 +46,25 @@ pub(crate) fn action_of(request: &ClientRequest) -> Action<'static> {
     }
 }
 
-/// Decides whether the other end of a link may do something, and counts a refusal (A1).
+/// Checks whether the other end of a connection may perform `action`, and counts and reports a denial (A1).
 pub(crate) fn authorize(node: &mut Node, id: LinkId, action: Action<'_>) -> Result<(), Denial> {
     let origin = &node.links.link(id).ok_or(Denial::Anonymous)?.origin;
     let allows = |name: &str| allows(node, name, action);
     let denial = match (&origin.transport_identity, origin.name()) {
-        // A member has a copy of all data, and a vote.
+        // Members may do everything, because they can already hold a copy of all data and vote.
         (TransportIdentity::Server(_), _) if is_member(node, origin) => return Ok(()),
         (TransportIdentity::Server(_), _) => Denial::NotAMember,
         (_, Some(name)) if allows(name) => return Ok(()),
         (_, Some(_)) => Denial::Forbidden,
-        // A client with an unknown token does not fall back to the rights of anonymous clients.
+        // A client with an unknown token doesn't fall back to the permissions of anonymous clients.
         (_, None) if origin.token.is_some() => Denial::UnknownToken,
         (TransportIdentity::Plain, None) if allows(ANONYMOUS) => return Ok(()),
         (_, None) => Denial::Anonymous,
     };
     node.stats.denied += 1;
     let missing = missing_right(node, id, action, denial);
-    // Only the client of a session expects the frame. Each other request needs `manage` at `/`.
+    // Only a client with a session expects this frame. Other requests don't need it, because the only
+    // permission that they can be missing is `manage` at `/`.
     if let Some(missing) = &missing
         && matches!(action, Action::Command(..) | Action::Query(..) | Action::Events(_))
         && node.links.link(id).is_some_and(|link| link.feature_level >= OPERATORS)
@@ -71,7 +75,8 @@ pub(crate) fn authorize(node: &mut Node, id: LinkId, action: Action<'_>) -> Resu
     Err(denial)
 }
 
-/// Returns the right that a denied client lacks, unless it lacks a valid name instead.
+/// Returns the permission that a denied client is missing. Returns `None` if the client was denied because it
+/// has no valid identity.
 fn missing_right(node: &Node, id: LinkId, action: Action<'_>, denial: Denial) -> Option<MissingRight> {
     let is_plain = matches!(node.links.link(id)?.origin.transport_identity, TransportIdentity::Plain);
     let has_name = denial == Denial::Forbidden || (denial == Denial::Anonymous && is_plain);
@@ -87,31 +92,32 @@ fn is_superuser(node: &Node, client: &str) -> bool {
     node.options.superusers.iter().any(|superuser| superuser == client)
 }
 
-/// Returns the rules, unless there are none, or the client of this name may do everything in spite of them.
+/// Returns the ACL rules that restrict the named client. Returns `None` if there are no rules, or if the
+/// client is a server or a superuser.
 pub(crate) fn rules_for<'a>(node: &'a Node, client: &str) -> Option<&'a dyn Access> {
     let rules = node.rules()?;
     let is_exempt = client.starts_with(SERVER) || is_superuser(node, client);
     if is_exempt { None } else { Some(rules) }
 }
 
-/// Returns the name under which rules know the client at a link.
+/// Returns the name under which the ACL rules refer to the client on a connection.
 pub(crate) fn name_at(node: &Node, id: LinkId) -> &str {
     node.links.link(id).and_then(|link| link.origin.name()).unwrap_or(ANONYMOUS)
 }
 
-/// Returns whether a server's certificate names a member, or this very server. A server without a cluster has
-/// nothing to protect (A6).
+/// Returns whether a server certificate names a cluster member or this server itself (A6). Always returns
+/// `true` if this server has no cluster yet, because there is nothing to protect.
 fn is_member(node: &Node, origin: &Origin) -> bool {
     let Some(used) = node.configuration() else { return true };
-    // A removal counts once it is committed, because it may be undone until then.
+    // An uncommitted removal can still be undone, so members of the committed configuration count too.
     let mut members = [used].into_iter().chain(&node.roster.committed).flat_map(|known| &known.members);
     let is_own = |name: &str| node.options.certificate.server_names().any(|own| own == name);
     origin.server_names().any(is_own)
         || members.any(|member| origin.fits(Some(member.id), Some(&member.peer_address)))
 }
 
-/// Returns why a server may not ask to join, if its certificate is that of a removed member. The token of a
-/// manager overrides that.
+/// Returns the reason to reject a joining server whose certificate belongs to a removed member (A6). Such a
+/// server may still join if it presents a token with the `manage` permission.
 fn retirement(node: &Node, origin: &Origin) -> Option<String> {
     let name = origin.server_names().find(|name| retired::is_retired(node, name))?;
     let client = origin.token.as_ref().and_then(|(_, client)| client.as_deref());
@@ -134,8 +140,10 @@ fn report(node: &mut Node, id: LinkId, denial: Denial, missing: Option<MissingRi
     node.notice(Notice::Denied { client, host, denial, missing });
 }
 
-/// Decides whether a link may use or replace the session of a client id. A session belongs to the name under
-/// which it was opened. For one without a name, its key is enough: the client may have got its name since.
+/// Checks whether the client on a connection may use or replace the session that has the given client ID.
+///
+/// A session belongs to the name under which it was opened. If it was opened without a name, presenting its
+/// key is enough, because its client may have been given a name since then.
 pub(crate) fn authorize_owner(
     node: &mut Node,
     id: LinkId,
@@ -145,11 +153,11 @@ pub(crate) fn authorize_owner(
     let name = node.links.link(id).and_then(|link| link.origin.name());
     let is_own = match node.table.principal(client) {
         None => true,
-        // The session was opened without a name. `@` begins the name of a host.
+        // The session was opened without a name, so its owner is either empty or `@` followed by a host.
         Some(owner) if owner.is_empty() || owner.starts_with('@') => has_key || name.is_none(),
         Some(owner) => name == Some(owner),
     };
-    // Only a manager may use or replace the session of another client.
+    // Using or replacing another client's session requires the `manage` permission.
     authorize(node, id, if is_own { Action::Connect } else { Action::Manage })?;
     if !is_own {
         let owner = node.table.principal(client).unwrap_or_default();
@@ -158,7 +166,8 @@ pub(crate) fn authorize_owner(
     Ok(())
 }
 
-/// Returns why the certificate of a link does not fit what its handshake claims (A3).
+/// Checks a connection's certificate against what its handshake claims, and returns the reason if they don't
+/// match (A3).
 pub(crate) fn certificate_mismatch(
     node: &Node,
     id: LinkId,
@@ -170,8 +179,8 @@ pub(crate) fn certificate_mismatch(
     if origin.cluster.zip(node.configuration()).is_some_and(|(named, ours)| named != ours.cluster) {
         return Some("the certificate names the id of another cluster".into());
     }
-    // A restored server must hear that the listed servers are empty, before it leads and an operator can add
-    // one again.
+    // A restored server accepts the certificates of removed members. It can't lead until it has heard that
+    // the listed servers are empty, and an operator can't add them back until it leads.
     let lacks_address = |member: &Member| member.peer_address.as_str().is_empty();
     let is_restored = node.configuration().is_some_and(|ours| ours.members.iter().any(lacks_address));
     if role == Role::Peer
@@ -183,7 +192,8 @@ pub(crate) fn certificate_mismatch(
     }
     let record =
         server.and_then(|server| node.record(server)).filter(|record| record.incarnation == directory);
-    // Only a server that is behind accepts an id that it does not know. It needs that server to catch up.
+    // Only a server whose log is behind accepts an unassigned ID, because it may need that member in order to
+    // catch up.
     let is_unassigned =
         server.zip(node.configuration()).is_some_and(|(server, ours)| server.0 >= ours.next_server_id);
     if is_unassigned && origin.has_role() && node.is_current() {
@@ -206,9 +216,10 @@ pub(crate) fn refuse_certificate(node: &mut Node, id: LinkId, detail: &str) {
     node.refuse(id, RefusalReason::NotAMember, detail);
 }
 
-/// Returns whether a server that has no ID yet may join. If it may not, its link is closed.
+/// Returns whether a server that has no ID yet may join. If not, closes its connection.
 pub(crate) fn admits_joiner(node: &mut Node, id: LinkId, joining: &NewMember) -> bool {
-    // Only the leader changes the configuration. Other servers may have old rules and ids.
+    // Only the leader can add a member, so only the leader checks. Other servers may have outdated ACL rules
+    // and server IDs.
     if !node.is_established() {
         return true;
     }
@@ -228,7 +239,8 @@ pub(crate) fn admits_joiner(node: &mut Node, id: LinkId, joining: &NewMember) ->
         refuse_certificate(node, id, &detail);
         return false;
     }
-    // With TLS, the CA has admitted the server.
+    // With TLS, the CA already admitted the server by issuing its certificate. Without TLS, the server needs
+    // the `manage` permission.
     if !origin.has_role()
         && let Err(denial) = authorize(node, id, Action::Manage)
     {
@@ -238,7 +250,7 @@ pub(crate) fn admits_joiner(node: &mut Node, id: LinkId, joining: &NewMember) ->
     true
 }
 
-/// Takes the token that precedes a handshake.
+/// Handles the access token that the other end sends before its handshake.
 pub(crate) fn on_token(node: &mut Node, id: LinkId, token: AccessToken) {
     let Some(link) = node.links.link(id) else { return };
     if link.origin.token.is_some() || token.expose().len() > AccessToken::LONGEST {
@@ -254,10 +266,10 @@ pub(crate) fn on_token(node: &mut Node, id: LinkId, token: AccessToken) {
     }
 }
 
-/// Sends a client the reason why it is not served, and closes its link (A2).
+/// Tells a client why it was denied, and closes its connection (A2).
 ///
-/// A client gives up after a denial. So a server whose rules may be old sends a plain refusal, and the client
-/// retries.
+/// A client gives up when it receives a denial. If this server's ACL rules may be outdated, it therefore
+/// sends an ordinary rejection instead, so that the client retries.
 pub(crate) fn deny(node: &mut Node, id: LinkId, denial: Denial) {
     let Some(link) = node.links.link(id) else { return };
     let is_greeting = matches!(link.stage, LinkStage::Greeting);

@@ -1,4 +1,4 @@
-//! What holds for all commands and queries that a link has sent together.
+//! Facts that are computed once for a whole batch of commands and queries from one connection.
 
 use atomix_protocol::{Index, LinkId, Sequence};
 
@@ -6,17 +6,18 @@ use crate::admission::limits;
 use crate::disk;
 use crate::node::Node;
 
-/// The checks that the requests of one link need. Valid until the next entry is applied, or the next input is
-/// taken.
+/// Determines which checks a connection's requests need. The values are valid only until the engine applies
+/// another entry or handles another input.
 pub(crate) struct Conditions {
     pub(crate) link: LinkId,
-    /// Without rules, a client that may connect may do everything.
+    /// Whether there are any ACL rules. Without rules, a client that may connect may do everything.
     pub(crate) has_rules: bool,
-    /// Whether a limit applies to the client.
+    /// Whether any per-client limit applies to this client.
     pub(crate) has_limits: bool,
     /// See [`disk::refuses_for_full_disk`].
     pub(crate) is_disk_full: bool,
-    /// The events and replies that the last command has acknowledged.
+    /// The acknowledgments for events and responses that the previous command carried. The leader skips a
+    /// command's acknowledgments if they are the same.
     pub(crate) acknowledged: Option<(Index, Sequence)>,
 }
 

@@ -1,4 +1,6 @@
-//! Limits of clients: which requests exceed them (A4).
+//! Enforces the limits on each client's connections, sessions and requests (A4).
+//!
+//! Usage is tracked in one *account* for each client name, or for each host if the client has no name.
 
 use std::sync::Arc;
 
@@ -13,16 +15,18 @@ use crate::connections::spares;
 use crate::node::Node;
 use crate::node::accounts::{Amounts, Rate};
 
-/// Links kept free for servers. Many clients must not separate the servers from each other.
+/// The number of connections that are reserved for servers, so that a flood of clients can't cut the servers
+/// off from each other.
 const LINKS_OF_SERVERS: u64 = 64;
-/// The beginning of the refusals that an overloaded server sends before it has read a handshake.
+/// The prefix of the rejections that an overloaded server sends before it has read a handshake.
 // Other versions match on this text, so never reword it.
 pub(crate) const OVERLOADED: &str = "too many connections";
-/// Bytes that an entry takes in the log beside the body of its command, roughly.
+/// The approximate number of bytes that a log entry needs in addition to its command's body.
 const ENTRY_BYTES: usize = 64;
-/// Maximum size of a command that gives something back.
+/// The maximum size of a command that can count as a release, such as unlocking a lock.
 const RELEASE_BYTES: usize = 32;
-/// The same in a delegated session. It has the session's key, a path, and perhaps the error of a task.
+/// Like `RELEASE_BYTES`, but for a delegated session. Its commands also contain the session key, a path, and
+/// possibly a task's error message.
 const DELEGATED_RELEASE_BYTES: usize = 2 << 10;
 
 fn max_links(node: &Node) -> u64 {
@@ -30,19 +34,19 @@ fn max_links(node: &Node) -> u64 {
     node.options.limits.get(&limit).copied().unwrap_or(limit.default_value())
 }
 
-/// Returns whether the defaults limit the client at a link. Without TLS and rules they don't, as in the first
-/// release.
+/// Returns whether the default limits apply to the client on a connection. For compatibility with the first
+/// release, they don't apply if there is neither TLS nor an ACL.
 fn has_default_limits(node: &Node, id: LinkId) -> bool {
     node.rules().is_some() || node.links.link(id).is_some_and(|link| link.origin.has_role())
 }
 
-/// Returns whether any limit of single clients applies to the client at a link.
+/// Returns whether any per-client limit applies to the client on a connection.
 pub(crate) fn has_limits(node: &Node, id: LinkId) -> bool {
     let is_of_clients = |limit: &Limit| *limit != Limit::AllConnections && !limit.is_quota();
     node.options.limits.keys().any(is_of_clients) || has_default_limits(node, id)
 }
 
-/// Returns a limit for the client at a link, if it has one.
+/// Returns the value of `limit` for the client on a connection, or `None` if the client is unlimited.
 fn limit_of(node: &Node, id: LinkId, limit: Limit) -> Option<u64> {
     if let Some(configured) = node.options.limits.get(&limit) {
         return Some(*configured);
@@ -51,31 +55,35 @@ fn limit_of(node: &Node, id: LinkId, limit: Limit) -> Option<u64> {
         return None;
     }
     Some(match limit {
-        // One client must leave connections for the others.
+        // A single client must not be able to use up all of the server's connections.
         Limit::Connections => limit.default_value().min(max_links(node) / 4 * 3),
         _ => limit.default_value(),
     })
 }
 
-/// Refuses an amount above a limit.
+/// Checks that `amount` doesn't exceed `limit`, and counts and reports the rejection if it does.
 fn within(node: &mut Node, id: LinkId, limit: Limit, amount: u64) -> Result<(), Limit> {
     let is_exceeded = limit_of(node, id, limit).is_some_and(|max| amount > max);
     let checked = node.accounts.check(limit, is_exceeded);
     checked.inspect_err(|limit| access::report_denial(node, id, Denial::Limit(*limit)))
 }
 
-/// Returns whether a client may add to a budget that all clients share. `own` is what it has already, and
-/// `total` what all would have with its request. A client never has more than it leaves to the others (W3).
+/// Returns whether a client may use more of a budget that all clients share (W3).
+///
+/// `own` is the client's current usage, and `total` is the usage of all clients including this request. The
+/// client may not use more than remains free for the others.
 pub(crate) fn has_share(own: usize, total: usize, budget: usize) -> bool {
     total + own <= budget
 }
 
-/// Returns whether the server has its maximum number of links.
+/// Returns whether the server has reached its connection limit. Closes spare connections first if that frees
+/// up capacity.
 pub(crate) fn is_full(node: &mut Node) -> bool {
     has_more_links_than(node, max_links(node).saturating_sub(1))
 }
 
-/// Returns whether clients use links that servers may need.
+/// Returns whether the connections reserved for servers are being used. Closes spare connections first if
+/// that frees up capacity.
 pub(crate) fn is_near_link_limit(node: &mut Node) -> bool {
     has_more_links_than(node, links_for_clients(node))
 }
@@ -84,14 +92,17 @@ fn links_for_clients(node: &Node) -> u64 {
     max_links(node) - LINKS_OF_SERVERS.min(max_links(node) / 4)
 }
 
-/// Returns whether there are too many links, even after spares have given way (S18).
+/// Closes spare connections as needed to get down to `max` connections (S18). Returns `true`, and counts a
+/// rejection, if there are still too many.
 fn has_more_links_than(node: &mut Node, max: u64) -> bool {
     while node.links.len() > max && spares::close_one(node, None) {}
     node.accounts.check(Limit::AllConnections, node.links.len() > max).is_err()
 }
 
-/// Returns whether a link can stay as a spare. An eighth of each limit stays free, so that spares don't keep
-/// displacing each other, and so that the transport drops no burst of new connections.
+/// Returns whether there is enough capacity to keep a connection open as a spare.
+///
+/// An eighth of each limit is kept free, so that spares don't keep displacing each other, and so that the
+/// transport doesn't drop a burst of new connections.
 pub(crate) fn has_capacity_for_spare(node: &Node, id: LinkId) -> bool {
     let leaves_room = |used: u64, max: u64| used <= max - max.div_ceil(8);
     let own = node.accounts.used(&node.account_of(id)).connections;
@@ -99,8 +110,10 @@ pub(crate) fn has_capacity_for_spare(node: &Node, id: LinkId) -> bool {
         && limit_of(node, id, Limit::Connections).is_none_or(|max| leaves_room(own, max))
 }
 
-/// Notes the other end of a link. Until its handshake, it may be a server on the host of a client that has
-/// reached its limit.
+/// Records who is on the other end of a new connection, and enforces the connection limits.
+///
+/// The account may exceed its limit by `LINKS_OF_SERVERS` at this point. Until the handshake arrives, the
+/// other end could be a server that shares its host with a client that has reached its limit.
 pub(crate) fn on_identified(node: &mut Node, id: LinkId, origin: Origin) {
     let Some(link) = node.links.link_mut(id) else { return };
     let is_client =
@@ -114,8 +127,8 @@ pub(crate) fn on_identified(node: &mut Node, id: LinkId, origin: Origin) {
     }
 }
 
-/// Counts a link for the name of its client, or else for its host. The client may exceed its limit by
-/// `extra`. Its spares give way first.
+/// Charges a connection to its client's account, and checks that the account exceeds its limit by at most
+/// `extra`. If the account is over the limit, its spare connections are closed first.
 pub(crate) fn count_connection(node: &mut Node, id: LinkId, extra: u64) -> Result<(), Limit> {
     node.release_connection(id);
     let Some(link) = node.links.link_mut(id) else { return Ok(()) };
@@ -128,7 +141,8 @@ pub(crate) fn count_connection(node: &mut Node, id: LinkId, extra: u64) -> Resul
     within(node, id, Limit::Connections, node.accounts.used(&account).connections.saturating_sub(extra))
 }
 
-/// Refuses bytes that would exceed those in flight. One request alone always passes.
+/// Checks that `bytes` more don't put the client over its limit on bytes in flight. A request of any size is
+/// allowed if the client has nothing else in flight.
 pub(crate) fn check_bytes(node: &mut Node, id: LinkId, bytes: usize) -> Result<(), Limit> {
     match node.accounts.used(&node.account_of(id)).bytes {
         0 => Ok(()),
@@ -144,11 +158,11 @@ fn check_rate(node: &mut Node, id: LinkId, rate: Rate, bytes: usize) -> Result<(
         .inspect_err(|limit| access::report_denial(node, id, Denial::Limit(*limit)))
 }
 
-/// Checks the opening of a session. Returns the name for its entry.
+/// Checks whether a client may open a session, and returns the owner to record in the log entry.
 pub(crate) fn check_session(node: &mut Node, id: LinkId, client: ClientId) -> Result<String, Limit> {
     let account = node.account_of(id);
     let max = limit_of(node, id, Limit::Sessions);
-    // A session that replaces one of the same account adds none.
+    // Replacing a session of the same account doesn't increase the account's number of sessions.
     let adds = node.table.principal(client) != Some(&*account);
     let more = node.accounts.used(&account).sessions + u64::from(adds);
     within(node, id, Limit::Sessions, node.table.count_of(&account) as u64 + more)?;
@@ -156,8 +170,9 @@ pub(crate) fn check_session(node: &mut Node, id: LinkId, client: ClientId) -> Re
     Ok(if max.is_none() && account.starts_with('@') { String::new() } else { account.to_string() })
 }
 
-/// Checks a command of a client that has limits, or a skip if there is no body. Returns what it uses until it is
-/// applied.
+/// Checks a command against its client's limits. `body` is `None` for a skip.
+///
+/// Returns the amounts to charge to the client's account until the command is applied, if any.
 pub(crate) fn check_command(
     node: &mut Node,
     id: LinkId,
@@ -168,7 +183,7 @@ pub(crate) fn check_command(
         return check_rate(node, id, Rate::Overhead, ENTRY_BYTES).map(|()| None);
     };
     let bytes = ENTRY_BYTES + body.len();
-    // Heavy writes of a client must not delay its release of a lock.
+    // Releases have a separate rate limit, so that a client's heavy writes can't delay its release of a lock.
     let is_delegated = body.first() == Some(&atomix_protocol::tags::DELEGATION);
     if body.len() <= if is_delegated { DELEGATED_RELEASE_BYTES } else { RELEASE_BYTES }
         && node.machine.access().is_some_and(|access| access.is_for_readers(session, body))
@@ -178,7 +193,7 @@ pub(crate) fn check_command(
     let mut amounts = Amounts::bytes(bytes);
     let name = access::name_at(node, id);
     if let Some(usage) = node.machine.access().and_then(|access| access.usage(name, session, body)) {
-        // Openings that are logged and not applied yet count too.
+        // Also count the requests to open a resource that are logged but not applied yet.
         let logged = node.accounts.used(&node.account_of(id));
         if let Some(handles) = usage.handles {
             within(node, id, Limit::Handles, handles + logged.handles + 1)?;

@@ -1,4 +1,4 @@
-//! Admitting clients and their requests: what a client may do, and how much.
+//! Decides whether to accept clients and their requests, based on permissions, limits and quotas.
 
 pub(crate) mod access;
 pub(crate) mod conditions;

@@ -1,52 +1,54 @@
-//! What a server knows about the other end of a link: its certificate, its token and its host.
+//! What a server knows about the other end of a connection: its certificate, access token and host.
 
 use std::sync::Arc;
 
 use atomix_protocol::access::AccessToken;
 use atomix_protocol::{Address, ClusterId, ServerId};
 
-/// Begins each name of a server. No name of a client has a slash.
+/// The prefix of every server name. Client names can't contain a slash, so they never have this prefix.
 pub(crate) const SERVER: &str = "server/";
 
-/// The other end of a link.
+/// Identifies the other end of a connection.
 #[derive(Clone, Debug, Default)]
 pub struct Origin {
     pub(crate) transport_identity: TransportIdentity,
-    /// The cluster of the certificate, if the certificate names it by its id. The transport compares other
-    /// names.
+    /// The cluster ID in the certificate, if the certificate identifies its cluster by ID. The transport
+    /// itself checks any other form of cluster name.
     pub(crate) cluster: Option<ClusterId>,
-    /// `@` and the host. No name of a client begins with `@`.
+    /// The host, prefixed with `@`. Client names never start with `@`, so the two can't be confused.
     pub(crate) host: Arc<str>,
-    /// The authenticated name and the address, as the transport has reported them. A relay passes them on.
+    /// The authenticated name as the transport reported it. A relay forwards this name and `remote` to the
+    /// destination.
     pub(crate) peer: Option<Arc<str>>,
     pub(crate) remote: Arc<str>,
-    /// The token, and the name of its client while the cluster knows the token.
+    /// The access token that was presented, if any. It comes with its client's name for as long as the
+    /// cluster recognizes the token.
     pub(crate) token: Option<(AccessToken, Option<Arc<str>>)>,
 }
 
-/// What the transport has verified.
+/// The identity that the transport verified.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) enum TransportIdentity {
-    /// The transport authenticates no connection.
+    /// The transport doesn't authenticate connections.
     #[default]
     Plain,
-    /// A name in the notation of a program's own transport. It has no role.
+    /// A name in a custom transport's own format, which doesn't distinguish servers from clients.
     Foreign(String),
-    /// The transport authenticates connections, and this one has no usable certificate.
+    /// The transport authenticates connections, but this one has no usable certificate.
     Missing,
-    /// The certificate of a client with this name.
+    /// A client certificate with this name.
     Client(String),
-    /// The certificate of a server, with `server/` and an address or a server id in each name. Invariant: not
-    /// empty.
+    /// A server certificate. Each name is `server/` followed by an address or a server ID. Invariant: the
+    /// list isn't empty.
     Server(Vec<String>),
 }
 
 impl Origin {
-    /// Reads what a transport reports of a connection: the authenticated name, and the address.
+    /// Parses the authenticated name and the remote address that a transport reports for a connection.
     ///
-    /// The name is `atomix://CLUSTER/client/NAME`, `atomix://CLUSTER/anonymous`, or one or more
-    /// `atomix://CLUSTER/server/NAME` with blanks between them. A text that begins otherwise is the name of a
-    /// client or a server.
+    /// The name is `atomix://CLUSTER/client/NAME`, `atomix://CLUSTER/anonymous`, or a space-separated list of
+    /// one or more `atomix://CLUSTER/server/NAME`. A name that doesn't start with `atomix://` is used as is,
+    /// and can belong to either a client or a server.
     #[must_use]
     pub fn new(peer: Option<&str>, remote: &str) -> Self {
         let host = format!("@{}", remote.rsplit_once(':').map_or(remote, |(host, _)| host)).into();
@@ -76,8 +78,8 @@ impl Origin {
         }
     }
 
-    /// Returns the name under which rules and limits know the other end. A token takes the place of a
-    /// client's certificate.
+    /// Returns the name to which ACL rules and limits apply. An access token takes precedence over a client
+    /// certificate.
     pub(crate) fn name(&self) -> Option<&str> {
         match (&self.transport_identity, &self.token) {
             (TransportIdentity::Server(names), _) => names.first().map(String::as_str),
@@ -92,7 +94,7 @@ impl Origin {
         !matches!(self.transport_identity, TransportIdentity::Plain | TransportIdentity::Foreign(_))
     }
 
-    /// Returns the addresses and server ids in the certificate of a server. Other certificates have none.
+    /// Returns the addresses and server IDs that a server certificate names. Any other identity has none.
     pub(crate) fn server_names(&self) -> impl Iterator<Item = &str> {
         let names = match &self.transport_identity {
             TransportIdentity::Server(names) => &names[..],
@@ -101,11 +103,11 @@ impl Origin {
         names.iter().filter_map(|name| name.strip_prefix(SERVER))
     }
 
-    /// Returns whether the other end may be the server with this id and this address. What is not known yet
-    /// fits (A3).
+    /// Returns whether the other end's certificate allows it to be the server with this ID and address (A3).
+    /// An ID or address that is `None` isn't known yet, and matches any name of its type.
     pub(crate) fn fits(&self, server: Option<ServerId>, address: Option<&Address>) -> bool {
         if !self.has_role() {
-            // The transport has verified nothing that could contradict the claim.
+            // The transport verified nothing that could contradict the claim.
             return true;
         }
         self.server_names().any(|name| match name.parse() {

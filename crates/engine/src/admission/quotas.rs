@@ -1,4 +1,7 @@
-//! The quotas of the state: which commands a leader refuses, or lets wait, because of them (D10, M16).
+//! Enforces the quotas on the size of the state (D10, M16).
+//!
+//! The leader checks each command before logging it. A command that may add data is rejected if the state has
+//! reached a quota. If only the commands in flight could reach it, the client is told to retry.
 
 use std::collections::VecDeque;
 
@@ -14,21 +17,24 @@ use crate::admission::{access, sizes};
 use crate::legacy;
 use crate::node::Node;
 
-/// Maximum memory that a byte of a command becomes. A task of a batch has a few bytes, and takes hundreds.
+/// The maximum memory that one byte of a command can turn into. For example, a task in a batch can be a few
+/// bytes long but take hundreds of bytes in memory.
 const MEMORY_PER_BYTE: u64 = 128;
-/// Maximum memory of the items of one batch, transaction or layout of shards, whose number is limited.
+/// The maximum memory for the items of one batch, transaction or shard layout. This is bounded because the
+/// number of items is limited.
 const MEMORY_PER_COMMAND: u64 = 2 << 20;
-/// Maximum memory that a byte becomes beside that, as in a short header of a task.
+/// The maximum memory that one byte can turn into on top of `MEMORY_PER_COMMAND`, for example as part of a
+/// short task header.
 const MEMORY_PER_FURTHER_BYTE: u64 = 32;
-/// Memory that a byte of a command counts, until its resource is measured.
+/// The estimated memory for each byte of an applied command, until its resource is measured.
 const MEMORY_PER_UNMEASURED_BYTE: u64 = 8;
 
-/// A bound of the state.
+/// A limit on the size of the state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Quota {
-    /// Of its bytes in a snapshot.
+    /// Limits the size of the state as encoded in a snapshot.
     Bytes,
-    /// Of its estimated memory.
+    /// Limits the estimated memory usage of the state.
     Memory,
 }
 
@@ -42,12 +48,12 @@ impl Quota {
         }
     }
 
-    /// Returns the setting, if there is one.
+    /// Returns the configured quota, or `None` if it is unlimited.
     pub(crate) fn maximum(self, node: &Node) -> Option<u64> {
         node.options.limits.get(&self.limit()).copied().filter(|max| *max != u64::MAX)
     }
 
-    /// Returns what the applied state has.
+    /// Returns how much of this quota the applied state uses.
     fn used(self, node: &Node) -> u64 {
         match self {
             Quota::Bytes => sizes::state_bytes(node),
@@ -55,7 +61,7 @@ impl Quota {
         }
     }
 
-    /// Returns what the state may have after the commands that it does not show yet.
+    /// Returns the projected usage, which includes the commands that aren't applied or measured yet.
     fn projected(self, node: &Node) -> u64 {
         match self {
             Quota::Bytes => sizes::projected_bytes(node),
@@ -70,9 +76,10 @@ impl Quota {
         self.maximum(node).is_some_and(|max| self.projected(node) >= max)
     }
 
-    /// Returns what a command can do to the amount that this quota counts.
+    /// Returns how a command may affect the usage of this quota.
     pub(crate) fn growth(self, node: &Node, session: SessionId, command: &Bytes) -> Growth {
-        // An instance has the index of its opening. The state can't tell what a later one will be.
+        // An instance's ID is the index of the entry that opened it. If that entry isn't applied yet, the
+        // resource is unknown, so assume that the command stores data.
         let (applied, _) = node.table.applied();
         let is_ahead = matches!(Envelope::decode(command), Ok(Envelope::Operation(operation, _)) if operation.instance.0 > applied.0);
         match (node.machine.sizes().filter(|_| !is_ahead), self) {
@@ -82,8 +89,8 @@ impl Quota {
         }
     }
 
-    /// Returns why a command that may add data does not pass, while this quota may be reached. If only earlier
-    /// commands may reach it, the client sends this one again.
+    /// Returns the rejection for a command that may add data while the projected usage is at this quota. If
+    /// the applied state is still below the quota, the result is `Busy`, which makes the client retry.
     fn refusal(self, node: &mut Node, id: LinkId) -> NotLogged {
         let is_reached = self.maximum(node).is_some_and(|max| self.used(node) >= max);
         if node.accounts.check(self.limit(), is_reached).is_ok() {
@@ -94,18 +101,18 @@ impl Quota {
     }
 }
 
-/// The maximum memory that the commands add which this leader has logged, and not applied yet.
+/// An upper bound on the memory that this leader's logged but unapplied commands will add.
 #[derive(Debug, Default)]
 pub(crate) struct PendingMemory {
-    /// The index of each command, ascending, with its memory.
+    /// The log index and the memory bound of each command, in log order.
     commands: VecDeque<(Index, u64)>,
-    /// Invariant: the sum of that memory.
+    /// Invariant: the sum of the memory bounds in `commands`.
     sum: u64,
 }
 
 impl PendingMemory {
-    /// Forgets the applied commands. Also forgets those behind the log, which a later check has refused, or
-    /// another leader has removed.
+    /// Removes the commands that were applied. Also removes those beyond the end of the log, which were
+    /// either rejected by a later check or truncated by another leader.
     fn retain_between(&mut self, applied: Index, last: Index) {
         while let Some((_, memory)) = self.commands.pop_front_if(|(index, _)| *index <= applied) {
             self.sum -= memory;
@@ -121,10 +128,11 @@ impl PendingMemory {
     }
 }
 
-/// Returns the maximum memory that a command adds.
+/// Returns an upper bound on the memory that a command can add.
 fn max_memory(command: &Bytes) -> u64 {
     let bytes = command.len() as u64;
-    // A short configuration can ask for many shards. Transactions and keyed writes only look like openings.
+    // A short configuration can request many shards. Transactions and keyed writes are also encoded as
+    // `Open`, but with the name of a feature, and they are bounded by their size like other commands.
     let is_configured = matches!(
         Envelope::decode(command),
         Ok(Envelope::Open(open)) if open.configuration.len() > 1 && Feature::named(&open.kind).is_none()
@@ -136,13 +144,16 @@ fn max_memory(command: &Bytes) -> u64 {
     }
 }
 
-/// Returns whether the state has reached a quota, or may do so by the commands that it does not show yet.
+/// Returns whether the state has reached a quota, or may reach one through commands that aren't applied or
+/// measured yet.
 pub(crate) fn may_be_reached(node: &Node) -> bool {
     Quota::ALL.iter().any(|quota| quota.may_be_reached(node))
 }
 
-/// Refuses a command that may add data at a quota, and lets it wait while earlier ones may reach a quota. So the
-/// state exceeds a quota by one command at most.
+/// Checks a command against the quotas before it is logged.
+///
+/// A command that may add data is rejected at a quota, and gets `Busy` while earlier commands could reach
+/// one. This keeps the state from exceeding a quota by more than one command.
 pub(crate) fn check(
     node: &mut Node,
     id: LinkId,
@@ -168,8 +179,9 @@ pub(crate) fn check(
             _ => {}
         }
     }
-    // An exchange may remove the data that this command counts on. The entry of the last one may never have been
-    // logged, or a later leader may have removed it.
+    // Wait until the previous exchange is applied, because it may remove the data that this command relies on
+    // removing. Its index is capped at the end of the log, because its entry may never have been logged, or
+    // may have been truncated by a later leader.
     if (exchanges || replaces) && applied < node.accounts.last_exchange.min(last) {
         return Err(NotLogged::Busy);
     }
@@ -180,12 +192,13 @@ pub(crate) fn check(
     Ok(())
 }
 
-/// Counts the memory that the command at an index may add.
+/// Reserves the memory that the command at `index` may add when it is applied.
 fn reserve_memory(node: &mut Node, index: Index, session: SessionId, command: &Bytes) {
     let Some(max) = Quota::Memory.maximum(node) else { return };
     let memory = max_memory(command);
     let room = max.saturating_sub(Quota::Memory.used(node));
-    // With much room, the command is not worth decoding. With less, overwrites must not keep new data waiting.
+    // Far below the quota, it isn't worth decoding the command to see whether it adds data. Closer to the
+    // quota, reserving memory for overwrites would needlessly delay the commands that do add data.
     let is_far_below_quota = node.accounts.pending_memory.sum + memory < room / 2;
     if is_far_below_quota || Quota::Memory.growth(node, session, command) == Growth::Stores {
         node.accounts.pending_memory.add(index, memory);

@@ -1,7 +1,7 @@
-//! What any server checks and sends when a client attaches a link to its session.
+//! The checks and responses that leaders and followers share when a client attaches to its session.
 //!
-//! A client may have seen more than the cluster has. That shows that all servers were restored from an older
-//! copy.
+//! This module also helps detect lost history. If a client has seen log entries that the cluster doesn't
+//! have, all servers must have been restored from an older copy of their data (S12).
 
 use core::time::Duration;
 
@@ -13,7 +13,8 @@ use atomix_session::table::{Lookup, SessionInfo};
 use crate::admission::access;
 use crate::node::Node;
 
-/// Returns the session that a client asks for, if it may use it. Otherwise the client learns the reason.
+/// Returns the session that a client wants to attach to. If the session doesn't exist or the client may not
+/// use it, tells the client why and returns `None`.
 pub(crate) fn find(
     node: &mut Node,
     id: LinkId,
@@ -31,7 +32,8 @@ pub(crate) fn find(
     None
 }
 
-/// Returns whether the client at a link may use a session and get its events. Otherwise the link is closed (A2).
+/// Returns whether the client on a connection may use a session and receive its events. If not, closes the
+/// connection (A2).
 pub(crate) fn may_attach(node: &mut Node, id: LinkId, session: SessionId, info: &SessionInfo) -> bool {
     let allowed = access::authorize_owner(node, id, info.client, true)
         .and_then(|()| access::authorize(node, id, Action::Events(session)));
@@ -42,34 +44,36 @@ pub(crate) fn may_attach(node: &mut Node, id: LinkId, session: SessionId, info: 
     true
 }
 
-/// Returns the answer to a client whose link is attached.
+/// Returns the response that confirms a successful `Attach`.
 pub(crate) fn attached(session: SessionId, info: &SessionInfo) -> ClientResponse {
     let timeout_ms = millis(info.timeout);
     let last_sequence = info.last_sequence;
     ClientResponse::Attached(Attached { session, timeout_ms, last_sequence })
 }
 
-/// Returns whether the client of a link has seen entries that are not applied here.
+/// Returns whether the client on a connection has seen entries that this server hasn't applied.
 pub(crate) fn is_ahead(node: &Node, id: LinkId) -> bool {
     node.links.client(id).and_then(|client| client.seen).is_some_and(|seen| !node.table.has_seen(&seen))
 }
 
-/// Sends a client the latest leadership in the log, if the client has sent what it has seen.
+/// Tells a client which leader's no-op was applied most recently (S12), and how much of the waiting period
+/// after a restore remains (S13).
 pub(crate) fn tell_history(node: &mut Node, id: LinkId) {
     let leadership = node.table.leadership();
     let settled_in_ms = millis(settled_in(node));
-    // A client of an earlier version does not send that, and could not decode this frame.
+    // Older clients don't send `Seen`, and wouldn't be able to decode `History`.
     let knows_history = node.links.client(id).is_some_and(|client| client.seen.is_some());
     if knows_history && (leadership.is_some() || settled_in_ms > 0) {
         node.respond(id, ClientResponse::History(History { leadership, settled_in_ms }));
     }
 }
 
-/// Returns how long clients of a lost history may still count on their sessions. Only a leader knows that;
-/// others return zero (S13).
+/// Returns how much longer clients from before a restore may still rely on their sessions (S13). Only an
+/// established leader knows this, so other servers return zero.
 ///
-/// The time runs from the start of this process. It is the maximum session timeout that servers grant, if an
-/// operator has limited that. Otherwise it is the longest one in the copy, and at least the default.
+/// The waiting period starts when this process starts. It lasts for the maximum session timeout if an
+/// operator lowered that setting, and for the default session timeout otherwise. If a session in the restored
+/// data has a longer timeout, the period lasts that long instead.
 fn settled_in(node: &mut Node) -> Duration {
     if !node.is_established() {
         return Duration::ZERO;
@@ -81,7 +85,7 @@ fn settled_in(node: &mut Node) -> Duration {
         let limit =
             Some(node.options.session_timeouts.1).filter(|limit| *limit < limits::SESSION_TIMEOUT_MAX);
         let longest = limit.unwrap_or(limits::SESSION_TIMEOUT).max(longest);
-        // Clients receive whole milliseconds, so the time is rounded up.
+        // Round up, because clients receive the time in whole milliseconds.
         restored.began + longest + Duration::from_millis(1)
     });
     settled_at.since(node.now)

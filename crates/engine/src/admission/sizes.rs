@@ -1,4 +1,6 @@
-//! The size of the state: its gauges, and the measuring of resources that don't count their bytes.
+//! Tracks the size of the state and reports it as gauges.
+//!
+//! Some resources don't keep count of their own size, so a background job measures them after they change.
 
 use core::time::Duration;
 
@@ -11,30 +13,32 @@ use crate::disk;
 use crate::node::Node;
 use crate::output::Output;
 
-/// Minimum pause between two measurements.
+/// The minimum pause between two measurements. An urgent measurement waits only a tenth of this.
 const PAUSE: Duration = Duration::from_secs(1);
-/// The pause also lasts this many times as long as the last measurement. A change during a measurement copies
-/// its resource, so large ones are measured seldom.
+/// The pause is also at least this many times as long as the last measurement took. Large resources should be
+/// measured rarely, because a resource has to be copied if it changes during a measurement.
 const PAUSE_FACTOR: u32 = 50;
-/// That factor while commands are refused, or wait for the result.
+/// Replaces `PAUSE_FACTOR` while commands are being rejected or are waiting for the result.
 const URGENT_PAUSE_FACTOR: u32 = 4;
-/// Pause between two measurements that include large resources with few commands.
+/// The pause between *complete* measurements, which also cover large resources that received only a few
+/// commands.
 const COMPLETE_PAUSE: Duration = Duration::from_secs(60);
 
-/// The measuring of changed resources, on another thread.
+/// Schedules the background job that measures changed resources.
 #[derive(Debug, Default)]
 pub(crate) struct Measuring {
-    /// Start of the current measurement.
+    /// When the running measurement started, if there is one.
     since: Option<LocalTime>,
-    /// End and duration of the last one.
+    /// When the last measurement finished, and how long it took.
     last: Option<(LocalTime, Duration)>,
-    /// When the next measurement of all changed resources is due.
+    /// When the next complete measurement is due.
     complete_at: LocalTime,
 }
 
 impl Measuring {
     pub(crate) fn next_deadline(&self, node: &Node) -> Option<LocalTime> {
-        // A measurement would delay the replay, whose reads run on the same thread.
+        // Don't measure while the log is being replayed, because the replay reads its entries on the same
+        // thread and would be delayed.
         if self.since.is_some() || node.raft.as_ref().is_none_or(Raft::is_replaying) {
             return None;
         }
@@ -70,27 +74,28 @@ impl Measuring {
     }
 }
 
-/// Returns whether commands are refused, or wait for a measurement.
+/// Returns whether commands are being rejected or delayed for lack of space, which a new measurement might
+/// resolve.
 fn is_urgent(node: &Node) -> bool {
     disk::refuses_for_full_disk(node) || quotas::may_be_reached(node)
 }
 
-/// Returns the size of the applied state. Zero for a state machine that can't tell.
+/// Returns the size of the applied state, or zero if the state machine doesn't report sizes.
 pub(crate) fn state_bytes(node: &Node) -> u64 {
     node.state_bytes().unwrap_or(0)
 }
 
-/// Returns the size of the state if all commands that it does not show yet add their bytes.
+/// Returns how large the state would be if every unapplied or unmeasured command added its own size.
 pub(crate) fn projected_bytes(node: &Node) -> u64 {
     state_bytes(node) + unmeasured_bytes(node) + node.raft.as_ref().map_or(0, Raft::unapplied_bytes)
 }
 
-/// Returns the bytes of the applied commands that the size of the state does not show yet.
+/// Returns the total size of the applied commands whose effect hasn't been measured yet.
 pub(crate) fn unmeasured_bytes(node: &Node) -> u64 {
     node.machine.sizes().and_then(Sizes::unmeasured_bytes).unwrap_or(0)
 }
 
-/// Returns the gauges of the state and of the disk, as far as they are known.
+/// Returns the gauges for the size of the state and for disk space, omitting any that are unknown.
 pub(crate) fn gauges(node: &Node) -> Vec<(String, u64)> {
     let mut gauges = Vec::new();
     if let Some(bytes) = node.state_bytes() {

@@ -1,5 +1,7 @@
-//! Calls: the code that applies an entry or answers a query. It may take any time, so it runs outside the
-//! engine (W1).
+//! Calls into the state machine (W1).
+//!
+//! A *call* applies one log entry or answers one query. A resource's code can take arbitrarily long, so the
+//! engine lends the replicated state to the call, and the driver runs the call outside the engine.
 
 pub(crate) mod turns;
 pub(crate) mod watch;
@@ -13,7 +15,7 @@ use bytes::Bytes;
 
 use crate::node::lending::LentState;
 
-/// An entry to apply or a query to answer, with the replicated state. See
+/// An entry to apply or a query to answer, together with the replicated state that it needs. See
 /// [`Engine::next_call`](crate::Engine::next_call).
 #[must_use = "the engine needs its state back"]
 pub struct StateMachineCall {
@@ -22,12 +24,12 @@ pub struct StateMachineCall {
 }
 
 pub(crate) enum Work {
-    /// The list is empty, and gets the effects.
+    /// Applies an entry. The vector is an empty, reusable buffer for the entry's effects.
     Apply(Entry, Vec<Effect>),
     Answer(SessionId, Bytes),
 }
 
-/// The result of a [`StateMachineCall`], with the replicated state.
+/// The result of a [`StateMachineCall`], which also returns the replicated state to the engine.
 #[must_use = "the engine needs its state back"]
 pub struct Returned {
     pub(crate) state: LentState,
@@ -40,7 +42,7 @@ pub(crate) enum Outcome {
 }
 
 impl StateMachineCall {
-    /// Runs the code of the resources, on any thread.
+    /// Applies the entry or answers the query. This method can be called on any thread.
     pub fn run(self) -> Returned {
         let StateMachineCall { mut state, work } = self;
         let outcome = match work {
@@ -57,7 +59,7 @@ impl StateMachineCall {
         Returned { state, outcome }
     }
 
-    /// Returns whether the call answers a query, for simulators.
+    /// Returns whether this call answers a query. This method is intended for simulators.
     #[must_use]
     pub fn is_query(&self) -> bool {
         matches!(self.work, Work::Answer(..))

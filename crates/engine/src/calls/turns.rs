@@ -1,8 +1,9 @@
-//! Shares the time of the state machine between the log and the queries of each link (W3).
+//! Divides the state machine's time fairly between the log and each connection's queries (W3).
 //!
-//! Each of them has a count of the time that its calls have taken, and the lowest count goes next. So a cheap
-//! request waits for one expensive call, and not for all that are queued. The log's time counts for less,
-//! because all writes and all linearizable reads wait for it.
+//! The log and each connection are *sources* of calls. The scheduler tracks how much time each source has
+//! used, and lets the one that has used the least run for a *quantum*. A cheap request therefore waits for
+//! one expensive call rather than for all that are queued. The log's time is discounted, because all writes
+//! and linearizable reads depend on it.
 
 use core::time::Duration;
 use std::collections::BTreeSet;
@@ -11,42 +12,44 @@ use atomix_protocol::LinkId;
 
 use crate::node::links::Links;
 
-/// A turn lasts for this much time of its calls. That keeps the cost of the order away from cheap calls.
+/// How long a source may keep starting calls before the scheduler chooses again. Running several cheap calls
+/// in a row keeps the scheduling overhead low.
 const QUANTUM: Duration = Duration::from_micros(500);
-/// Maximum time that one turn counts for. The log carries the writes of all clients, which must not wait long
-/// because one of them was slow.
+/// The maximum time that is charged for one quantum. The log carries every client's writes, and they
+/// shouldn't all have to wait long because one of them was slow.
 const MAX_CHARGED: Duration = Duration::from_millis(20);
-/// The log gets this many times as much time as all queries together.
+/// The log gets this many times as much time as all queries combined.
 const LOG_WEIGHT: u32 = 3;
 
-/// A source of calls. With equal counts, the log goes first.
+/// A source of calls. `Log` sorts first, so it wins when the used times are equal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Source {
     Log,
     Link(LinkId),
 }
 
-/// The count of one source.
+/// The scheduling state of one source.
 #[derive(Debug, Default)]
 pub(crate) struct Share {
     used: Duration,
-    /// Whether the source waits for its turn, or has it.
+    /// Whether the source is currently running or waiting to run.
     is_active: bool,
 }
 
-/// The sources that have calls.
+/// Chooses which source runs next.
 #[derive(Debug, Default)]
 pub(crate) struct CallScheduler {
     log: Share,
     waiting: BTreeSet<(Duration, Source)>,
-    /// The source whose turn it is, and the time of its calls so far.
+    /// The running source, and how much time its calls have taken in this quantum.
     current: Option<(Source, Duration)>,
-    /// The count with which the latest turn began. A source that was idle starts there, and has saved nothing.
+    /// The used time of the most recently chosen source. A source that was idle is raised to this value, so
+    /// that it can't build up credit by being idle.
     floor: Duration,
 }
 
 impl CallScheduler {
-    /// Notes that a source has calls.
+    /// Queues a source that has calls to run, unless it is already queued or running.
     pub(crate) fn enter(&mut self, links: &mut Links, source: Source) {
         let floor = self.floor;
         let Some(share) = self.share(links, source).filter(|share| !share.is_active) else { return };
@@ -55,7 +58,7 @@ impl CallScheduler {
         self.waiting.insert((used, source));
     }
 
-    /// Returns the source whose turn it is.
+    /// Returns the source of the next call, starting a new quantum if the current one is used up.
     pub(crate) fn next(&mut self, links: &mut Links) -> Option<Source> {
         if let Some((source, time)) = self.current {
             if time < QUANTUM {
@@ -70,14 +73,15 @@ impl CallScheduler {
         Some(source)
     }
 
-    /// Adds the time of a call to the current turn.
+    /// Adds the duration of a call to the current quantum.
     pub(crate) fn charge(&mut self, took: Duration) {
         if let Some((_, time)) = &mut self.current {
             *time += took;
         }
     }
 
-    /// Ends the current turn. Its source gets another one only after [`CallScheduler::enter`].
+    /// Ends the current quantum and charges its time to the source. That source doesn't run again until it is
+    /// passed to [`CallScheduler::enter`].
     pub(crate) fn end_quantum(&mut self, links: &mut Links) {
         let Some((source, time)) = self.current.take() else { return };
         let weight = match source {

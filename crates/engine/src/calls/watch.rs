@@ -1,4 +1,6 @@
-//! Calls that are slow or hang: reports for operators, and the end of this server's leadership (W2).
+//! Detects slow and hung calls (W2).
+//!
+//! Both are reported to operators. A hung call is also reported to Raft, so that this server stops leading.
 
 use core::time::Duration;
 
@@ -9,36 +11,38 @@ use atomix_protocol::{Index, LinkId, LocalTime, SessionId};
 use crate::node::Node;
 use crate::output::Notice;
 
-/// A call is reported from this time on.
+/// A call that runs for this long is reported as slow.
 pub(crate) const SLOW: Duration = Duration::from_secs(1);
-/// Interval between two looks at a call. It is half of the least time for which a client waits for a response.
+/// The interval between checks of a running call. It is half of the shortest time that a client waits for a
+/// response.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// In a longer pause between two looks, the whole process stood still, and the call is not to blame.
+/// The maximum time that is counted between two checks. A longer gap means that the whole process was paused,
+/// which isn't the call's fault.
 const MAX_PAUSE: Duration = Duration::from_secs(1);
-/// Number of slow calls that are kept, each of another resource or operation.
+/// The number of recent slow calls to remember. Only the latest is kept for each resource and operation.
 const MAX_KEPT: usize = 16;
 
-/// The origin of a call.
+/// Identifies where a call came from.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Caller {
-    /// The entry that the call applies, or the last one before its query.
+    /// The index of the entry that the call applies or, for a query, of the last applied entry.
     pub(crate) index: Index,
     pub(crate) session: Option<SessionId>,
     pub(crate) link: Option<LinkId>,
 }
 
-/// The call that runs, and the recent slow ones.
+/// Tracks the running call and the recent slow calls.
 #[derive(Debug, Default)]
 pub(crate) struct CallWatch {
-    /// How long the call has been running, as of `looked`.
+    /// How long the current call had been running at the last check, whose time is `looked`.
     running: Duration,
     looked: LocalTime,
-    /// When the call began, or when its client last got a sign that it still runs.
+    /// When the call started, or when a progress report for its client was last due.
     signed: LocalTime,
-    /// The running call, once it is slow.
+    /// The description of the running call, once it has become slow.
     slow: Option<SlowCall>,
     hangs: bool,
-    /// Slow calls that have returned, each with its end. The oldest first.
+    /// The slow calls that have returned, oldest first, each with the time at which it returned.
     recent: Vec<(SlowCall, LocalTime)>,
 }
 
@@ -47,7 +51,8 @@ impl CallWatch {
         (self.looked, self.signed) = (now, now);
     }
 
-    /// Returns `true` once in each interval between two looks.
+    /// Returns whether it is time to show the call's client that the server is still alive. Returns `true` at
+    /// most once per `POLL_INTERVAL`.
     pub(crate) fn is_progress_report_due(&mut self) -> bool {
         let is_due = self.looked >= self.next_look();
         if is_due {
@@ -68,7 +73,8 @@ impl CallWatch {
         self.signed + POLL_INTERVAL
     }
 
-    /// Returns the part of the status's notice about a hung call. Any client can read it, so it has no names.
+    /// Returns the status notice for a hung call, if there is one. Any client can read the status, so the
+    /// notice doesn't name the resource or the client.
     pub(crate) fn notice(&self) -> Option<String> {
         let seconds = self.running.as_secs();
         self.hangs.then(|| {
@@ -88,7 +94,8 @@ impl CallWatch {
     }
 }
 
-/// Looks at the call that runs. Returns `true` once, when it has begun to hang.
+/// Checks on the running call, and reports it when it becomes slow or hung. Returns `true` only the first
+/// time that the call is found to be hung.
 pub(crate) fn look(node: &mut Node, caller: impl Fn() -> Caller) -> bool {
     let watch = &mut node.call_watch;
     watch.running += node.now.since(watch.looked).min(MAX_PAUSE);
@@ -107,7 +114,7 @@ pub(crate) fn look(node: &mut Node, caller: impl Fn() -> Caller) -> bool {
     true
 }
 
-/// Notes that the call has returned. Only a slow one needs its `caller`.
+/// Records that the running call returned. `caller` is evaluated only if the call was slow.
 pub(crate) fn on_return(node: &mut Node, took: Duration, caller: impl Fn() -> Caller) {
     node.call_watch.running = Duration::ZERO;
     if node.call_watch.hangs {
@@ -117,7 +124,8 @@ pub(crate) fn on_return(node: &mut Node, took: Duration, caller: impl Fn() -> Ca
         return;
     }
     let mut call = SlowCall { age: Some(Duration::ZERO), ..describe(node, caller(), took) };
-    // An entry can make several calls. The one that was running after a second is the likelier cause.
+    // One entry can run several operations. Blame the one that was running when the call became slow, because
+    // it is a more likely cause than the last one.
     if let Some(SlowCall { path, operation, .. }) = node.call_watch.slow.take() {
         call = SlowCall { path, operation, ..call };
     }

@@ -1,7 +1,8 @@
-//! Checksums of this server's copies of all resources, for the leader's comparison (M14).
+//! Computes checksums of this server's resources for the leader's background comparison (M14).
 //!
-//! The leader names an entry. Right after it, this server takes a cheap copy of some resources, and another
-//! thread encodes them.
+//! The leader's request specifies a log index. Immediately after applying that entry, this server takes a
+//! cheap copy of some of its resources, and another thread hashes them. The resulting checksums are called a
+//! *page*.
 
 use core::time::Duration;
 
@@ -11,20 +12,21 @@ use atomix_protocol::{Index, LocalTime, ServerId};
 use crate::node::Node;
 use crate::output::Output;
 
-/// The requests that this server works on.
+/// The checksum requests that this server is working on.
 #[derive(Debug, Default)]
 pub(crate) struct Checksums {
-    /// The request that waits for its entry, with its leader.
+    /// A request that is waiting for its entry to be applied, and the leader that sent it.
     waiting: Option<(ServerId, ChecksumRequest)>,
-    /// The report whose page another thread computes, with its leader and the start of that work.
+    /// The leader that is waiting for a page, the report to complete with it, and when the computation
+    /// started.
     running: Option<(ServerId, ChecksumReport, LocalTime)>,
-    /// The report for this server's own leadership, with the time that it has taken.
+    /// A finished report for this server's own comparison as the leader, and how long it took to compute.
     pub(crate) own: Option<(ChecksumReport, Duration)>,
 }
 
 impl Checksums {
-    /// Takes a request, in place of one that still waits. `since` is the index of the snapshot from which this
-    /// server has built its state.
+    /// Handles a request, replacing any request that is still waiting. `since` is the index of the snapshot
+    /// from which this server built its state.
     pub(crate) fn on_request(
         &mut self,
         node: &mut Node,
@@ -40,7 +42,8 @@ impl Checksums {
         self.on_applied(node, since);
     }
 
-    /// Begins the work, if the state has reached the entry of the request.
+    /// Starts computing the checksums if the requested entry was just applied. If the state is already past
+    /// that entry, or another computation is running, responds without a page.
     pub(crate) fn on_applied(&mut self, node: &mut Node, since: Index) {
         let is_due = |(_, request): &mut (_, ChecksumRequest)| request.index <= node.table.applied().0;
         let Some((leader, request)) = self.waiting.take_if(is_due) else { return };
@@ -71,7 +74,7 @@ impl Checksums {
     }
 }
 
-/// Returns a report without a page.
+/// Returns a report for `request` that doesn't contain a page.
 fn report(node: &Node, request: &ChecksumRequest, since: Index) -> ChecksumReport {
     let ChecksumRequest { index, first, .. } = *request;
     ChecksumReport { index, first, program: node.options.program, since, page: None }

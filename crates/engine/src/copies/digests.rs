@@ -1,5 +1,6 @@
-//! Digests of this server's copies of a program's own resources. A follower sends them to the leader, which
-//! looks for a divergence.
+//! Collects *digests*, the hashes that the state machine computes as it applies entries to custom resources.
+//!
+//! Followers send their digests to the leader, which compares them to detect divergence (M6).
 
 use core::time::Duration;
 use std::collections::BTreeMap;
@@ -11,36 +12,37 @@ use atomix_protocol::{Index, LinkId, LocalTime, ServerId, Term};
 use crate::node::Node;
 use crate::output::Notice;
 
-/// Maximum number of hashes kept for one server. The oldest ones go first.
+/// The maximum number of digests to keep for one server. The oldest are dropped first.
 const KEPT: usize = 16_384;
-/// Time between two reports of a follower, and between two comparisons of a leader.
+/// The interval between a follower's reports, and between the leader's comparisons.
 pub(crate) const DIGEST_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(crate) type DigestMap = BTreeMap<DigestKey, u32>;
 
-/// A server's digests of its own copies.
+/// This server's digests of its own copies.
 #[derive(Debug, Default)]
 pub(crate) struct OwnDigests {
     pub(crate) own: DigestMap,
-    /// Hashes that the leader has not received.
+    /// The digests that haven't been sent to the current leader yet.
     unsent: DigestMap,
-    /// Term and link with which hashes were last sent.
+    /// The term and the connection of the last report.
     sent_to: Option<(Term, LinkId)>,
-    /// Index of the snapshot with which this state began.
+    /// The index of the snapshot from which this server built its state.
     pub(crate) since: Index,
-    /// Whether this server has reported that it went on where the log has a panic.
+    /// Whether this server has already warned that it kept running a resource that the log records as stopped
+    /// by a panic.
     has_missed_panic: bool,
-    /// When to send hashes, or to compare them.
+    /// When to next send the digests or, on the leader, compare them.
     pub(crate) next: Option<LocalTime>,
 }
 
 impl OwnDigests {
-    /// Starts without hashes, for the state of a snapshot.
+    /// Creates an empty set of digests for a state that was restored from the snapshot at `since`.
     pub(crate) fn new(since: Index) -> Self {
         OwnDigests { since, ..OwnDigests::default() }
     }
 
-    /// Collects the hashes that the state machine has made.
+    /// Collects the digests that the state machine computed since the last collection.
     pub(crate) fn collect(&mut self, node: &mut Node) {
         if node.table.levels().of(DIGESTS) == 0 {
             return;
@@ -57,7 +59,6 @@ impl OwnDigests {
         self.note(made);
     }
 
-    /// Adds hashes of this server.
     fn note(&mut self, made: Vec<Digest>) {
         for all in [&mut self.own, &mut self.unsent] {
             all.extend(made.iter().copied());
@@ -65,7 +66,7 @@ impl OwnDigests {
         }
     }
 
-    /// Returns whether hashes are to be sent or compared now. If so, the latest ones are collected.
+    /// Returns whether it is time to send or compare digests. If so, also collects the latest ones.
     pub(crate) fn take_due(&mut self, node: &mut Node) -> bool {
         if self.next.take_if(|at| *at <= node.now).is_none() {
             return false;
@@ -74,20 +75,20 @@ impl OwnDigests {
         true
     }
 
-    /// Makes the next report due after a change of role.
+    /// Makes a report or comparison due immediately after a role change, if there are any digests.
     pub(crate) fn tell_again(&mut self, now: LocalTime) {
         if !self.own.is_empty() {
             self.next = Some(now);
         }
     }
 
-    /// Sends the new hashes to the leader.
+    /// Sends the unsent digests to the leader.
     pub(crate) fn send_report(&mut self, node: &mut Node) {
         let Some(raft) = &node.raft else { return };
         let term = raft.term();
         let through = raft.applied_index();
         let link = raft.leader().and_then(|leader| link_to(node, leader));
-        // The report is repeated until it has left.
+        // If there is no usable connection to the leader, try again later.
         let is_needed = node.table.levels().of(DIGESTS) > 0;
         if link.is_none() && is_needed {
             self.next = Some(node.now + DIGEST_INTERVAL);
@@ -98,7 +99,8 @@ impl OwnDigests {
         }
     }
 
-    /// Returns this follower's report for its leader. A new leader, or a new link, gets all hashes.
+    /// Builds this follower's next report. If the term or the connection changed, the report contains all
+    /// digests.
     fn report(&mut self, program: u64, through: Index, to: (Term, LinkId)) -> DigestReport {
         if self.sent_to != Some(to) {
             self.sent_to = Some(to);
@@ -109,12 +111,13 @@ impl OwnDigests {
     }
 }
 
-/// Returns the link to a server, if it knows the reports. A server of 0.1.0 would close the link.
+/// Returns the connection to a server, if that server supports digest reports. A 0.1.0 server would close the
+/// connection on receiving one.
 fn link_to(node: &Node, server: ServerId) -> Option<LinkId> {
     node.peers.outgoing.get(&server).copied().filter(|_| node.levels.knows(server, DIGESTS))
 }
 
-/// Drops the oldest hashes above the limit.
+/// Drops the oldest digests until at most `KEPT` remain.
 pub(crate) fn bound(traces: &mut DigestMap) {
     while traces.len() > KEPT {
         traces.pop_first();

@@ -1,5 +1,8 @@
-//! This server's disk: what it means if the disk is corrupt, full or has failed. The modules watch, scrub and
-//! repair the disk.
+//! Handles a corrupt, full or failed disk. The submodules monitor, scrub and repair the disk.
+//!
+//! When the disk is full, the leader still logs a limited amount into the reserved space, so that clients can
+//! delete data (D9). There is one budget for *newcomers*, which are new sessions and their first commands,
+//! and one for other commands.
 
 pub(crate) mod repair;
 pub(crate) mod scrub;
@@ -17,27 +20,26 @@ use crate::node::Node;
 use crate::node::membership::{DiskFailure, Membership};
 use crate::output::{Notice, StopReason};
 
-/// Maximum number of descriptions of corruption in one notice. The status has them all.
+/// The maximum number of corruption descriptions in one message. The status lists all of them.
 const MAX_NAMED: usize = 3;
 
-/// Maximum bytes of a full disk's reserve for new sessions and their first commands. Other commands get half as
-/// much again.
+/// The maximum budget for newcomers, in bytes. Other commands have a separate budget that is half as large as
+/// the newcomers' budget.
 const FOR_NEWCOMERS: u64 = 4 << 20;
-/// New sessions also get at most this share of the log size that makes a snapshot due.
+/// The newcomers' budget is also limited to `snapshot_log_bytes` divided by this number.
 const NEWCOMERS_SHARE: u64 = 16;
-/// Bytes of the entries that begin and end a session.
+/// The estimated size of the entries that open and close one session.
 const SESSION_BYTES: u64 = 256;
-/// Bytes of an entry beside its command.
+/// The estimated size of a log entry, excluding its command.
 const ENTRY_BYTES: u64 = 80;
-/// Number of commands for which a session counts as new.
+/// A session counts as a newcomer for this many commands.
 const FIRST_COMMANDS: u64 = 16;
 
-/// On a tight volume, commands of this share of the log size that makes a snapshot due may always be in
-/// flight.
+/// Even on a nearly full volume, `snapshot_log_bytes` divided by this number may always be in flight.
 const IN_FLIGHT_SHARE: u64 = 32;
 
-/// Reports corruption found at the start. If this server is the only voter, the lost entries are gone for good,
-/// and it stops (D4).
+/// Reports any corruption that was found at startup (D4). If the cluster's only voter lost entries, no leader
+/// can repair its log, so it stops.
 pub(crate) fn report_corruption(node: &mut Node) {
     let Some(raft) = &node.raft else { return };
     let own = raft.server();
@@ -61,7 +63,7 @@ pub(crate) fn report_corruption(node: &mut Node) {
     }
 }
 
-/// Returns the first descriptions of corruption, in brackets.
+/// Returns the first few corruption descriptions in parentheses, or an empty string if there are none.
 fn describe_corruption(node: &Node) -> String {
     let damage = &node.disk.damage;
     if damage.is_empty() {
@@ -72,7 +74,7 @@ fn describe_corruption(node: &Node) -> String {
     if more > 0 { format!(" ({named}; and {more} more)") } else { format!(" ({named})") }
 }
 
-/// Returns what a corrupt or full disk prevents, for an operator.
+/// Returns a status notice that explains the consequences of a corrupt log or a full disk, if there is one.
 pub(crate) fn notice(node: &Node) -> Option<String> {
     let raft = node.raft.as_ref()?;
     if let Some(until) = raft.repair_until() {
@@ -81,7 +83,7 @@ pub(crate) fn notice(node: &Node) -> Option<String> {
             REACH_UNKNOWN => ", and the repair must reach the end of the leader's log".to_owned(),
             until => format!(" of {until}"),
         };
-        // The status has the description of the corruption in a field of its own.
+        // The status describes the corruption itself in a separate field.
         return Some(format!("no vote: part of the log was corrupted; repaired through {through}{goal}"));
     }
     if !node.disk.full && node.leads() && raft.lacks_room(node.now) {
@@ -98,7 +100,7 @@ pub(crate) fn notice(node: &Node) -> Option<String> {
     Some(format!("the disk is full except for its reserved space, so {waits} until you free disk space"))
 }
 
-/// A write of consensus is durable. It may have completed the repair of a corrupt log.
+/// Tells Raft that one of its writes is durable, and reports it if that completed a log repair.
 pub(crate) fn on_log_written(node: &mut Node, token: u64) {
     let before = node.raft.as_ref().and_then(Raft::repair_until);
     node.consensus(atomix_raft::Input::Written { token });
@@ -108,7 +110,7 @@ pub(crate) fn on_log_written(node: &mut Node, token: u64) {
     }
 }
 
-/// The disk has space again, or only its reserve is left.
+/// Handles a report of whether the disk has free space in addition to its reserved space.
 pub(crate) fn on_disk_space(node: &mut Node, room: bool) {
     let is_full = !room;
     if node.disk.full != is_full {
@@ -125,7 +127,8 @@ pub(crate) fn on_disk_space(node: &mut Node, room: bool) {
     }
 }
 
-/// A write found no space. Consensus repeats its own writes.
+/// Handles a write that didn't fit on the disk. Raft retries its own writes, and a write from before Raft
+/// started is kept here for a retry.
 pub(crate) fn on_not_written(node: &mut Node, token: u64, batch: WriteBatch) {
     if node.raft.is_some() {
         node.disk.needs_snapshot = true;
@@ -135,21 +138,26 @@ pub(crate) fn on_not_written(node: &mut Node, token: u64, batch: WriteBatch) {
     }
 }
 
-/// Returns whether new commands are refused because this disk is full, or those of the followers that a
-/// commit needs. While the leadership moves to a server with space, commands wait for that leader instead (D5).
+/// Returns whether new commands must be rejected because this server's disk is full, or because too few
+/// voters have space for a commit (D5).
+///
+/// Returns `false` during a leadership transfer, so that commands wait for the next leader instead.
 pub(crate) fn refuses_for_full_disk(node: &Node) -> bool {
     let Some(raft) = &node.raft else { return node.disk.full };
     (node.disk.full || raft.lacks_room(node.now)) && !raft.is_handing_over()
 }
 
-/// Returns whether there is space for a new session. A full disk gives part of its reserve for that.
+/// Returns whether there is space to log a new session. If the disk is full, charges the session to the
+/// newcomers' budget.
 pub(crate) fn has_space_for_session(node: &mut Node) -> bool {
     !refuses_for_full_disk(node) || charge_newcomer(node, SESSION_BYTES)
 }
 
-/// Returns whether a full disk's reserve has space for a skip, or for a command that frees or reads. When
-/// their budget is used up, only the first commands of later sessions pass. So clients that poll can't lock
-/// an operator out.
+/// Charges a skip, or a command that only frees or reads data, to a full disk's reserved space. Returns
+/// `false` if the budgets don't cover it.
+///
+/// Once the budget for commands is used up, only the first commands of sessions that were opened after that
+/// point are allowed. This keeps clients that poll from locking out an operator.
 pub(crate) fn has_space_for_command(node: &mut Node, header: CommandHeader, length: usize) -> bool {
     let bytes = length as u64 + ENTRY_BYTES;
     let max = newcomers_budget(node) / 2;
@@ -161,7 +169,7 @@ pub(crate) fn has_space_for_command(node: &mut Node, header: CommandHeader, leng
     }
     node.disk.needs_snapshot = true;
     let last = node.raft.as_ref().map_or(Index::ZERO, |raft| raft.last().index);
-    // A session's id is the index of its entry.
+    // A session's ID is the index of the entry that opened it.
     let is_later = header.session.0 > taken.used_up_at.get_or_insert(last).0;
     is_later && header.sequence.0 <= FIRST_COMMANDS && charge_newcomer(node, bytes)
 }
@@ -173,7 +181,8 @@ fn newcomers_budget(node: &Node) -> u64 {
 fn charge_newcomer(node: &mut Node, bytes: u64) -> bool {
     let max = newcomers_budget(node);
     let taken = node.disk.taken.by_newcomers + bytes;
-    // A snapshot gives the space of the earlier ones back.
+    // Request a snapshot once half of the budget is used, because that frees the log's space and renews the
+    // budget.
     node.disk.needs_snapshot |= taken > max / 2;
     if taken <= max {
         node.disk.taken.by_newcomers = taken;
@@ -181,8 +190,8 @@ fn charge_newcomer(node: &mut Node, bytes: u64) -> bool {
     taken <= max
 }
 
-/// Returns whether a command of this length must wait for earlier ones. Entries that don't fit into the log
-/// would keep a later deletion out of it.
+/// Returns whether a command of `length` bytes must wait for earlier commands because the disk is nearly
+/// full. Entries that don't fit on the disk would block a later deletion from being written.
 pub(crate) fn has_too_much_in_flight(node: &Node, length: usize) -> bool {
     let Some(space) = node.disk.space.filter(|space| space.is_tight) else { return false };
     let in_flight = node.raft.as_ref().map_or(0, Raft::unapplied_bytes);
@@ -190,10 +199,11 @@ pub(crate) fn has_too_much_in_flight(node: &Node, length: usize) -> bool {
     in_flight > 0 && in_flight + length as u64 > max
 }
 
-/// Ends consensus after a failure of the disk. `status` is the last one from before the failure (D5).
+/// Stops taking part in consensus because the disk failed (D5). `status` is the last status from before the
+/// failure.
 pub(crate) fn on_failed(node: &mut Node, mut status: Status, why: &str) {
     let configuration = node.configuration().cloned();
-    // Clients must not be sent back to this server.
+    // If this server is the leader, it must not redirect clients back to itself.
     let known = if node.leads() { None } else { node.leader_address() };
     let last_message = node.raft.take().and_then(|raft| raft.abdicate(node.now));
     let next = last_message.as_ref().and_then(|(to, _)| configuration.as_ref()?.member(*to)).cloned();

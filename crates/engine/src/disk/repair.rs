@@ -1,10 +1,13 @@
-//! Repair of corruption that a running server finds in its own files.
+//! Repairs corruption that a running server finds in its own files (D11).
 //!
-//! The server has lost nothing: its memory has the applied state, and all entries after it. So it goes on
-//! leading, following and voting. Storage begins a new segment, a snapshot covers the earlier ones, and
-//! storage then removes all earlier files. If the process ends before that, its next start finds the corruption,
-//! and the server withholds its vote as after any other loss. A server that still replays its log lacks the entries
-//! that it can't read, so it stops.
+//! Nothing is lost at that point, because the applied state and all later entries are in memory. The server
+//! therefore keeps leading, following and voting while it replaces its files. Storage starts a new log
+//! segment, the server takes a snapshot that covers the older segments, and storage then removes the older
+//! files.
+//!
+//! If the process exits before the repair is complete, the next start finds the corruption, and the server
+//! withholds its vote as it does after any other loss (D4). A server that is still replaying its log doesn't
+//! have the unreadable entries in memory, so it stops instead.
 
 use core::time::Duration;
 use std::collections::VecDeque;
@@ -16,29 +19,29 @@ use atomix_raft::Raft;
 use crate::node::Node;
 use crate::output::{Notice, Output};
 
-/// Maximum wait for the entries of the corrupt files before the first snapshot. Their commit may need a
-/// follower that waits for this snapshot.
+/// How long the first snapshot waits for the entries in the old files to be applied. The wait is limited
+/// because committing those entries may require a follower that is waiting for this snapshot.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(1);
-/// Maximum pause between the starts of two repairs in a row.
+/// The maximum pause between the starts of two consecutive repairs.
 const MAX_PAUSE: Duration = Duration::from_secs(300);
-/// Passes of the scrub without corruption that end a row of repairs. The first one follows a repair at once, and
-/// says little about the disk.
+/// The number of clean scrub passes that reset the count of consecutive repairs. One isn't enough, because
+/// the first pass runs right after a repair and says little about the disk.
 const CLEAN_PASSES: u32 = 2;
-/// Repairs in a row from which the disk counts as unreliable.
+/// The number of consecutive repairs at which the disk is considered unreliable.
 const UNRELIABLE: u32 = 3;
-/// Pause between two attempts to hand over the leadership. Commands wait during each.
+/// The pause between attempts to transfer leadership. Commands have to wait during each attempt.
 const HAND_OVER_PAUSE: Duration = Duration::from_secs(30);
-/// Maximum number of descriptions of corruption in the status.
+/// The maximum number of corruption descriptions in the status.
 const DESCRIPTIONS: usize = 8;
 
-/// What a server was reading when it met corruption.
+/// What a server was reading when it found corruption.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reading {
     /// Entries for a follower.
     Entries {
         /// The follower.
         to: ServerId,
-        /// The first index of the request.
+        /// The first index that was requested.
         from: Index,
     },
     /// A chunk of a snapshot for a follower.
@@ -47,29 +50,29 @@ pub enum Reading {
         to: ServerId,
         /// The last entry of the snapshot.
         last: EntryId,
-        /// Where the chunk begins.
+        /// The offset of the chunk in the snapshot.
         offset: u64,
     },
     /// A part of a snapshot for a backup.
     Backup {
-        /// The link of the client.
+        /// The connection of the client that requested the backup.
         link: LinkId,
         /// The last entry of the snapshot.
         last: EntryId,
-        /// Where the part begins.
+        /// The offset of the part in the snapshot.
         offset: u64,
     },
-    /// The received snapshot with this last entry, to restore the state from it.
+    /// A snapshot that was received from the leader and was being loaded, identified by its last entry.
     Received(EntryId),
     /// A step of the scrub.
     Scrub,
-    /// Nothing: the storage has noticed the corruption by itself.
+    /// No read was involved, because the storage noticed the corruption itself.
     Nothing,
 }
 
 impl Output {
-    /// Returns what this output reads from the storage. If that fails, the driver reports
-    /// [`Input::Corrupt`](crate::Input::Corrupt).
+    /// Returns what this output reads from storage, if anything. If that read fails, the driver passes the
+    /// value back in [`Input::Corrupt`](crate::Input::Corrupt).
     #[must_use]
     pub fn reading(&self) -> Option<Reading> {
         Some(match *self {
@@ -83,42 +86,44 @@ impl Output {
     }
 }
 
-/// The corruption that was found since the start, and how far its repair has come (D11).
+/// Tracks the corruption that was found since startup, and the progress of its repair (D11).
 #[derive(Debug, Default)]
 pub(crate) struct Repair {
     stage: Stage,
-    /// The latest descriptions, the oldest first.
+    /// Descriptions of the most recently found corruption, oldest first.
     pub(crate) damage: VecDeque<String>,
-    /// Last index of the latest snapshot of a repair. No follower needs what is stored before it.
+    /// The last index of the latest snapshot that was taken for a repair. Followers can get that snapshot
+    /// instead of any older data.
     covered: Index,
-    /// Repairs that have begun since the disk was last found sound.
+    /// The number of repairs that started since the disk last proved healthy.
     in_a_row: u32,
-    /// Passes of the scrub since the last corruption.
+    /// The number of scrub passes that completed since corruption was last found.
     clean_passes: u32,
-    /// Earliest start of the next repair.
+    /// The earliest time at which the next repair may start.
     pause_until: LocalTime,
-    /// Whether the last snapshot of this repair could not be written.
+    /// Whether the last attempt to write a snapshot for this repair failed.
     lacks_snapshot: bool,
-    /// Earliest time of the next attempt to hand over.
+    /// The earliest time for the next attempt to transfer leadership.
     hand_over_at: LocalTime,
     pub(crate) found: u64,
     pub(crate) finished: u64,
 }
 
-/// `through` is the last entry that may be in a corrupt file.
+/// The steps of a repair. `through` is the last log index that may be in a corrupt file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Stage {
     #[default]
     Idle,
-    /// Corruption is known, and the repair waits for its start.
+    /// Corruption was found, but the repair hasn't started yet.
     Due,
-    /// The first snapshot waits until `through` is applied, at most until this time.
+    /// The first snapshot is waiting for `through` to be applied, but no longer than `until`.
     Applying { through: Index, until: LocalTime },
-    /// A snapshot is being written, or is due again because that has failed.
+    /// A snapshot is being written, or has to be retried because writing it failed.
     Writing { through: Index },
-    /// A snapshot serves the followers, but ends before `through`. The next one waits for that entry.
+    /// A new snapshot is available for followers, but it ends before `through`. A second snapshot is waiting
+    /// for that entry to be applied.
     Uncovered { through: Index },
-    /// Storage removes the corrupt files.
+    /// Storage is removing the corrupt files.
     Removing,
 }
 
@@ -127,12 +132,14 @@ impl Repair {
         self.stage != Stage::Idle
     }
 
-    /// Returns whether the newest snapshot is from before the corruption, and so may be corrupted itself.
+    /// Returns whether the newest snapshot was written before the corruption was found, and may therefore be
+    /// corrupt itself.
     pub(crate) fn distrusts_snapshot(&self) -> bool {
         matches!(self.stage, Stage::Due | Stage::Applying { .. } | Stage::Writing { .. })
     }
 
-    /// Returns whether the disk may not have a sound snapshot soon.
+    /// Returns whether an intact snapshot is unlikely to be on the disk soon, because writing it failed or
+    /// the disk is unreliable.
     pub(crate) fn is_stalled(&self) -> bool {
         self.distrusts_snapshot() && (self.lacks_snapshot || self.in_a_row >= UNRELIABLE)
     }
@@ -149,19 +156,20 @@ impl Repair {
         is_due && applied > Index::ZERO
     }
 
-    /// An own snapshot begins, for whatever reason.
+    /// Records that this server started a snapshot. Any snapshot serves the repair, whatever triggered it.
     pub(crate) fn on_snapshot_begun(&mut self) {
         if let Stage::Applying { through, .. } | Stage::Uncovered { through } = self.stage {
             self.stage = Stage::Writing { through };
         }
     }
 
-    /// An own snapshot has found no space, or the state can't be encoded.
+    /// Records that a snapshot failed because the disk is full or the state can't be encoded.
     pub(crate) fn on_snapshot_failed(&mut self) {
         self.lacks_snapshot = self.is_pending();
     }
 
-    /// Ends the pause between two repairs. After a shutdown, the state is no longer in memory.
+    /// Lets a pending repair start immediately. This is used before a shutdown, because a repair needs the
+    /// state that is in memory.
     pub(crate) fn end_pause(&mut self) {
         self.pause_until = LocalTime::ZERO;
     }
@@ -174,27 +182,31 @@ impl Repair {
         }
     }
 
-    /// Counts one more repair in a row, and returns the pause that must follow its start. The pause begins at
-    /// `unit` and doubles, so a disk that corrupts all it gets is not kept busy.
+    /// Counts another consecutive repair, and returns how long after its start the next one must wait.
+    ///
+    /// The pause starts at `unit` and doubles each time, so that a disk that corrupts everything isn't
+    /// rewritten constantly.
     pub(crate) fn back_off(&mut self, unit: Duration) -> Duration {
         let pause = unit.saturating_mul(2u32.saturating_pow(self.in_a_row)).min(MAX_PAUSE);
         self.in_a_row = self.in_a_row.saturating_add(1);
         pause
     }
 
-    /// Returns whether this corruption is beyond what the present or the last repair replaces.
+    /// Returns whether this corruption needs a new repair, because the current or last one doesn't replace
+    /// the affected data.
     fn is_new(&self, reading: Reading) -> bool {
         let is_needed = match reading {
             Reading::Entries { from, .. } => from > self.covered,
             Reading::Chunk { last, .. } | Reading::Backup { last, .. } => last.index >= self.covered,
             Reading::Received(_) => true,
-            // Both find new corruption again after the repair.
+            // These reports can be ignored during a repair, because any new corruption is found again
+            // afterward.
             Reading::Scrub | Reading::Nothing => !self.is_pending(),
         };
         is_needed && !self.distrusts_snapshot()
     }
 
-    /// Returns the part of the status's notice about corrupt files.
+    /// Returns the status notice about corrupt files, if a repair is pending.
     pub(crate) fn notice(&self) -> Option<String> {
         let progress = match self.stage {
             Stage::Idle => return None,
@@ -218,12 +230,13 @@ impl Repair {
     }
 }
 
-/// Returns whether a snapshot through `index` covers all entries through `through` that are still in the log.
+/// Returns whether a snapshot at `index` covers every entry up to `through` that is still in the log.
 fn covers(raft: &Raft, index: Index, through: Index) -> bool {
     index >= through.min(raft.last().index)
 }
 
-/// Records corruption. The caller answers the read that has met it.
+/// Records corruption and schedules a repair if necessary. The caller must still complete the read that found
+/// the corruption.
 pub(crate) fn on_corruption(node: &mut Node, reading: Reading, damage: String) {
     let repair = &mut node.disk.repair;
     if node.raft.is_some() && repair.is_new(reading) {
@@ -243,8 +256,8 @@ pub(crate) fn on_corruption(node: &mut Node, reading: Reading, damage: String) {
     }
 }
 
-/// Lets another voter lead, because this leader's disk can't serve a follower. That voter must have all
-/// committed entries, or it would need this disk too.
+/// Transfers leadership because this server's disk can't provide the data that a follower needs. The
+/// successor must have all committed entries, or it would depend on this disk too.
 fn hand_over(node: &mut Node) {
     let repair = &mut node.disk.repair;
     let Some(raft) = node.raft.as_mut().filter(|_| repair.hand_over_at <= node.now) else { return };
@@ -255,7 +268,8 @@ fn hand_over(node: &mut Node) {
     }
 }
 
-/// Begins a repair that is due. A log that a leader is still repairing must stay as it is until then.
+/// Starts a repair if one is due. While the leader is still repairing this server's log (D4), the files must
+/// be left as they are, so the repair waits.
 pub(crate) fn on_time(node: &mut Node) {
     let repair = &mut node.disk.repair;
     if repair.stage != Stage::Due || node.now < repair.pause_until {
@@ -271,14 +285,14 @@ pub(crate) fn on_time(node: &mut Node) {
     }
 }
 
-/// An own snapshot through `index` is published.
+/// Advances the repair after this server published a snapshot of its own that ends at `index`.
 pub(crate) fn on_published(node: &mut Node, index: Index) {
     let repair = &mut node.disk.repair;
     repair.lacks_snapshot = false;
     let (Stage::Writing { through }, Some(raft)) = (repair.stage, &node.raft) else { return };
     repair.covered = index;
     if covers(raft, index, through) {
-        // A follower that still needs these entries gets the snapshot.
+        // A follower that still needs the compacted entries gets the snapshot instead.
         node.push(Output::Compact(index));
         remove_files(node);
     } else {
@@ -291,7 +305,8 @@ fn remove_files(node: &mut Node) {
     node.push(Output::FinishRepair);
 }
 
-/// Storage has removed the files from before the repair, unless some had to stay.
+/// Finishes the repair after storage removed the old files. If some of them couldn't be removed, schedules
+/// another repair instead.
 pub(crate) fn on_finished(node: &mut Node, is_complete: bool) {
     let repair = &mut node.disk.repair;
     if repair.stage != Stage::Removing {
@@ -316,7 +331,7 @@ pub(crate) fn next_deadline(node: &Node) -> Option<LocalTime> {
     (deadline > node.now).then_some(deadline)
 }
 
-/// Returns the counters of scrub and repair.
+/// Returns the counters for scrubs and repairs.
 pub(crate) fn counters(node: &Node) -> [(&'static str, u64); 4] {
     [
         ("damage_found_total", node.disk.repair.found),

@@ -1,5 +1,7 @@
-//! Paces the scrub, which reads all stored data in the background. So corruption is found while the state is still
-//! in memory, and before a restart or a follower needs the data.
+//! Schedules the *scrub*, which reads all stored data in the background to check it for corruption (D11).
+//!
+//! The goal is to find corruption while the state is still in memory, before a restart or a follower needs
+//! the data. A *pass* reads everything once, in small *steps*.
 
 use core::time::Duration;
 
@@ -9,29 +11,31 @@ use atomix_protocol::{EntryId, Index, LocalTime};
 use crate::node::Node;
 use crate::output::Output;
 
-/// The pause after a pass is at least this many times as long as the pass took. So the scrub of a large state
-/// or a slow disk is idle most of the time.
+/// The pause after a pass is at least this many times as long as the pass took. This keeps the scrub idle
+/// most of the time, even with a large state or a slow disk.
 const PAUSE_FACTOR: u32 = 4;
 
-/// How fast a server reads its files.
+/// How fast a server reads its files to check them for corruption.
 #[derive(Clone, Copy, Debug)]
 pub struct ScrubPace {
-    /// Bytes of one step.
+    /// The number of bytes to read in one step.
     pub bytes: u64,
-    /// Pause after a step of that size.
+    /// The pause after a step that read `bytes` bytes.
     pub interval: Duration,
-    /// Pause before the first pass, and shortest pause between two passes.
+    /// The pause before the first pass, and the minimum pause between two passes.
     pub pause: Duration,
 }
 
-/// One step of a pass.
+/// A request to perform one step of a scrub pass.
 #[derive(Clone, Copy, Debug)]
 pub struct ScrubStep {
-    /// About how many bytes to read.
+    /// The approximate number of bytes to read.
     pub bytes: u64,
-    /// Last entry and size of the newest snapshot, for a storage that has no scrub of its own.
+    /// The last entry and the size of the newest snapshot. This is needed only if the storage backend doesn't
+    /// implement scrubbing itself.
     pub snapshot: Option<(EntryId, u64)>,
-    /// Last durable entry, for the same.
+    /// The index of the last durable entry. Like `snapshot`, this is needed only if the storage backend
+    /// doesn't implement scrubbing itself.
     pub through: Index,
 }
 
@@ -39,9 +43,10 @@ pub struct ScrubStep {
 #[derive(Debug, Default)]
 pub(crate) struct Scrub {
     stage: Stage,
-    /// Start of the current pass.
+    /// When the current pass started.
     began: Option<LocalTime>,
-    /// Whether the current pass began before a repair, and so knows only files that are gone.
+    /// Whether the current pass started before the last repair, and therefore covers only files that were
+    /// since removed.
     is_outdated: bool,
     pub(crate) passes: u64,
     pub(crate) bytes: u64,
@@ -57,7 +62,8 @@ enum Stage {
 }
 
 impl Scrub {
-    /// Ends the pause, so that the files of a repair are verified while the state is still in memory.
+    /// Resumes the scrub immediately after a repair, so that the new files are verified while the state is
+    /// still in memory.
     pub(crate) fn end_pause(&mut self, now: LocalTime) {
         self.is_outdated |= self.began.is_some();
         if !matches!(self.stage, Stage::Reading) {
@@ -65,7 +71,7 @@ impl Scrub {
         }
     }
 
-    /// The step has met corruption, which ends the pass.
+    /// Abandons the current pass because a step found corruption.
     pub(crate) fn on_corruption(&mut self, now: LocalTime) {
         self.began = None;
         self.is_outdated = false;
@@ -73,13 +79,14 @@ impl Scrub {
     }
 }
 
-/// Returns the pace, unless the scrub waits. During a repair it would only find the known corruption.
+/// Returns the scrub's pace, or `None` if the scrub shouldn't run now. It is paused during a repair, because
+/// it would only find the known corruption again.
 fn pace(node: &Node) -> Option<ScrubPace> {
     let is_sound = node.raft.as_ref()?.repair_until().is_none() && !node.disk.repair.is_pending();
     node.options.scrub.filter(|_| is_sound)
 }
 
-/// Asks for the next step, if it is due.
+/// Requests the next step if it is due.
 pub(crate) fn on_time(node: &mut Node, newest: Option<&SnapshotMeta>) {
     let (Some(pace), Some(raft)) = (pace(node), &node.raft) else { return };
     let scrub = &mut node.disk.scrub;
@@ -96,13 +103,14 @@ pub(crate) fn on_time(node: &mut Node, newest: Option<&SnapshotMeta>) {
     }
 }
 
-/// A step has read this many bytes without corruption. Zero ends the pass (D11).
+/// Handles a step that read `bytes` bytes and found no corruption. Zero means that the pass is complete
+/// (D11).
 pub(crate) fn on_scrubbed(node: &mut Node, bytes: u64) {
     let Some(pace) = node.options.scrub else { return };
     let scrub = &mut node.disk.scrub;
     scrub.bytes += bytes;
     let pause = if bytes > 0 {
-        // A long record makes a step larger than it was asked to be.
+        // A large record can make a step read more than requested, so scale the pause to match.
         pace.interval.saturating_mul(u32::try_from(bytes.div_ceil(pace.bytes)).unwrap_or(u32::MAX))
     } else if core::mem::take(&mut scrub.is_outdated) {
         scrub.began = None;

@@ -1,4 +1,4 @@
-//! This server's own disk: what was found there at the start, and what is known of it since.
+//! What a server recovered from its disk at startup, and what it has learned about the disk since then.
 
 use std::collections::VecDeque;
 
@@ -10,36 +10,39 @@ use atomix_raft::OlderEntries;
 use crate::disk::repair::Repair;
 use crate::disk::scrub::Scrub;
 
-/// Entries that no follower lacks may fill this share of the log's memory. By default that is as much as can
-/// be in flight to a follower. So a new leader sends them without a read from its disk.
+/// Applied entries that no follower needs may use up to the log's memory limit divided by this number.
+///
+/// By default, that equals the amount that can be in flight to one follower, so a new leader can send those
+/// entries without reading them from its disk.
 pub(crate) const KEPT_SHARE: u64 = 8;
 
-/// What a server found on its disk.
+/// The data that a server recovered from its disk at startup.
 #[derive(Clone, Debug, Default)]
 pub struct Recovered {
-    /// `None` on a fresh directory.
+    /// The identity of the data directory, or `None` if the directory is new.
     pub identity: Option<Identity>,
-    /// Term and vote.
+    /// The term and vote.
     pub hard_state: HardState,
-    /// The configuration in use.
+    /// The cluster configuration that was last written to storage. The log may contain a newer one.
     pub configuration: Option<Configuration>,
-    /// If entries may be lost, the index through which the log must be repaired before the server votes. It
-    /// is [`REACH_UNKNOWN`](atomix_protocol::durable::REACH_UNKNOWN) if the disk does not show how many are
-    /// lost.
+    /// If entries may have been lost, the index up to which the log must be repaired before the server votes.
+    ///
+    /// The value is [`REACH_UNKNOWN`](atomix_protocol::durable::REACH_UNKNOWN) if the disk doesn't show how
+    /// many entries were lost.
     pub repair_until: Option<Index>,
     /// The newest published snapshot.
     pub snapshot: Option<SnapshotMeta>,
-    /// The first entries after it, which stay on the disk until they are applied.
+    /// The first entries after the snapshot, which are left on the disk until it is time to apply them.
     pub older: OlderEntries,
-    /// The entries after those. Invariant: not empty if there are older ones.
+    /// The entries that follow `older`. Invariant: this isn't empty unless `older` is empty too.
     pub entries: Vec<Entry>,
-    /// Descriptions of corruption, for operators. Empty if there is none.
+    /// Descriptions of any corruption that was found, for operators.
     pub damage: Vec<String>,
-    /// Whether the disk may have been restored from an older copy since a process last used it.
+    /// Whether the data may have been restored from an older copy since a server last used it.
     pub may_be_a_copy: bool,
 }
 
-/// Takes the entries that a storage recovers, and keeps only the newest ones in memory.
+/// Collects the entries that a storage backend recovers, keeping only the newest ones in memory.
 #[derive(Debug, Default)]
 pub struct RecoveredLog {
     older: OlderEntries,
@@ -49,13 +52,14 @@ pub struct RecoveredLog {
 }
 
 impl RecoveredLog {
-    /// Keeps as many entries as a running server with this bound on its log's memory.
+    /// Creates an empty log that keeps as many entries in memory as a running server with this memory limit
+    /// would.
     #[must_use]
     pub fn new(log_memory_bytes: u64) -> Self {
         RecoveredLog { max_bytes: log_memory_bytes / KEPT_SHARE, ..RecoveredLog::default() }
     }
 
-    /// Adds the next entry.
+    /// Appends the next recovered entry.
     pub fn push(&mut self, entry: Entry) {
         self.bytes += entry.weight();
         while let Some(oldest) = self.newest.pop_front_if(|_| self.bytes > self.max_bytes) {
@@ -65,55 +69,55 @@ impl RecoveredLog {
         self.newest.push_back(entry);
     }
 
-    /// Returns [`Recovered::older`] and [`Recovered::entries`].
+    /// Returns the values for [`Recovered::older`] and [`Recovered::entries`].
     #[must_use]
     pub fn finish(self) -> (OlderEntries, Vec<Entry>) {
         (self.older, self.newest.into())
     }
 }
 
-/// What is known of the disk.
+/// The condition of this server's disk.
 #[derive(Debug, Default)]
 pub(crate) struct Disk {
-    /// Corruption found at the start.
+    /// Descriptions of the corruption that was found at startup.
     pub(crate) damage: Vec<String>,
-    /// Corruption found since, and its repair.
+    /// The corruption that was found after startup, and its repair.
     pub(crate) repair: Repair,
     pub(crate) scrub: Scrub,
-    /// Set if the disk may have been restored from a copy before this process started.
+    /// Set if the data may have been restored from a copy before this process started.
     pub(crate) restored: Option<RestoredDisk>,
-    /// Whether only the reserve is left.
+    /// Whether only the reserved space is left.
     pub(crate) full: bool,
-    /// The space, as the storage has last reported it.
+    /// The disk usage that storage last reported.
     pub(crate) space: Option<Space>,
-    /// Whether the log has run out of space since the last snapshot that gave space back.
+    /// Whether the log has run short of space since the last reclaiming snapshot (D9).
     pub(crate) needs_snapshot: bool,
-    /// What clients have used of the reserve.
     pub(crate) taken: Taken,
-    /// A batch that found no space. Only before there is consensus, which repeats its own writes.
+    /// A batch that didn't fit on the disk and must be retried. This is used only before Raft starts, because
+    /// Raft retries its own writes.
     pub(crate) unwritten: Option<WriteBatch>,
 }
 
-/// What clients have used of a full disk's reserve.
+/// How much of a full disk's reserved space clients have used (D9).
 #[derive(Debug, Default)]
 pub(crate) struct Taken {
-    /// Bytes of new sessions and their first commands.
+    /// The bytes used by new sessions and their first commands.
     pub(crate) by_newcomers: u64,
-    /// Bytes of all other commands, and of skips.
+    /// The bytes used by skips and by all other commands.
     pub(crate) by_commands: u64,
-    /// The end of the log when the budget of commands ran out.
+    /// The last log index at the time when the budget for commands ran out.
     pub(crate) used_up_at: Option<Index>,
 }
 
-/// A disk that may have been restored from a copy.
+/// The state of the waiting period for data that may have been restored from a copy (S13).
 #[derive(Debug)]
 pub(crate) struct RestoredDisk {
-    /// Start of this process. The restore was complete by then.
+    /// When this process started. The restore must have been complete by then.
     pub(crate) began: LocalTime,
-    /// Last entry of the copy.
+    /// The last log index in the restored data.
     pub(crate) last: Index,
-    /// When all sessions of the lost history have expired. `None` until this server has applied the whole
-    /// copy.
+    /// When all sessions from before the restore will have expired. This is `None` until this server is an
+    /// established leader, and has therefore applied all of the restored data.
     pub(crate) settled_at: Option<LocalTime>,
 }
 

@@ -1,7 +1,8 @@
-//! Whether this server's disk is slow or hangs, for operators. Consensus times the disks by itself (D8).
+//! Detects when this server's disk is slow or hung, in order to tell operators (D8).
 //!
-//! The server times its writes. If there are none, it asks the storage for a probe, so that a disk that hangs
-//! on an idle cluster is noticed too.
+//! The server times its writes. If it has nothing to write, it asks storage to run a *probe*, so that a hung
+//! disk is noticed even in an idle cluster. Raft doesn't use these measurements, because it times the disks
+//! itself.
 
 use core::time::Duration;
 use std::collections::VecDeque;
@@ -14,60 +15,62 @@ use crate::input::Input;
 use crate::node::Node;
 use crate::output::{Notice, Output};
 
-/// Number of writes whose median is the typical time.
+/// The number of recent writes to consider. Their median is called the *typical* write time.
 const SAMPLES: usize = 5;
-/// A disk is slow if a typical write takes this long.
+/// A disk is slow if most of the last `SAMPLES` writes took at least this long.
 const SLOW: Duration = Duration::from_millis(200);
-/// A slow disk has recovered when a typical write has taken less than half of [`SLOW`] for this long. So the
-/// log does not fill with changes.
+/// A slow disk has recovered once its typical write time has stayed below half of [`SLOW`] for this long. The
+/// delay keeps a borderline disk from flooding the server's log with messages.
 const RECOVERY: Duration = Duration::from_secs(10);
-/// A disk hangs if a write has waited this long.
+/// A disk is hung if a write has been waiting for this long.
 const HANG: Duration = Duration::from_secs(5);
-/// On a slow disk, the write must also have waited this many times as long as a typical one.
+/// To count as hung, a write must also have waited this many times as long as a typical write. This matters
+/// only on a slow disk.
 const HANG_FACTOR: u32 = 4;
-/// Interval between two looks at a write that waits. Also the pause between probes while the speed changes.
+/// The interval between checks of a pending write. It is also the pause between probes while the disk's speed
+/// appears to be changing.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A change in how the disk responds.
+/// A change in the disk's responsiveness.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DiskChange {
-    /// A write has waited for this long.
+    /// The disk is hung, and a write has been waiting for this long.
     Hangs(Duration),
-    /// The write that hung has ended after this time.
+    /// The hung write completed after this long.
     Responds(Duration),
-    /// A typical write takes this long.
+    /// The disk became slow, and a typical write takes this long.
     Slow(Duration),
     /// The disk is no longer slow.
     Fast,
 }
 
-/// The times of this server's writes.
+/// Times this server's disk writes.
 #[derive(Debug, Default)]
 pub(crate) struct DiskWatch {
-    /// Start of the outstanding write.
+    /// When the pending write started.
     write: Option<LocalTime>,
-    /// Start of the outstanding probe. A write may wait behind it.
+    /// When the pending probe started. A write may be queued behind the probe.
     probe: Option<LocalTime>,
-    /// End of the last write or probe.
+    /// When the last write or probe completed.
     idle_since: LocalTime,
-    /// When this server last read the clock for its disk.
+    /// When `look` was last called.
     looked: LocalTime,
-    /// Times of the last writes and probes, the oldest first.
+    /// The durations of the most recent writes and probes, oldest first.
     recent: VecDeque<Duration>,
-    /// Median of `recent`.
+    /// The median of `recent`.
     typical: Duration,
     hangs: bool,
     slow: Option<SlowDisk>,
-    /// When to compare this disk with those of the followers, if this server leads then.
+    /// When to call `compare_disks` next.
     compare_at: Option<LocalTime>,
 }
 
 /// A disk that was reported as slow.
 #[derive(Clone, Copy, Debug)]
 struct SlowDisk {
-    /// The last typical time that was too long.
+    /// The latest typical write time that was too long to count toward recovery.
     write: Duration,
-    /// When that was measured.
+    /// When `write` was measured.
     seen: LocalTime,
 }
 
@@ -76,13 +79,13 @@ impl DiskWatch {
         DiskWatch { idle_since: now, looked: now, ..DiskWatch::default() }
     }
 
-    /// Records that a write was handed to the storage.
+    /// Records that a write was submitted to storage.
     pub(crate) fn on_write(&mut self, now: LocalTime) {
         self.look(now);
         self.write = Some(now);
     }
 
-    /// Returns the part of the status's notice about a disk that hangs or is slow.
+    /// Returns the status notice for a hung or slow disk, if there is one.
     pub(crate) fn notice(&self, now: LocalTime) -> Option<String> {
         if self.hangs {
             let seconds = self.waiting(now).as_secs();
@@ -98,7 +101,7 @@ impl DiskWatch {
             .map(|(name, value)| (name.into(), u64::try_from(value).unwrap_or(u64::MAX)))
     }
 
-    /// Returns the start of the work that the disk has not completed.
+    /// Returns when the pending probe or write started, or `None` if the disk is idle.
     fn busy_since(&self) -> Option<LocalTime> {
         self.probe.or(self.write)
     }
@@ -107,7 +110,8 @@ impl DiskWatch {
         self.busy_since().map_or(Duration::ZERO, |since| now.since(since))
     }
 
-    /// Leaves out the time in which the whole process stood still. The disk is not to blame for it.
+    /// Excludes any time during which the whole process was paused, which isn't the disk's fault. A pause
+    /// shows up as an unexpectedly long gap between two calls to this method.
     fn look(&mut self, now: LocalTime) {
         let pause = now.since(self.looked);
         self.looked = now;
@@ -130,7 +134,7 @@ impl DiskWatch {
         self.typical = sorted[(sorted.len() - 1) / 2];
     }
 
-    /// Returns the change, if the disk has become slow or has recovered.
+    /// Updates whether the disk counts as slow, and returns the change, if any.
     fn judge_speed(&mut self, now: LocalTime) -> Option<DiskChange> {
         let current = SlowDisk { write: self.typical, seen: now };
         let Some(slow) = &mut self.slow else {
@@ -147,14 +151,16 @@ impl DiskWatch {
         None
     }
 
-    /// Whether the last write contradicts what is reported, so that further ones should decide soon.
+    /// Returns whether the last write contradicts the reported speed. If so, probes run more often to settle
+    /// the question.
     fn is_changing(&self) -> bool {
         let Some(last) = self.recent.back() else { return false };
         if self.slow.is_some() { *last < SLOW / 2 } else { *last >= SLOW }
     }
 }
 
-/// Notes the end of a write or of a probe. Other inputs have no effect.
+/// Records the completion of a write or a probe, and resets the measurements if the disk failed. Ignores all
+/// other inputs.
 pub(crate) fn on_input(node: &mut Node, input: &Input) {
     let now = node.now;
     let watch = &mut node.disk_watch;
@@ -168,7 +174,7 @@ pub(crate) fn on_input(node: &mut Node, input: &Input) {
     watch.look(now);
     let ended = if is_probe { watch.probe.take() } else { watch.write.take() };
     let Some(took) = ended.map(|since| now.since(since)) else { return };
-    // A write that has waited behind the probe begins only now.
+    // If a write was queued behind the probe, it only starts now.
     watch.write = watch.write.map(|_| now);
     watch.idle_since = now;
     if has_written {
@@ -205,7 +211,7 @@ pub(crate) fn on_time(node: &mut Node) {
     }
 }
 
-/// Returns when [`on_time`] must be called.
+/// Returns when [`on_time`] must be called next.
 pub(crate) fn next_deadline(node: &Node) -> Option<LocalTime> {
     let watch = &node.disk_watch;
     if watch.busy_since().is_some() { Some(watch.looked + POLL_INTERVAL) } else { next_probe(node) }
@@ -220,12 +226,13 @@ fn next_probe(node: &Node) -> Option<LocalTime> {
     Some(watch.idle_since + if watch.is_changing() { interval.min(POLL_INTERVAL) } else { interval })
 }
 
-/// Logs an entry without effect, if this server leads an idle cluster. Consensus learns only from entries
-/// whether the disks of the followers are better.
+/// Logs an entry that has no effect, if this server leads an idle cluster. Raft can find out whether the
+/// followers have better disks only by replicating entries (D6).
 fn compare_disks(node: &mut Node) {
     let is_idle = node.raft.as_ref().is_some_and(|raft| raft.commit_index() == raft.last().index);
     if is_idle && node.is_established() {
-        // A leader that refuses the entry has other entries in progress, or hands over already.
+        // A rejection is harmless. It means that other entries are in progress, or that leadership is already
+        // being transferred.
         let _ = node.propose(SessionEntry::Time.encode(), node.leads_in);
     }
 }

@@ -1,4 +1,4 @@
-//! Lends the replicated state to one call after the other, and passes their results on (W1).
+//! Lends the replicated state to one call at a time, and passes each result to the engine's parts (W1).
 
 use core::time::Duration;
 use std::collections::VecDeque;
@@ -19,30 +19,30 @@ use crate::output::{Notice, Output};
 use crate::reads::answering::Query;
 use crate::snapshots::restore::RetiredState;
 
-/// After calls of this time, the server takes inputs and sends replies again.
+/// How long calls may run in total before the server must handle inputs and send responses again.
 const SLICE: Duration = Duration::from_millis(2);
 
-/// The calls that are due.
+/// The running call and the calls that are waiting.
 #[derive(Default)]
 pub(super) struct Calls {
-    /// Committed entries that are not applied yet. Consensus limits their bytes.
+    /// The committed entries that aren't applied yet. Raft limits their total size.
     pub(super) backlog: VecDeque<Entry>,
     pub(super) scheduler: CallScheduler,
-    /// The call that has the state.
+    /// The call that currently has the replicated state.
     running: Option<Running>,
-    /// When the last call began or returned.
+    /// The point from which the time of the next or current call is measured.
     since: LocalTime,
-    /// Time of the calls since the last [`Engine::drain`].
+    /// The time spent on calls since the last [`Engine::drain`].
     pub(super) slice: Duration,
-    /// The last applied entry, if the other parts have not learned of it yet.
+    /// The index of the last applied entry, if `report_applied` hasn't reported it yet.
     unreported: Option<Index>,
-    /// An empty list for the effects of the next entry.
+    /// An empty buffer that is reused for the effects of each entry.
     effects: Vec<Effect>,
 }
 
 enum Running {
     Entry(Entry),
-    /// `None` after the client has learned that the query hangs.
+    /// The query is `None` once its client has been told that it hangs.
     Query(Caller, Option<Query>),
 }
 
@@ -62,11 +62,12 @@ impl Running {
 }
 
 impl Engine {
-    /// Lends the state to the next call. Returns `None` if none is due, or if the server should send and
-    /// receive first.
+    /// Lends the replicated state to the next call. Returns `None` if no call is waiting, or if the server
+    /// should send and receive frames first.
     ///
-    /// The driver runs the call, and passes the result to [`Engine::finish_call`]. Meanwhile it may go on with
-    /// turns. The engine then takes part in consensus and confirms keep-alives. What needs the state waits.
+    /// The driver must run the call and pass the result to [`Engine::finish_call`]. It may keep running the
+    /// event loop in the meantime. The engine then continues to take part in consensus and to confirm
+    /// keep-alives, and postpones anything that needs the state.
     pub fn next_call(&mut self, clock: &dyn Fn() -> LocalTime) -> Option<StateMachineCall> {
         if self.calls.slice.is_zero() {
             self.calls.since = self.node.now;
@@ -90,7 +91,7 @@ impl Engine {
         None
     }
 
-    /// Takes the state back from a call.
+    /// Takes the replicated state back from a finished call, and handles the call's result.
     pub fn finish_call(&mut self, clock: &dyn Fn() -> LocalTime, Returned { state, outcome }: Returned) {
         self.node.take_back(state);
         let took = self.count_time(clock());
@@ -112,7 +113,7 @@ impl Engine {
         self.resume();
     }
 
-    /// Runs the calls that are due on this thread, as far as [`Engine::next_call`] gives them out.
+    /// Runs calls on the current thread until [`Engine::next_call`] returns `None`.
     pub fn run_calls(&mut self, clock: &dyn Fn() -> LocalTime) {
         while let Some(call) = self.next_call(clock) {
             let returned = call.run();
@@ -120,7 +121,8 @@ impl Engine {
         }
     }
 
-    /// Returns whether the last turn may have left calls or events. The driver must then begin the next turn without waiting.
+    /// Returns whether calls or events may be left over from the last event loop iteration. If so, the driver
+    /// must start the next iteration without waiting.
     #[must_use]
     pub fn has_work(&self) -> bool {
         let is_due = !self.calls.scheduler.is_idle()
@@ -129,13 +131,13 @@ impl Engine {
         is_due && !self.node.stopped && !self.node.is_lent()
     }
 
-    /// Returns whether a call has the session table and the state machine.
+    /// Returns whether the session table and the state machine are currently lent to a call.
     #[must_use]
     pub fn is_lent(&self) -> bool {
         self.node.is_lent()
     }
 
-    /// Charges the time since the last call to the current turn, and returns it.
+    /// Charges the time since the previous measurement to the current quantum, and returns that time.
     fn count_time(&mut self, now: LocalTime) -> Duration {
         self.node.now = self.node.now.max(now);
         let took = self.node.now.since(core::mem::replace(&mut self.calls.since, self.node.now));
@@ -157,14 +159,14 @@ impl Engine {
     }
 
     fn next_query(&mut self, link: LinkId, clock: &dyn Fn() -> LocalTime) -> Option<(Running, Work)> {
-        // A query must see the rules of the state that it reads.
+        // A query must be checked against the ACL rules of the state that it reads.
         self.report_applied();
         let Some(read) = self.reads.next_ready(&self.node, link) else {
             self.calls.scheduler.end_quantum(&mut self.node.links);
             return None;
         };
         let Some(query) = self.reads.begin(&mut self.node, self.leader.as_mut(), read) else {
-            // The engine may have answered the query itself, which takes time too.
+            // The engine may have responded to the query itself, and that time is charged too.
             self.count_time(clock());
             return None;
         };
@@ -173,7 +175,8 @@ impl Engine {
         Some((Running::Query(caller, Some(query)), Work::Answer(session, body)))
     }
 
-    /// Passes on what an entry has done. Every server applies it, but only a leader has clients to answer.
+    /// Handles the effects of an applied entry. Every server applies the entry, but only the leader sends
+    /// responses and events to clients.
     fn on_applied(
         &mut self,
         index: Index,
@@ -181,7 +184,7 @@ impl Engine {
         mut took: Duration,
         clock: &dyn Fn() -> LocalTime,
     ) {
-        // A command raises no level.
+        // Commands never raise a feature version, so the check is needed only for other entries.
         if !matches!(effects.last(), Some(Effect::Reply { .. })) && self.node.stop_if_outdated() {
             return;
         }
@@ -196,7 +199,8 @@ impl Engine {
             _ => None,
         };
         let has_events = effects.len() > 1;
-        // A writer need not wait until many watchers are served. Its reply still follows its own events.
+        // Handle the response first, so that the writer doesn't wait while events are sent to many watchers.
+        // The leader still sends the writer's own events before the response.
         if let [events @ .., Effect::Reply { atomic: false, .. }] = &effects[..]
             && events.len() > 1
             && events.iter().all(|effect| matches!(effect, Effect::Published { atomic: false, .. }))
@@ -207,7 +211,8 @@ impl Engine {
             self.on_effect(effect);
         }
         self.calls.effects = effects;
-        // The frames for many watchers may cost more than the call, and are the writer's cost too.
+        // Building the frames for many watchers can take longer than the call itself, so that time counts
+        // toward the writer's cost too.
         if has_events {
             took += self.count_time(clock());
         }
@@ -234,8 +239,10 @@ impl Engine {
         }
     }
 
-    /// Tells consensus and the other parts of the entries that were applied. That happens once for many
-    /// entries, but before the engine does anything else with the state.
+    /// Tells Raft and the engine's parts which entries were applied.
+    ///
+    /// This is done once for a batch of entries, but it must happen before the engine uses the state for
+    /// anything else.
     pub(super) fn report_applied(&mut self) {
         if self.node.is_lent() {
             return;
@@ -253,17 +260,18 @@ impl Engine {
         self.follow_state();
     }
 
-    /// Watches the call that has the state.
+    /// Checks whether the running call is slow or hung, and keeps a query's client informed (W2).
     pub(super) fn watch_call(&mut self) {
         let Some(running) = &mut self.calls.running else { return };
         let has_begun_to_hang = watch::look(&mut self.node, || running.caller(self.leader.as_ref()));
         let is_progress_report_due = self.node.call_watch.is_progress_report_due();
         let Running::Query(_, query) = running else { return };
-        // The client would repeat the query at another server, and so stop one after the other.
+        // Fail a hung query. Otherwise, the client would retry it elsewhere and hang one server after
+        // another.
         if let Some(query) = query.take_if(|_| has_begun_to_hang) {
             query.abandon(&mut self.node);
         } else if let Some(query) = query.as_ref().filter(|_| is_progress_report_due) {
-            // A link that only reads has no keep-alives, and its client leaves it if it is silent.
+            // A read-only connection has no keep-alives, so its client would give up on a silent server.
             self.node.tell_servers(&[query.read.link]);
         }
     }

@@ -1,4 +1,4 @@
-//! Outputs of consensus: each goes to the part that it concerns.
+//! Routes Raft's outputs to the engine's parts.
 
 use atomix_protocol::{ServerId, Term};
 use atomix_raft::Role;
@@ -11,7 +11,7 @@ use crate::output::{Notice, Output, StopReason};
 use crate::reports::elections;
 
 impl Engine {
-    /// Lets consensus and the other parts react to each other until consensus has no more outputs.
+    /// Lets Raft and the engine's parts react to each other until Raft has no more outputs.
     pub(super) fn settle(&mut self) {
         while !self.node.stopped {
             self.follow_rules();
@@ -32,7 +32,8 @@ impl Engine {
             }
             let outputs = raft.drain(self.node.now);
             if outputs.is_empty() {
-                // A follower commits entries before its own disk has them.
+                // A follower can commit entries before they are on its own disk. Let those writes finish
+                // before stopping, so that the sealed storage contains the entries.
                 let is_written = raft.durable_index() >= raft.commit_index() || self.node.disk.full;
                 if is_written && let Some(reason) = self.contradiction() {
                     return self.node.stop(reason);
@@ -49,15 +50,16 @@ impl Engine {
         }
     }
 
-    /// Returns the reason to stop, if a leader lacks entries that are committed here. However the server then ends,
-    /// its driver must seal the storage (R9).
+    /// Returns the reason to stop if a leader is missing entries that this server knows to be committed (R9).
+    ///
+    /// In that case, the driver must seal the storage, no matter what ends up stopping the server.
     #[must_use]
     pub fn contradiction(&self) -> Option<StopReason> {
         let index = self.node.raft.as_ref()?.contradicted_at()?;
         Some(StopReason::Contradicted(format!("the leader lacks entry {index}, which is committed here")))
     }
 
-    /// Continues what waits until the state reaches an entry.
+    /// Resumes the attachments, reads and snapshots that were waiting for entries to be applied.
     pub(super) fn follow_state(&mut self) {
         if self.node.is_lent() {
             return;
@@ -119,7 +121,8 @@ impl Engine {
         }
     }
 
-    /// Closes the links that the applied rules of access no longer allow.
+    /// If the ACL rules changed, closes the connections that they no longer allow, and lowers the session
+    /// timeouts of clients that may now only read (A2, A5).
     pub(super) fn follow_rules(&mut self) {
         if !self.node.is_lent() && self.connections.take_new_rules(&self.node) {
             self.check_clients();
@@ -145,12 +148,12 @@ impl Engine {
         self.forming.confirm_cluster(&self.node);
         connections::relay::on_leader_changed(&mut self.node, leader);
         self.reads.abandon_index_requests(&mut self.node, None);
-        // This leadership has begun already.
+        // The leader for this term is already set up.
         if role == Role::Leader && self.node.leads_in == Some(term) {
             return;
         }
         self.step_down();
-        // A new leader needs all hashes, also those that an earlier leader has.
+        // A new leader needs all digests, including those that were sent to an earlier leader.
         self.digests.tell_again(self.node.now);
         if role == Role::Leader && self.node.is_lent() {
             self.elected = Some(term);
@@ -159,7 +162,7 @@ impl Engine {
         }
     }
 
-    /// Ends this server's leadership, if it had one.
+    /// Ends this server's leadership, if it is the leader.
     pub(super) fn step_down(&mut self) {
         self.elected = None;
         if let Some(leader) = self.leader.take() {
@@ -167,7 +170,7 @@ impl Engine {
         }
     }
 
-    /// Follows changes of the members and of the leader, after consensus has handled everything.
+    /// Reacts to membership changes and leader changes, once Raft has no more outputs.
     fn follow_members(&mut self) {
         if let Some(leader) = &mut self.leader {
             leader.resume_commands(&mut self.node);

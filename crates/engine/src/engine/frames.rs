@@ -1,4 +1,4 @@
-//! Frames, deadlines and ends of links: each goes to the part that it concerns.
+//! Routes incoming frames, connection deadlines and closed connections to the engine's parts.
 
 use atomix_protocol::address_report::AddressReport;
 use atomix_protocol::autopilot::{Disks, Message};
@@ -37,8 +37,8 @@ use crate::reports::{overview, setup};
 use crate::snapshots::last_backup;
 
 impl Engine {
-    /// Handles a frame according to the stage of its link. A frame that does not belong there ends the link,
-    /// and has no other effect.
+    /// Handles a frame according to the stage of its connection. A frame that isn't valid in that stage
+    /// closes the connection, and has no other effect.
     pub(super) fn on_frame(&mut self, id: LinkId, bytes: &Bytes) {
         let node = &mut self.node;
         let Some(link) = node.links.link_mut(id) else { return };
@@ -78,7 +78,8 @@ impl Engine {
         match (&link.stage, frame) {
             (LinkStage::Client(_), Frame::Request(request)) => self.on_request(id, request),
             (&LinkStage::Peer(peer), Frame::Peer(message)) => {
-                // A reserve member that gets a copy learns of its new role only at the end of that copy.
+                // A reserve member that is being sent a copy of the data doesn't learn of its new role until
+                // the copy is complete. Until then, replication messages also show who the leader is.
                 let is_copying = node.roster.arrival == autopilot::arrival::Arrival::WithoutCopy
                     && matches!(message, PeerMessage::AppendEntries(_) | PeerMessage::InstallSnapshot(_));
                 if is_copying || matches!(message, PeerMessage::Configure(_)) {
@@ -89,10 +90,10 @@ impl Engine {
                 }
                 node.consensus(atomix_raft::Input::Received { from: peer.server, message });
             }
-            // Until it is decided which process stays, no frame of this one counts.
+            // Ignore a process's frames until it is decided which of the duplicates keeps the server ID.
             (LinkStage::Contested(_) | LinkStage::Dialing, _) => {}
             (_, Frame::Ping(token)) => node.send(id, &Frame::Pong(token)),
-            // The client has taken the results before the ping, so more of them may leave.
+            // The client has read the results that were sent before the ping, so more can be sent.
             (LinkStage::Client(_), Frame::Pong(count)) => {
                 node.confirm_results(id, count);
                 self.reads.serve_link(id);
@@ -108,10 +109,11 @@ impl Engine {
                     self.digests.next.get_or_insert(node.now + DIGEST_INTERVAL);
                 }
             }
-            // A leader before 0.1.4 has outvoted this copy, which may still be the only right one.
+            // A leader older than 0.1.4 wants this copy replaced because it was outvoted. Ignore that, since
+            // this copy may still be the only correct one.
             (LinkStage::Peer(_), Frame::Replace) if accepted => {}
-            // Any process can open a link. Only a server that this one dialled, or that has a record, may end
-            // the link by a refusal.
+            // Any process can open a connection, so act on a rejection only if this server dialed the sender
+            // or has a member record for it.
             (LinkStage::Peer(peer), Frame::Refusal(refusal))
                 if !accepted || node.record(peer.server).is_some() =>
             {
@@ -133,7 +135,8 @@ impl Engine {
         }
     }
 
-    /// Handles a frame for which the released [`Frame`] has no variant. Returns whether it was one.
+    /// Handles a newer frame that the released [`Frame`] enum has no variant for. Returns `false` if the
+    /// frame is unknown or isn't valid on this connection.
     fn on_later_frame(&mut self, id: LinkId, bytes: &Bytes) -> bool {
         let node = &mut self.node;
         let Some(link) = node.links.link(id) else { return false };
@@ -191,7 +194,8 @@ impl Engine {
         true
     }
 
-    /// Handles a message of a server that has started from seeds. Returns whether it belongs on its link.
+    /// Handles a message from a server that was started from seeds. Returns `false` if the message isn't
+    /// valid on this connection.
     fn on_autopilot(&mut self, id: LinkId, message: Message, frame: &Bytes) -> bool {
         let node = &mut self.node;
         let Some(link) = node.links.link_mut(id) else { return false };
@@ -218,7 +222,7 @@ impl Engine {
         true
     }
 
-    /// Handles a request other than a command or a query. Those come in runs.
+    /// Handles any request other than a command or a query, which `on_run` handles instead.
     fn on_request(&mut self, id: LinkId, request: ClientRequest) {
         if !self.admit(id, 0, access::action_of(&request)) {
             return;
@@ -233,14 +237,14 @@ impl Engine {
             (ClientRequest::Acknowledge { event }, Some((leader, session))) => {
                 leader.acknowledge(node, session, event, None)
             }
-            // The end of the session would cut off the queries that wait.
+            // Closing the session now would cut off the queries that are still waiting.
             (ClientRequest::Close, Some(_)) if node.is_lent() || self.reads.delays_close(node, id) => {
                 node.park(id, ClientRequest::Close)
             }
             (ClientRequest::Close, Some((leader, session))) => leader.close_session(node, id, session),
-            // Only the leader counts contacts and logs acknowledgements.
+            // Only the leader tracks contacts and logs acknowledgments.
             (ClientRequest::KeepAlive(_) | ClientRequest::Acknowledge { .. }, None) => {}
-            // The client sent this before it learned that its session has left the link.
+            // The client sent this before it learned that its session was detached from the connection.
             (ClientRequest::Close, None) if detached => {}
             (ClientRequest::Command(_) | ClientRequest::Close | ClientRequest::Query(..), _) => {
                 node.refuse_and_close(id, NO_SESSION);
@@ -273,7 +277,9 @@ impl Engine {
         }
     }
 
-    /// A program that exits sends its last commands and its `Close`, and does not wait for them to be logged.
+    /// Handles a closed connection, and closes its session if a `Close` request was still waiting.
+    ///
+    /// An exiting application sends its last commands and `Close` without waiting for them to be logged.
     pub(super) fn on_closed(&mut self, id: LinkId) {
         let node = &mut self.node;
         let closing =
@@ -304,7 +310,7 @@ impl Engine {
         }
     }
 
-    /// Handles the parked requests again. Those that still can't be decided are parked anew.
+    /// Retries all parked requests. Any that still can't be decided are parked again.
     pub(super) fn answer_parked(&mut self) {
         for id in core::mem::take(&mut self.node.links.parked) {
             if let Some(request) = self.node.links.client_mut(id).and_then(|client| client.parked.take()) {
@@ -341,8 +347,8 @@ impl Engine {
         }
     }
 
-    /// Passes on what one part has left for the others: links that it has closed, and queries that it has
-    /// released.
+    /// Passes on the work that one part left for the others: cleaning up after closed connections, and
+    /// running the queries that the leader released.
     pub(super) fn follow_up(&mut self) {
         while let Some((id, stage)) = self.node.links.closed.pop_front() {
             self.connections.forget(&mut self.node, id, &stage);
@@ -369,8 +375,8 @@ impl Engine {
         }
     }
 
-    /// Closes the links to servers, and those of clients that a session depends on. These clients are sent to
-    /// the leader.
+    /// Closes all connections to servers, and all client connections that a session depends on. Those clients
+    /// are redirected to the leader first.
     pub(super) fn disconnect_all(&mut self) {
         let node = &mut self.node;
         let response = node.not_leader();
@@ -390,8 +396,8 @@ impl Engine {
     }
 }
 
-/// Sends a client to the leader. If this server leads, but is not established yet or has lent its state, the
-/// request waits instead.
+/// Redirects a client to the leader. If this server is the leader, but isn't established yet or has lent its
+/// state to a call, parks the request instead.
 fn park_or_redirect(node: &mut Node, id: LinkId, request: ClientRequest) {
     if node.raft.as_ref().is_some_and(|raft| raft.role() == Role::Leader) {
         node.park(id, request);
@@ -400,8 +406,8 @@ fn park_or_redirect(node: &mut Node, id: LinkId, request: ClientRequest) {
     }
 }
 
-/// Refuses the peer at link `id` for a reason that this server has learned of since the handshake, if there is
-/// one. Returns whether it did.
+/// Rejects the peer on connection `id` if this server has learned of a reason to since the handshake. Returns
+/// whether the peer was rejected.
 fn refuses_peer(node: &mut Node, id: LinkId) -> bool {
     if identity::shows_anothers_id(node, id) {
         identity::refuse_id(node, id);

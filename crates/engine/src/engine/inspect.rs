@@ -1,4 +1,4 @@
-//! What drivers and checkers can read of a server.
+//! Methods with which drivers and the simulator's checkers inspect a server.
 
 use std::fmt;
 
@@ -20,7 +20,7 @@ impl Engine {
         status::status(&self.node, &self.forming, now)
     }
 
-    /// Returns the counters and gauges that the status lacks. The name of a counter ends with `_total`.
+    /// Returns the counters and gauges that aren't part of the status. Counter names end in `_total`.
     #[must_use]
     pub fn named_counters(&self) -> Vec<(String, u64)> {
         [
@@ -31,7 +31,8 @@ impl Engine {
         .concat()
     }
 
-    /// Returns the sizes of the state, and the time of the last applied entry. `None` while the state is lent.
+    /// Returns the sizes of the state and the cluster time of the last applied entry. Returns `None` while
+    /// the state is lent to a call, or if the state machine doesn't report sizes.
     #[must_use]
     pub fn sizes(&self) -> Option<(&dyn atomix_session::Sizes, atomix_protocol::ClusterTime)> {
         if self.node.is_lent() {
@@ -40,31 +41,34 @@ impl Engine {
         Some((self.node.machine.sizes()?, self.node.table.applied().1))
     }
 
-    /// Sets the driver's part of [`Engine::named_counters`].
+    /// Sets the driver's own counters, which [`Engine::named_counters`] includes in its result.
     pub fn set_driver_counters(&mut self, counters: Vec<(String, u64)>) {
         self.driver_counters = counters;
     }
 
-    /// Returns whether this server is still handing over its vote or its leadership, and should not be shut down yet.
+    /// Returns whether this server is still handing off its vote or its leadership. The driver shouldn't shut
+    /// it down until this returns `false`.
     #[must_use]
     pub fn is_handing_over(&self) -> bool {
         self.autopilot.is_departing() || self.members.is_handing_over()
     }
 
-    /// Returns whether a snapshot is due after a panic, or to replace corrupt files. This server should not
-    /// be shut down before that is done.
+    /// Returns whether this server should take a snapshot before it is shut down, either because a resource
+    /// panicked or to replace corrupt files.
     #[must_use]
     pub fn owes_snapshot(&mut self) -> bool {
         self.snapshots.is_owed(&mut self.node)
     }
 
-    /// Returns whether this server is ready without a copy of the state, so that its state machine is out of date.
+    /// Returns whether this server can report that it is ready without having a copy of the state. If so, its
+    /// state machine is out of date.
     #[must_use]
     pub fn lacks_copy(&self) -> bool {
         self.node.is_managed_reserve() || self.forming.leader_of_full_list(&self.node).is_some()
     }
 
-    /// Returns consensus, for checkers; `None` before the server has a configuration.
+    /// Returns the Raft instance, for checkers. Returns `None` if this server doesn't take part in consensus,
+    /// for example because it has no configuration yet.
     #[must_use]
     pub fn raft(&self) -> Option<&atomix_raft::Raft> {
         self.node.raft.as_ref()
@@ -76,8 +80,8 @@ impl Engine {
         &self.node.table
     }
 
-    /// Returns what clients have acknowledged to this leader, for checkers; `None` if this server does not
-    /// lead.
+    /// Returns which events clients have acknowledged to this leader, for checkers. Returns `None` if this
+    /// server isn't the leader.
     #[must_use]
     pub fn deliveries(&self) -> Option<&Deliveries> {
         self.leader.as_ref().map(Leader::deliveries)
@@ -89,26 +93,25 @@ impl Engine {
         &*self.node.machine
     }
 
-    /// Returns whether the handshake of a link has shown a member at its other end.
+    /// Returns whether a connection's handshake identified the other end as a cluster member.
     #[must_use]
     pub fn is_member_link(&self, link: LinkId) -> bool {
         self.node.links.peer(link).is_some()
     }
 
-    /// Returns how a driver must treat a link.
+    /// Returns what a connection is used for, which determines how the driver must treat it.
     #[must_use]
     pub fn link_use(&self, link: LinkId) -> crate::LinkUse {
         self.node.links.link(link).map_or(crate::LinkUse::Other, |link| link.usage())
     }
 
-    /// Returns the links to and from a member, for checkers.
+    /// Returns the connections to and from a member, for checkers.
     #[must_use]
     pub fn links_with(&self, server: ServerId) -> Vec<LinkId> {
         self.node.peers.links_of(server)
     }
 
-    /// Returns how often interesting cases have occurred, so that a simulator can check that a run tested
-    /// them.
+    /// Returns how often notable cases occurred, so that a simulator can check that a run covered them.
     #[must_use]
     pub fn stats(&self) -> &Stats {
         &self.node.stats

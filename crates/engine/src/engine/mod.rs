@@ -1,5 +1,7 @@
-//! The server as a state machine. It holds the parts, and passes each input and each output of consensus to
-//! the part for it.
+//! The top-level state machine of a server.
+//!
+//! `Engine` owns the parts that are listed in the crate documentation. It routes each input, and each of
+//! Raft's outputs, to the part that handles it.
 
 mod calls;
 mod consensus;
@@ -39,16 +41,17 @@ use crate::reports::outage::Outage;
 use crate::snapshots::restore::{LoadedState, RetiredState};
 use crate::snapshots::{self, Snapshots, backups};
 
-/// One server.
+/// The complete logic of one server, as a state machine that turns inputs into outputs.
 pub struct Engine {
     node: Node,
     connections: Connections,
     forming: Forming,
     members: Members,
     autopilot: Autopilot,
-    /// Set while this server leads, as far as consensus has reported.
+    /// The leader's state. It is created and dropped when Raft reports a role change.
     leader: Option<Leader>,
-    /// The term in which this server was elected during a call. Its `Leader` needs the state.
+    /// The term in which this server was elected, if that happened during a call. Creating the `Leader` needs
+    /// the replicated state, so it has to wait for the call to return.
     elected: Option<Term>,
     calls: Calls,
     postponed: Postponed,
@@ -58,15 +61,17 @@ pub struct Engine {
     digests: OwnDigests,
     checksums: Checksums,
     outage: Outage,
-    /// Named counters of the driver, which clients can request with those of the engine.
+    /// The driver's counters, which clients receive together with the engine's own.
     driver_counters: Vec<(String, u64)>,
 }
 
 impl Engine {
-    /// Creates a server from what its disk holds. `state` is that of the snapshot.
+    /// Creates a server from the data that was recovered from its disk. `state` is the state that was loaded
+    /// from the recovered snapshot.
     ///
     /// # Errors
-    /// If the snapshot could not be read.
+    /// Returns an error if the snapshot couldn't be read, or if it uses a feature or code revision that this
+    /// binary doesn't support.
     pub fn new(
         options: Options,
         recovered: Recovered,
@@ -104,8 +109,8 @@ impl Engine {
         })
     }
 
-    /// Takes the place of an engine that has stopped in the same driver. Its links are closed, and their ids are
-    /// not used again.
+    /// Takes over from an engine that stopped in the same driver. The earlier engine's connections are
+    /// closed, and their IDs are never reused.
     pub fn succeed(&mut self, earlier: Engine) {
         self.node.outputs.extend(earlier.node.links.ids().into_iter().map(Output::Close));
         self.node.links.continue_after(&earlier.node.links);
@@ -115,23 +120,23 @@ impl Engine {
         self.node.push(Output::Retire(RetiredState(Box::new(earlier))));
     }
 
-    /// Returns an id for a connection that was accepted.
+    /// Allocates an ID for a newly accepted connection.
     pub fn accept(&mut self) -> LinkId {
         self.node.links.next_id()
     }
 
-    /// Notes that connections or frames of clients have waited for this server during a further `time`. A new
-    /// leader then gives their sessions longer to return (S7).
+    /// Records that clients' connections or frames had to wait for this server for an additional `time`. The
+    /// leader then gives their sessions more time to reconnect (S7).
     pub fn note_backlog(&mut self, time: core::time::Duration) {
         if let Some(leader) = &mut self.leader {
             leader.on_backlog(time);
         }
     }
 
-    /// Handles one input. Outputs are collected until [`Engine::drain`].
+    /// Handles one input. Outputs are buffered until [`Engine::drain`] is called.
     ///
-    /// `now` must be read after the input arrived. The silence of a session is measured from it, and must not
-    /// begin before its client sent the input.
+    /// The driver must read `now` after the input arrived. A session's timeout is counted from `now`, and
+    /// must not start before the client sent the input.
     pub fn step(&mut self, now: LocalTime, input: Input) {
         if !self.advance(now) {
             return;
@@ -143,7 +148,7 @@ impl Engine {
         self.follow_up();
     }
 
-    /// Moves the time on. Returns `false` if this server has stopped.
+    /// Advances the engine's clock to `now`. Returns `false` if this server has stopped.
     fn advance(&mut self, now: LocalTime) -> bool {
         if !self.node.stopped {
             self.node.now = self.node.now.max(now);
@@ -207,7 +212,7 @@ impl Engine {
             Input::Room(room) => {
                 disk::on_disk_space(node, room);
                 if !room {
-                    // Only a shorter log makes room.
+                    // Free up space by compacting the log, and by taking a snapshot if one is due.
                     snapshots::compact(node);
                     self.snapshots.begin(node, self.leader.as_mut());
                 }
@@ -220,7 +225,7 @@ impl Engine {
         self.autopilot.depart(&mut self.node, &mut self.members, intent);
     }
 
-    /// Ends a batch of inputs or of calls, and returns the outputs in order.
+    /// Finishes a batch of inputs or calls, and returns the resulting outputs in order.
     pub fn drain(&mut self, now: LocalTime) -> Vec<Output> {
         if self.advance(now) {
             self.calls.slice = core::time::Duration::ZERO;
@@ -235,7 +240,7 @@ impl Engine {
         self.node.take_outputs()
     }
 
-    /// Returns the latest time at which the next [`Input::Tick`] is needed.
+    /// Returns the time by which the driver must send the next [`Input::Tick`].
     #[must_use]
     pub fn next_deadline(&self) -> Option<LocalTime> {
         let node = &self.node;
@@ -257,7 +262,7 @@ impl Engine {
         deadlines.into_iter().flatten().min()
     }
 
-    /// Returns when [`Engine::on_time_with_state`] or the leader has something to do.
+    /// Returns when [`Engine::on_time_with_state`] or the leader next has work to do.
     fn next_deadline_of_state(&self) -> Option<LocalTime> {
         let node = &self.node;
         let deadlines = [
@@ -272,7 +277,7 @@ impl Engine {
         deadlines.into_iter().flatten().min()
     }
 
-    /// Does what is due by now. Consensus has its own timers.
+    /// Runs the engine's timers that are due. Raft's timers are handled separately, by `Input::Tick`.
     fn on_time(&mut self) {
         while let Some(link) = self.node.links.take_due(self.node.now) {
             self.on_link_deadline(link);
@@ -315,9 +320,9 @@ impl Engine {
         }
     }
 
-    /// The state is now that of a received snapshot.
+    /// Resets everything that depends on the old state, after a snapshot from the leader replaced that state.
     fn on_state_replaced(&mut self, index: Index) {
-        // The snapshot covers all entries that were committed here.
+        // The snapshot covers all entries that were committed on this server.
         self.calls.backlog.clear();
         self.node.outline = Outline::default();
         self.digests = OwnDigests::new(index);
@@ -325,8 +330,8 @@ impl Engine {
         self.reads.serve_all(&mut self.node, self.leader.as_mut());
     }
 
-    /// Stored data is corrupt. To the follower or client that needs it, the data is gone, as after a
-    /// compaction.
+    /// Handles corruption in stored data. A follower or client that needed the data is treated as if the data
+    /// had been compacted away.
     fn on_corruption(&mut self, reading: Reading, damage: String) {
         use atomix_raft::Input as Consensus;
         let node = &mut self.node;
@@ -343,13 +348,16 @@ impl Engine {
         }
     }
 
-    /// The disk has failed for good. This server transfers its leadership, as far as that works without a
-    /// disk. From then on it only answers status requests.
+    /// Handles a permanent disk failure (D5).
+    ///
+    /// A leader transfers its leadership, as far as that is possible without a disk. From then on, the server
+    /// only reports its status and redirects clients.
     fn on_disk_failed(&mut self, why: &str) {
         if self.node.failed().is_some() {
             return;
         }
-        // A failed server forgets what consensus knows, and advises a restart, which would lose the last copy.
+        // This server may hold the last copy of committed entries (R9). As a failed server, it would forget
+        // that and advise a restart, after which the leader would overwrite those entries.
         if let Some(reason) = self.contradiction() {
             return self.node.stop(reason);
         }

@@ -1,7 +1,8 @@
-//! Inputs that arrive while a call has the replicated state, and that need this state (W1).
+//! Postpones inputs that need the replicated state while a call has that state (W1).
 //!
-//! To the rest of the engine, such an input has only been late. Commands, queries and requests for a session
-//! wait in their own parts, because those can limit and redirect them.
+//! To the rest of the engine, a postponed input looks as if it had simply arrived later. Commands, queries
+//! and requests to open or attach a session aren't postponed here. They wait in the parts that handle them,
+//! because those parts can limit and redirect them.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -19,25 +20,27 @@ use crate::leader::Leader;
 use crate::node::Node;
 use crate::node::links::LinkStage;
 
-/// Maximum number of frames that wait. They are rare: those of operators, of joining servers, and of comparisons.
+/// The maximum number of postponed frames. Such frames are rare, because they come only from operators,
+/// joining servers and comparisons of copies.
 const MAX_FRAMES: usize = 1_024;
-/// Maximum bytes of these frames.
+/// The maximum total size of the postponed frames.
 const MAX_BYTES: usize = 16 << 20;
-/// Maximum number of attempts to attach that are remembered.
+/// The maximum number of `Attach` attempts to remember.
 const MAX_ATTEMPTS: usize = 1 << 17;
 
-/// What waits for the end of the current call.
+/// The work that is waiting for the current call to return.
 #[derive(Default)]
 pub(super) struct Postponed {
-    /// Results of jobs are limited by the jobs that the engine has given out.
+    /// The postponed inputs. The results of background jobs need no limit here, because there is only one for
+    /// each job that the engine started.
     inputs: VecDeque<Input>,
     frames: usize,
     bytes: usize,
-    /// The sessions that clients have tried to attach, each with the number of the key that was shown.
+    /// The sessions that clients tried to attach to, each with the key that the client presented.
     attempts: BTreeSet<(SessionId, u128)>,
-    /// Whether the links of clients must be compared with a new configuration.
+    /// Whether `check_clients` must run once the call returns.
     pub(super) checks_clients: bool,
-    /// Whether a turn has run during the call.
+    /// Whether the event loop ran during the call. If it didn't, nothing can have been postponed.
     pub(super) has_turned: bool,
 }
 
@@ -46,7 +49,8 @@ impl Postponed {
         self.inputs.push_back(input);
     }
 
-    /// Notes that a client wants to attach its session. It may give up that link before the call returns.
+    /// Records an attempt to attach to a session. The attempt then counts as a contact, even if the client
+    /// closes its connection before the call returns.
     pub(super) fn note_attempt(&mut self, attach: &Attach) {
         if self.attempts.len() < MAX_ATTEMPTS {
             self.attempts.insert((attach.session, attach.key.0));
@@ -54,7 +58,7 @@ impl Postponed {
     }
 }
 
-/// Returns whether an input needs the state. Each frame decides that for itself.
+/// Returns whether an input needs the replicated state. Frames are checked individually by `waits_for_state`.
 pub(super) fn needs_state(input: &Input) -> bool {
     match input {
         Input::Tick
@@ -94,7 +98,7 @@ pub(super) fn needs_state(input: &Input) -> bool {
     }
 }
 
-/// Returns whether a frame must wait, while the state is lent.
+/// Returns whether a frame must be postponed while the state is lent to a call.
 pub(super) fn waits_for_state(node: &Node, id: LinkId, bytes: &Bytes) -> bool {
     let is_client = match node.links.stage(id) {
         Some(LinkStage::Greeting | LinkStage::Relay(_)) => return node.lacks_rules(),
@@ -103,7 +107,8 @@ pub(super) fn waits_for_state(node: &Node, id: LinkId, bytes: &Bytes) -> bool {
     match Frame::decode(bytes) {
         Ok(Frame::Request(ClientRequest::Backup(_)) | Frame::Traces(_)) => true,
         Ok(Frame::Request(ClientRequest::Manage(_))) => node.lacks_rules(),
-        // The levels of a joining server come before its request, and need no state.
+        // Only `Join` needs the state. The `Kinds` frame that a joining server sends first is handled
+        // immediately, so the two stay in order.
         Ok(Frame::Bootstrap(message)) => matches!(message, BootstrapMessage::Join(_)),
         Ok(_) => false,
         Err(_) if atomix_protocol::spares::is_mark(bytes) => false,
@@ -117,8 +122,10 @@ pub(super) fn waits_for_state(node: &Node, id: LinkId, bytes: &Bytes) -> bool {
 }
 
 impl Engine {
-    /// Keeps a frame until the call has returned. Without room, a member's frame is dropped, because members
-    /// repeat what matters. Any other link is closed.
+    /// Postpones a frame until the call returns.
+    ///
+    /// If the queue is full, a member's frame is dropped, because members resend anything important. Any
+    /// other sender's connection is closed.
     pub(super) fn postpone_frame(&mut self, id: LinkId, frame: &Bytes) {
         let postponed = &mut self.postponed;
         if postponed.frames < MAX_FRAMES && postponed.bytes + frame.len() <= MAX_BYTES {
@@ -130,7 +137,7 @@ impl Engine {
         }
     }
 
-    /// Takes up what has waited for the call that has just returned.
+    /// Handles everything that was postponed during the call that just returned.
     pub(super) fn resume(&mut self) {
         if !self.postponed.has_turned || self.node.stopped {
             return;
@@ -154,7 +161,8 @@ impl Engine {
         for input in inputs {
             self.step(self.node.now, input);
         }
-        // A request for a session counts as a contact, so it must come before the leader looks for silence.
+        // A request to open or attach a session counts as a contact, so it must be handled before the leader
+        // checks for expired sessions.
         self.answer_parked();
         self.follow_state();
     }

@@ -1,5 +1,7 @@
-//! Commands and queries. A *run* is a sequence of them that arrives on one link together. No entry is applied
-//! during a run, so the engine decides once what holds for all its requests.
+//! Handles commands and queries in *runs*, which are sequences of them that arrive together on one
+//! connection.
+//!
+//! No entry is applied during a run, so checks that apply to all of its requests are made only once.
 
 use atomix_protocol::LinkId;
 use atomix_protocol::client::{ClientRequest, ClientResponse, NotAnswered};
@@ -22,7 +24,8 @@ impl Engine {
             let is_client = self.node.links.client(id).is_some();
             let calls = frames.as_slice().iter().take_while(|frame| is_client && is_call(frame)).count();
             if calls > 0 {
-                // A run ends early only if its link is closed, which voids the other frames too.
+                // A run stops early only if its connection is closed, in which case the remaining frames are
+                // ignored anyway.
                 self.on_run(id, frames.by_ref().take(calls));
             } else if let Some(frame) = frames.next() {
                 self.on_frame(id, &frame);
@@ -31,8 +34,10 @@ impl Engine {
         }
     }
 
-    /// Counts the commands and queries of a client, or another request if there are none. Returns whether the
-    /// client may send it. Otherwise its link is closed.
+    /// Counts a client's request and checks that it is authorized. If it isn't, closes the connection and
+    /// returns `false`.
+    ///
+    /// `calls` is the number of commands and queries, or zero for any other request.
     pub(super) fn admit(&mut self, id: LinkId, calls: usize, action: Action<'_>) -> bool {
         let node = &mut self.node;
         let Some(client) = node.links.client_mut(id) else { return false };
@@ -44,7 +49,7 @@ impl Engine {
             access::deny(node, id, denial);
             return false;
         }
-        // Each request of an attached session counts as a contact, not only a keep-alive.
+        // Every request from an attached session counts as a contact, not just keep-alives.
         if let Some((leader, session)) = self.leader.as_mut().zip(session) {
             leader.record_contact(node, session, None);
         }
@@ -73,7 +78,7 @@ impl Engine {
                 Ok(ClientRequest::Query(header, query)) if let Some(session) = reader => {
                     self.reads.query(node, &conditions, Read { link: id, session, header, query });
                 }
-                // The client sent this before it learned that its session has left the link.
+                // The client sent this before it learned that its session was detached from the connection.
                 Ok(ClientRequest::Query(header, _)) if detached => {
                     let reason = NotAnswered::Redirect(node.leader_address());
                     node.respond(id, ClientResponse::NotAnswered { ticket: header.ticket, reason });

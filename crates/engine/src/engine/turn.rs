@@ -1,4 +1,7 @@
-//! One turn of a server's loop. It fixes the order in which inputs are taken and the clock is read.
+//! One iteration of a server's event loop, also called a *turn*.
+//!
+//! Sessions and leases are only safe if the clock is read at the right moments, so this module decides when
+//! that happens instead of leaving it to each driver.
 
 use atomix_protocol::LocalTime;
 
@@ -7,12 +10,14 @@ use crate::input::Input;
 use crate::output::Output;
 
 impl Engine {
-    /// Begins a turn: takes inputs until `next` has no more. `next` may ask the engine for link ids. The driver
-    /// then runs the [calls](Engine::next_call), and ends the turn with [`Engine::drain`].
+    /// Starts an event loop iteration by handling inputs until `next` returns `None`.
     ///
-    /// The clock is read after each call of `next`, never before it. The silence of a session is measured
-    /// from that time. It must not begin before its client sent the input, even if the machine was suspended
-    /// in between.
+    /// `next` receives the engine so that it can allocate connection IDs. Afterward, the driver runs the
+    /// [calls](Engine::next_call), and finishes the iteration with [`Engine::drain`].
+    ///
+    /// The clock is read after each call to `next`, never before. A session's timeout is counted from that
+    /// reading, and must not start before the client sent the input, even if the machine was suspended in
+    /// between.
     pub fn take_inputs(
         &mut self,
         clock: &dyn Fn() -> LocalTime,
@@ -33,9 +38,12 @@ impl Engine {
         }
     }
 
-    /// Reads the clock for an answer that only a lease allows, at the moment when the answer is about to
-    /// leave. In time, the answer becomes an [`Output::Send`]. Too late, it is dropped, and a heartbeat round
-    /// confirms the read: further outputs follow. All other outputs pass unchanged.
+    /// Checks that the leader's lease is still valid for a query response that relies on it. The driver must
+    /// call this method just before it sends each output.
+    ///
+    /// If the lease is valid, the response is returned as an [`Output::Send`]. Otherwise, the response is
+    /// dropped, and the engine confirms the read with a heartbeat round, which produces further outputs. All
+    /// other outputs are returned unchanged.
     #[inline]
     pub fn in_time(&mut self, output: Output, clock: &dyn Fn() -> LocalTime) -> Option<Output> {
         let Output::Answer { link, frame, not_after, read } = output else { return Some(output) };

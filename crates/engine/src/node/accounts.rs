@@ -1,5 +1,6 @@
-//! What each client uses of this server. The state is not replicated: only the server that accepts a request
-//! decides about limits (A4).
+//! Tracks how much of this server's capacity each client is using (A4).
+//!
+//! Accounts aren't replicated, because limits are enforced only by the server that accepts a request.
 
 use core::time::Duration;
 use std::collections::BTreeMap;
@@ -8,16 +9,17 @@ use std::sync::Arc;
 use atomix_protocol::LocalTime;
 use atomix_protocol::access::Limit;
 
-/// A client that has paused may write at once what its rate allows in this time.
+/// A client that was idle may send a burst of as many bytes as its rate allows in this time.
 const BURST: Duration = Duration::from_secs(1);
 
-/// Amounts that a client uses.
+/// A client's usage of each limited quantity.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Amounts {
     pub(crate) connections: u64,
-    /// Bytes of waiting queries, and of entries that are not applied yet.
+    /// The total size of the client's waiting queries and unapplied entries.
     pub(crate) bytes: u64,
-    /// Sessions, instances and resources that these entries will add.
+    /// The number of sessions that the unapplied entries will add. The next two fields count the handles and
+    /// resources that those entries will add.
     pub(crate) sessions: u64,
     pub(crate) handles: u64,
     pub(crate) resources: u64,
@@ -41,32 +43,34 @@ impl Amounts {
     }
 }
 
-/// The two rates of a client. A refused command costs a skip. With one rate, the skips of a client that
-/// retries would use all of it.
+/// The two separately limited write rates of a client.
+///
+/// Every rejected command is followed by a skip. With a single rate, the skips of a client that keeps
+/// retrying would use up all of it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Rate {
     Commands,
-    /// Skips, openings of sessions, and small commands that give something back.
+    /// Skips, requests to open a session, and small commands that release something.
     Overhead,
 }
 
 #[derive(Debug, Default)]
 struct Account {
     used: Amounts,
-    /// For each rate, the time at which it will have allowed all bytes so far.
+    /// For each `Rate`, the time at which the bytes written so far will be paid off.
     paid_at: [LocalTime; 2],
 }
 
-/// The accounts of all clients, by name or host.
+/// The accounts of all clients, keyed by name or host.
 #[derive(Debug, Default)]
 pub(crate) struct Accounts {
     accounts: BTreeMap<Arc<str>, Account>,
-    /// Number of accounts after unused ones were last removed.
+    /// The number of accounts that remained after the last sweep.
     kept: usize,
 
-    /// Number of refusals for each limit.
+    /// The number of rejections that each limit has caused.
     pub(crate) refusals: BTreeMap<Limit, u64>,
-    /// The entry of the last command that has passed the quota for data that it removes.
+    /// The log index of the last command that was allowed at a quota because it also removes data (M16).
     pub(crate) last_exchange: atomix_protocol::Index,
     pub(crate) pending_memory: crate::admission::quotas::PendingMemory,
 }
@@ -86,7 +90,8 @@ impl Accounts {
         }
     }
 
-    /// Takes bytes from a rate. Returns `false` if the client must wait first.
+    /// Charges `bytes` to one of an account's rates. Returns `false`, without charging, if the client must
+    /// wait first.
     pub(crate) fn pay(
         &mut self,
         now: LocalTime,
@@ -100,14 +105,16 @@ impl Accounts {
         if *paid_at >= now + BURST {
             return false;
         }
-        // A command of any size passes if there is room now. Later ones wait for its cost.
+        // A command of any size is allowed if the account has credit left. Later commands then wait until its
+        // cost is paid off.
         let cost = Duration::from_micros((bytes * 1_000_000).div_ceil(per_second.max(1)));
         *paid_at = now.max(*paid_at) + cost;
         true
     }
 
-    /// Removes unused accounts when their number has doubled. An account outlives its connections, so a new
-    /// one does not renew a rate.
+    /// Removes unused accounts whenever the total number has doubled.
+    ///
+    /// An account is kept until its rates are paid off, so that a client can't reset them by reconnecting.
     pub(crate) fn sweep(&mut self, now: LocalTime) {
         if self.accounts.len() > 2 * self.kept {
             self.accounts.retain(|_, account| {
@@ -117,7 +124,7 @@ impl Accounts {
         }
     }
 
-    /// Counts a refusal if a limit is reached.
+    /// Counts a rejection and returns an error if `is_reached` is `true`.
     pub(crate) fn check(&mut self, limit: Limit, is_reached: bool) -> Result<(), Limit> {
         if is_reached {
             *self.refusals.entry(limit).or_default() += 1;

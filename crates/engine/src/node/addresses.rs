@@ -1,4 +1,4 @@
-//! The records of the members, and the addresses at which this server dials them.
+//! Looks up members' records, and decides which addresses this server dials.
 
 use std::collections::BTreeMap;
 
@@ -9,8 +9,8 @@ use super::Node;
 use super::membership::Membership;
 
 impl Node {
-    /// Returns a server's record from the configuration in use, or else from the committed one, or from
-    /// before its removal.
+    /// Returns a server's member record. Looks in the current configuration first, then in the committed one,
+    /// and finally among the recently removed members.
     pub(crate) fn record(&self, server: ServerId) -> Option<&Member> {
         let used = self.configuration().and_then(|configuration| configuration.member(server));
         let committed = || self.roster.committed.as_ref().and_then(|committed| committed.member(server));
@@ -18,13 +18,14 @@ impl Node {
         used.or_else(committed).or_else(departed)
     }
 
-    /// Chooses the addresses to dial: those of the list, of the configurations in use and committed, and of
-    /// members removed lately.
+    /// Recomputes the addresses to dial. These include the listed servers, the members of the current and
+    /// committed configurations, and recently removed members.
     pub(crate) fn update_targets(&mut self) {
-        // The value is whether a member should answer at the address.
+        // Each value says whether a member is expected at that address.
         let mut wanted: BTreeMap<Address, bool> = BTreeMap::new();
         let has_left = match &self.membership {
-            // A server that has started from seeds asks the leader whether it may join again.
+            // A removed server that was started from seeds keeps dialing, to ask the leader whether it may
+            // rejoin.
             Membership::NonMember(non_member) => {
                 non_member.was_removed
                     && (self.options.autopilot.is_none() || self.roster.intent != Intent::Stay)
@@ -42,8 +43,8 @@ impl Node {
             let members = configurations.flat_map(|configuration| &configuration.members);
             let departed = self.roster.departed.values().map(|(member, _)| member);
             let own = self.server().and_then(|own| self.record(own)).map(|own| own.peer_address.clone());
-            // Another server may use this one's earlier address now. In that case an operator has listed the
-            // address.
+            // Skip this server's own recorded address, unless it is also listed. If this server moved,
+            // another server may be using that address now.
             let known = members.chain(departed).map(|member| &member.peer_address);
             let known = known.chain(self.roster.moved.values());
             let known =
@@ -55,11 +56,14 @@ impl Node {
         self.peers.set_targets(self.now, wanted);
     }
 
-    /// Notes the address at which a member answered. If the member is connected at no other address, it is
-    /// dialled there until the configuration names that address.
+    /// Records the address at which a member responded.
+    ///
+    /// If that isn't the member's recorded address, and the member isn't connected at any other, this server
+    /// keeps dialing it there until the configuration is updated.
     pub(crate) fn note_address(&mut self, server: ServerId, address: &Address) {
         self.peers.note_server(address, server);
-        // A configuration that is too old to name the member does not name its address either.
+        // If this server's configuration is too old to contain the member, the address counts as unrecorded
+        // too.
         if self.record(server).is_some_and(|record| record.peer_address == *address) {
             if self.roster.moved.remove(&server).is_some() {
                 self.update_targets();

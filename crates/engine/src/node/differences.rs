@@ -1,20 +1,23 @@
-//! The differences between copies that this server has found as a leader, for `atomix doctor`.
+//! Remembers the divergent copies that this server found as the leader, so that `atomix doctor` can list
+//! them.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use atomix_protocol::comparison::Difference;
 use atomix_protocol::{LocalTime, ServerId};
 
-/// Maximum number of differences that a server remembers. The oldest ones go first.
+/// The maximum number of differences to remember. The oldest are dropped first.
 const MAX_KEPT: usize = 32;
 
-/// How the members' copies of one resource differ. No side is known to be right: members copy a wrong state with
-/// the leader's snapshot, so even a majority may stem from one fault.
+/// Describes how the members' copies of one resource differ.
+///
+/// No side is known to be correct. A wrong state spreads through the leader's snapshots, so even a majority
+/// can result from a single fault.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Split {
-    /// The groups of members with equal copies, in ascending order.
+    /// The groups of members whose copies are equal, in ascending order.
     pub sides: Vec<Vec<ServerId>>,
-    /// The members outside the side with a majority. Without one, those outside the leader's side.
+    /// The members that disagree with the majority or, if no side has a majority, with the leader.
     pub odd: Vec<ServerId>,
     /// Whether one side has a majority of the voters.
     pub has_majority: bool,
@@ -40,7 +43,7 @@ impl Split {
     }
 }
 
-/// Each path at most once, in the order in which the differences were last found.
+/// The known differences, with at most one for each path, ordered by when they were last found.
 #[derive(Debug, Default)]
 pub(crate) struct Differences(VecDeque<Record>);
 
@@ -53,7 +56,7 @@ struct Record {
 }
 
 impl Differences {
-    /// Adds a difference. Returns false if it was known to be current, with these sides.
+    /// Records a difference. Returns `false` if the same split was already recorded as current.
     pub(crate) fn record(&mut self, now: LocalTime, path: &str, split: &Split) -> bool {
         let known = self.0.iter().position(|known| known.path == path).and_then(|place| self.0.remove(place));
         if self.0.len() == MAX_KEPT {
@@ -63,19 +66,20 @@ impl Differences {
         known.is_none_or(|known| !known.is_current || known.split != *split)
     }
 
-    /// Ends the differences that were last found before `since`, if all their odd members are settled.
+    /// Marks a difference as no longer current if it was last found before `since`, and `is_settled` returns
+    /// `true` for all of its odd members.
     pub(crate) fn settle(&mut self, since: LocalTime, is_settled: impl Fn(ServerId) -> bool) {
         for record in self.0.iter_mut().filter(|record| record.found < since) {
             record.is_current &= !record.split.odd.iter().all(|member| is_settled(*member));
         }
     }
 
-    /// Notes that this server no longer leads, so that it won't learn of a repair.
+    /// Marks all differences as no longer current, because only a leader would find out about a repair.
     pub(crate) fn on_step_down(&mut self) {
         self.0.iter_mut().for_each(|record| record.is_current = false);
     }
 
-    /// Returns the number of odd copies that are known to exist.
+    /// Returns the number of copies that are currently known to differ.
     pub(crate) fn current(&self) -> u64 {
         self.0.iter().filter(|record| record.is_current).map(|record| record.split.odd.len() as u64).sum()
     }

@@ -1,7 +1,7 @@
-//! Holds of an upgrade, as servers announce them and as the log keeps them (M12).
+//! Encodes upgrade holds, both as a setting that servers announce and as a record in the log (M12).
 //!
-//! Both forms are names of levels. Servers of all releases store and pass on such names without reading them,
-//! so a hold does not close the way back itself.
+//! Both forms are encoded in the name of a feature version, or *level*. Servers of every release store and
+//! forward such names without interpreting them, so the hold itself doesn't prevent a rollback.
 
 use core::time::Duration;
 
@@ -9,27 +9,28 @@ use atomix_protocol::feature::Record;
 use atomix_protocol::upgrade::{Hold, HoldStatus};
 use atomix_protocol::{ClusterTime, Index};
 
-/// Level of a hold that is in effect.
+/// The level of an active hold.
 pub(crate) const BEGUN: u16 = 1;
-/// Level of a hold that has ended.
+/// The level of a hold that has ended.
 pub(crate) const ENDED: u16 = 2;
-/// Stands for a missing number in a name.
+/// The placeholder for an absent number in a name.
 const NONE: &str = "-";
 
-/// A hold in the replicated levels. Only the one with the highest index counts.
+/// A hold that is recorded in the replicated levels. Only the hold with the highest index applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LoggedHold {
-    /// End of the leader's log when it decided on the hold.
+    /// The leader's last log index when it decided on the hold.
     pub(crate) index: Index,
     pub(crate) since: ClusterTime,
-    /// `None` if only an operator ends it.
+    /// The length of the hold, or `None` if it lasts until an operator finishes the upgrade.
     pub(crate) millis: Option<u64>,
-    /// If a setting has caused it, a number that identifies the upgrade. Another upgrade gets a hold of its own.
+    /// Identifies the upgrade, if a server's setting started this hold automatically. A different upgrade
+    /// gets a new hold.
     pub(crate) upgrade: Option<u64>,
 }
 
 impl LoggedHold {
-    /// Returns the hold that is in effect.
+    /// Returns the active hold, if any.
     pub(crate) fn find(levels: &atomix_session::Levels) -> Option<Self> {
         let all = levels.iter().filter_map(|(name, level)| Some((LoggedHold::parse(name)?, level)));
         let (latest, level) = all.max_by_key(|(hold, _)| hold.index)?;
@@ -61,7 +62,8 @@ impl LoggedHold {
     }
 }
 
-/// Returns the length of a hold. `None` if only an operator ends it.
+/// Returns the length of a hold in milliseconds, or `None` if it lasts until an operator finishes the
+/// upgrade.
 pub(crate) fn millis(hold: Hold) -> Option<u64> {
     match hold {
         Hold::For(time) => u64::try_from(time.as_millis()).ok(),
@@ -69,12 +71,12 @@ pub(crate) fn millis(hold: Hold) -> Option<u64> {
     }
 }
 
-/// Returns the name under which a server announces its setting.
+/// Returns the level name with which a server announces its hold setting.
 pub(super) fn announced(setting: Hold) -> String {
     Record::Hold.name(&text(millis(setting)))
 }
 
-/// Returns the setting that a server has announced under this name.
+/// Parses the hold setting from a level name that a server announced. Returns `None` for any other name.
 pub(super) fn setting_in(name: &str) -> Option<Hold> {
     let millis = Record::Hold.text_of(name)?.parse();
     Some(millis.map_or(Hold::UntilFinished, |millis| Hold::For(Duration::from_millis(millis))))

@@ -1,4 +1,7 @@
-//! The replicated state leaves the engine for each call, and an outline of it stays behind (W1).
+//! Lends the replicated state to a call (W1).
+//!
+//! While the state is lent, the engine relies on an *outline*, which is a small summary that was taken just
+//! before the call.
 
 use core::ops::{Deref, DerefMut};
 
@@ -10,7 +13,7 @@ use super::Node;
 
 const LENT: &str = "the engine has used the replicated state while a call has it";
 
-/// A part of the replicated state. Using it while it is lent is a broken invariant.
+/// A part of the replicated state that can be lent to a call. Using it while it is lent is a bug, and panics.
 pub(crate) struct Lendable<T: ?Sized>(Option<Box<T>>);
 
 impl<T: ?Sized> Lendable<T> {
@@ -39,13 +42,13 @@ impl<T: ?Sized> DerefMut for Lendable<T> {
     }
 }
 
-/// The replicated state, while a call has it.
+/// The replicated state while it is lent to a call.
 pub(crate) struct LentState {
     pub(crate) table: Box<Table>,
     pub(crate) machine: Box<dyn StateMachine>,
 }
 
-/// What the engine knows of the state while it is lent.
+/// What the engine knows about the replicated state while that state is lent.
 #[derive(Default)]
 pub(crate) struct Outline {
     applied: (Index, ClusterTime),
@@ -53,13 +56,13 @@ pub(crate) struct Outline {
     state_bytes: Option<u64>,
     state_memory: Option<u64>,
     has_rules: bool,
-    /// The version of the rules that `stand_in` has. `None` if the state machine was not asked yet.
+    /// The version of the ACL rules in `stand_in`, or `None` if no stand-in has been requested yet.
     rules_version: Option<Index>,
     pub(crate) stand_in: Option<Box<dyn StandIn>>,
 }
 
 impl Node {
-    /// Returns whether a call has the session table and the state machine.
+    /// Returns whether the session table and the state machine are currently lent to a call.
     pub(crate) fn is_lent(&self) -> bool {
         self.table.0.is_none()
     }
@@ -87,7 +90,7 @@ impl Node {
         self.machine = Lendable::new(state.machine);
     }
 
-    /// Returns the index and the time of the last entry applied.
+    /// Returns the index and cluster time of the last applied entry.
     pub(crate) fn applied(&self) -> (Index, ClusterTime) {
         if self.is_lent() { self.outline.applied } else { self.table.applied() }
     }
@@ -96,12 +99,12 @@ impl Node {
         if self.is_lent() { self.outline.sessions } else { self.table.len() }
     }
 
-    /// Returns the size of the applied state, if the state machine can tell.
+    /// Returns the size of the applied state, if the state machine reports sizes.
     pub(crate) fn state_bytes(&self) -> Option<u64> {
         if self.is_lent() { self.outline.state_bytes } else { self.machine.sizes().map(Sizes::state_bytes) }
     }
 
-    /// Returns about the memory of the applied state, if the state machine can tell.
+    /// Returns the estimated memory usage of the applied state, if the state machine reports sizes.
     pub(crate) fn state_memory(&self) -> Option<u64> {
         if self.is_lent() {
             return self.outline.state_memory;
@@ -109,12 +112,14 @@ impl Node {
         self.machine.sizes().map(|sizes| sizes.state_memory(self.table.applied().1))
     }
 
-    /// Returns the rules and tokens. While the state is lent, they decide only actions without a session.
+    /// Returns the ACL rules and access tokens. While the state is lent, the result can only check tokens and
+    /// actions that don't involve a session.
     pub(crate) fn access(&self) -> Option<&dyn Access> {
         if self.is_lent() { self.outline.stand_in.as_ref()?.access() } else { self.machine.access() }
     }
 
-    /// Returns whether there are rules that the engine can't consult now. It must then admit no client.
+    /// Returns whether there are ACL rules that the engine can't read right now. If so, it must not admit any
+    /// client.
     pub(crate) fn lacks_rules(&self) -> bool {
         self.is_lent() && self.outline.has_rules && self.access().is_none()
     }

@@ -1,6 +1,9 @@
-//! Levels of resource kinds: which operations the programs of the members know.
+//! Tracks which resource types, operations and features each member's binary supports (M3).
 //!
-//! Servers send each other the levels of their programs, first on each link between members.
+//! Support is expressed as named version numbers, called *levels*. The level of a resource type (a *kind*) is
+//! its highest operation number. Features and code revisions have levels too. A server announces its binary's
+//! levels at the start of every connection that it opens to another member. The *agreed* levels are those
+//! that the cluster has enabled through the log.
 
 use std::collections::BTreeMap;
 
@@ -16,44 +19,45 @@ use bytes::Bytes;
 
 use super::holds::{self, LoggedHold};
 
-/// What another server has announced.
+/// The levels that another server announced.
 #[derive(Debug)]
 pub(crate) struct Announced {
-    /// The link on which it came. A server that disconnects may come back with another program.
+    /// The connection on which the announcement arrived. The announcement is valid only while that connection
+    /// is open, because the server may come back with a different binary.
     pub(crate) link: LinkId,
     pub(crate) levels: BTreeMap<String, u16>,
-    /// Its setting for upgrades.
+    /// The server's setting for upgrade holds.
     pub(crate) hold: Option<Hold>,
 }
 
-/// The levels of the members' programs.
+/// The levels that this server and the other members support, and those that the cluster has enabled.
 #[derive(Debug, Default)]
 pub(crate) struct MemberLevels {
-    /// Levels of this server's program, by kind. Empty if the state machine has no kinds, and so needs no
-    /// levels.
+    /// The levels that this server's binary supports, by name. This is empty if the state machine has no
+    /// resource types, and therefore needs no levels.
     pub(crate) own: BTreeMap<String, u16>,
     pub(crate) others: BTreeMap<ServerId, Announced>,
-    /// Number of times that a member, or its program, may have changed. A leader compares the levels again
-    /// after each.
+    /// Increases whenever a member or its binary may have changed, which makes the leader compare the levels
+    /// again.
     pub(crate) changes: u64,
-    /// The hold that the applied levels have.
+    /// The active upgrade hold, according to the agreed levels.
     pub(crate) hold: Option<LoggedHold>,
-    /// The time of the last backup, as the applied levels have it.
+    /// The time of the last backup, according to the agreed levels.
     pub(crate) last_backup: Option<atomix_protocol::ClusterTime>,
-    /// The features of this program for which `own` has no room.
+    /// The features that this binary supports, but that didn't fit in `own`.
     unannounced: Vec<Feature>,
-    /// The kinds of `own` that have a revision, each with the name of that level.
+    /// The resource types in `own` that have a code revision, each with the name of the revision's level.
     revisions: Vec<(String, String)>,
-    /// The applied levels, as last [checked](MemberLevels::follow).
+    /// The agreed levels as of the last call to [`follow`](MemberLevels::follow).
     agreed: atomix_session::Levels,
-    /// Whether this program lacks a kind or an operation that they allow.
+    /// Whether the agreed levels include a resource type or operation that this binary doesn't support.
     has_gaps: bool,
-    /// Whether a connected server lacks a level of `own`.
+    /// Whether a connected server supports less than this one does.
     is_ahead: bool,
-    /// Whether a server with another program has connected since this one started.
+    /// Whether a server with a different binary has connected since this process started.
     has_seen_other_binary: bool,
-    /// Whether another server has reported the same of itself. The last server of an upgrade meets no other
-    /// program.
+    /// Whether another server reported that it has seen a different binary. The last server to be upgraded
+    /// never sees one itself.
     has_heard_of_upgrade: bool,
 }
 
@@ -66,7 +70,8 @@ impl MemberLevels {
             _ => own.contains_key(feature.name()),
         };
         let mut features: Vec<Feature> = Feature::ALL.iter().filter(is_offered).copied().collect();
-        // Other servers refuse too many levels, so features give way to those of the program.
+        // Other servers reject an announcement with too many levels, so features get only the slots that the
+        // state machine's own levels leave free.
         own.retain(|name, _| Feature::named(name).is_none());
         let unannounced = features.split_off(limits::KINDS.saturating_sub(own.len()).min(features.len()));
         own.extend(features.iter().map(|feature| (feature.name().into(), 1)));
@@ -75,8 +80,7 @@ impl MemberLevels {
         MemberLevels { own, unannounced, revisions, ..MemberLevels::default() }
     }
 
-    /// Returns the levels of this server's program and its setting, for the first frame on a link that it
-    /// dialled.
+    /// Returns the frame that announces this server's levels and hold setting on a connection that it opened.
     pub(crate) fn announcement(&self, program: u64, hold: Option<Hold>) -> Frame {
         let mut levels = self.of_program(program);
         if self.has_seen_other_binary && levels.contains_key(PROGRAM) {
@@ -88,7 +92,7 @@ impl MemberLevels {
         Frame::Kinds(levels.into_iter().collect())
     }
 
-    /// Returns what each server with this executable and these kinds announces.
+    /// Returns the levels that every server with the same executable and resource types announces.
     fn of_program(&self, program: u64) -> BTreeMap<String, u16> {
         let mut levels = self.own.clone();
         if !self.revisions.is_empty() && levels.len() + 2 <= limits::KINDS {
@@ -97,7 +101,7 @@ impl MemberLevels {
         levels
     }
 
-    /// Takes the levels that another server has announced.
+    /// Records the levels that another server announced.
     pub(crate) fn hear(&mut self, from: ServerId, link: LinkId, levels: Vec<(String, u16)>, program: u64) {
         let mut levels: BTreeMap<_, _> = levels.into_iter().collect();
         self.has_heard_of_upgrade |= levels.remove(UPGRADE).is_some();
@@ -109,21 +113,23 @@ impl MemberLevels {
         self.changed();
     }
 
-    /// Returns whether servers have run different programs since this one started, or shortly before.
+    /// Returns whether the servers have run different binaries since this process started, or shortly before.
     pub(crate) fn knows_of_upgrade(&self) -> bool {
         self.has_seen_other_binary || self.has_heard_of_upgrade
     }
 
-    /// Returns whether a level is the revision of one of this program's kinds.
+    /// Returns whether `level` names the code revision of one of this binary's resource types.
     pub(crate) fn is_revision(&self, level: &str) -> bool {
         self.revisions.iter().any(|(_, name)| name == level)
     }
 
-    /// Takes the applied levels, and checks that this program has their features and revisions. Otherwise it
-    /// would apply entries in the old way (M2, M10). It may lack kinds and operations until an entry uses them.
+    /// Updates the agreed levels, and checks that this binary supports their features and code revisions.
+    ///
+    /// Without that support, this server would keep applying entries in the old way (M2, M10). An unsupported
+    /// resource type or operation is tolerated until an entry uses it.
     ///
     /// # Errors
-    /// The cause and the remedy.
+    /// Returns a message that says what is unsupported and how to fix it.
     pub(crate) fn follow(&mut self, agreed: &atomix_session::Levels) -> Result<(), String> {
         if self.agreed == *agreed {
             return Ok(());
@@ -135,7 +141,7 @@ impl MemberLevels {
         let is_lacking = |(name, level): &(&str, u16)| !feature::is_record(name) && *level > self.known(name);
         let lacking: Vec<_> = agreed.iter().filter(is_lacking).collect();
         self.has_gaps = !lacking.is_empty();
-        // A program knows each feature in the table, even if it has no use for it.
+        // A binary supports every feature in `Feature::ALL`, even one that it doesn't announce.
         let is_unknown = |(name, level): &(&str, u16)| {
             feature::is_feature(name) && (Feature::named(name).is_none() || *level > 1)
         };
@@ -151,26 +157,27 @@ impl MemberLevels {
             .try_for_each(|(kind, name)| check_revision(kind, agreed.of(name), self.known(name)))
     }
 
-    /// Returns the applied level of a kind or a feature.
+    /// Returns the agreed level of a resource type or feature.
     pub(crate) fn agreed(&self, name: &str) -> u16 {
         self.agreed.of(name)
     }
 
-    /// Returns whether this program has kinds of its own, whose code may take any time.
+    /// Returns whether this binary has custom resource types, whose code can take arbitrarily long.
     pub(crate) fn has_own_kinds(&self) -> bool {
         !self.revisions.is_empty()
     }
 
-    /// Returns the level of this server's program.
+    /// Returns the level of a resource type or feature that this binary supports.
     pub(crate) fn known(&self, name: &str) -> u16 {
         let is_unannounced = || self.unannounced.iter().any(|feature| feature.name() == name);
         self.own.get(name).copied().unwrap_or_else(|| is_unannounced().into())
     }
 
-    /// Checks that this program has the kinds and operations of the entry that it applies next (M2).
+    /// Checks that this binary supports the resource types and operations that `entry` uses, before that
+    /// entry is applied (M2).
     ///
     /// # Errors
-    /// The cause and the remedy.
+    /// Returns a message that says what is unsupported and how to fix it.
     pub(crate) fn check_entry(&self, machine: &dyn StateMachine, entry: &Entry) -> Result<(), String> {
         if !self.has_gaps || entry.kind != EntryKind::Session {
             return Ok(());
@@ -182,8 +189,8 @@ impl MemberLevels {
         used.try_for_each(|used| check_operation(&used.kind, used.level, self.known(&used.kind)))
     }
 
-    /// Returns the kinds and operations that a command uses, as far as the applied levels allow them. All
-    /// programs refuse the others alike.
+    /// Returns the resource types and operations that a command uses. Omits those above the agreed levels,
+    /// because every binary rejects them in the same way.
     pub(crate) fn used_by(
         &self,
         machine: &dyn StateMachine,
@@ -196,31 +203,32 @@ impl MemberLevels {
             .filter(|needed| needed.level <= self.agreed.of(&needed.kind))
     }
 
-    /// Returns whether this server or a connected one may lack a kind or an operation that the cluster may use.
+    /// Returns whether this server or a connected one might not support every resource type and operation
+    /// that the cluster may use.
     pub(crate) fn is_mixed(&self) -> bool {
         self.has_gaps || self.is_ahead
     }
 
-    /// Notes that a member, or its program, may have changed.
+    /// Records that a member or its binary may have changed.
     pub(crate) fn changed(&mut self) {
         self.changes += 1;
         let is_behind = |other: &Announced| self.own.iter().any(|(name, level)| other.of(name) < *level);
         self.is_ahead = self.others.values().any(is_behind);
     }
 
-    /// Forgets the levels that came on a closed link.
+    /// Forgets the levels that a server announced on a connection that has closed.
     pub(crate) fn forget(&mut self, server: ServerId, link: LinkId) {
         if self.others.get(&server).is_some_and(|other| other.link == link) {
             self.others.remove(&server);
         }
     }
 
-    /// Returns whether a server has reported that it has a kind.
+    /// Returns whether a server announced that it supports a resource type or feature.
     pub(crate) fn knows(&self, server: ServerId, kind: &str) -> bool {
         self.others.get(&server).is_some_and(|other| other.of(kind) > 0)
     }
 
-    /// Returns whether clients can open a kind, or will when the upgrade is finished.
+    /// Returns whether clients can open a resource type now, or will be able to once the upgrade is finished.
     pub(crate) fn state_of(&self, kind: &str) -> KindState {
         if self.agreed.of(kind) > 0 {
             KindState::On
@@ -231,14 +239,14 @@ impl MemberLevels {
         }
     }
 
-    /// Returns whether a connected server lacks a kind that all had before. Such a server runs an earlier
-    /// program again.
+    /// Returns whether any connected server doesn't support `kind`. If `kind` is already enabled, such a
+    /// server was rolled back to an older binary.
     pub(crate) fn is_missing(&self, kind: &str) -> bool {
         self.others.values().any(|other| other.of(kind) == 0)
     }
 
-    /// Returns the level of a kind that all of these servers have. It is zero if one of them lacks the kind,
-    /// or has not reported.
+    /// Returns the highest level of `kind`, up to `own`, that all of `servers` support. The result is zero if
+    /// one of them doesn't support `kind` or hasn't announced its levels.
     pub(crate) fn common(&self, kind: &str, own: u16, servers: impl Iterator<Item = ServerId>) -> u16 {
         let of = |server| self.others.get(&server).map_or(0, |other| other.of(kind));
         servers.fold(own, |least, server| least.min(of(server)))
@@ -246,13 +254,13 @@ impl MemberLevels {
 }
 
 impl Announced {
-    /// Returns the level of that server's program.
+    /// Returns the level that the server announced for `name`, or zero if there is none.
     pub(crate) fn of(&self, name: &str) -> u16 {
         self.levels.get(name).copied().unwrap_or(0)
     }
 }
 
-/// Checks that a program has the revision of a kind that the cluster uses (M10).
+/// Checks that a binary supports the code revision that the cluster uses for a resource type (M10).
 pub(crate) fn check_revision(kind: &str, used: u16, known: u16) -> Result<(), String> {
     if used <= known {
         return Ok(());
@@ -263,7 +271,7 @@ pub(crate) fn check_revision(kind: &str, used: u16, known: u16) -> Result<(), St
     ))
 }
 
-/// Checks that a program has a kind that the cluster uses, with an operation.
+/// Checks that a binary supports a resource type and the operation number that the cluster uses.
 pub(crate) fn check_operation(kind: &str, used: u16, known: u16) -> Result<(), String> {
     let problem = match known {
         _ if used <= known => return Ok(()),

@@ -1,4 +1,4 @@
-//! The connections of this server: what each one is used for, and when it is looked at next.
+//! The table of this server's connections, or *links*, with the stage and the next deadline of each.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -17,30 +17,32 @@ use crate::calls::turns::Share;
 use crate::connections::naming::Naming;
 use crate::connections::spares::Spares;
 
-/// Time between two probes of a dialled link.
+/// The interval between pings on a connection that this server dialed.
 pub(crate) const PROBE_EVERY: Duration = Duration::from_secs(1);
-/// How long the older of two processes with one identity has to answer a probe.
+/// How long a process has to respond to a ping before it loses its connection. This is used, for example,
+/// when a second process claims its server ID (I5).
 pub(crate) const CONTEST: Duration = Duration::from_secs(1);
 
 /// One connection.
 #[derive(Debug)]
 pub(crate) struct Link {
-    /// The dialled address; `None` if the link was accepted.
+    /// The address that this server dialed, or `None` if it accepted the connection.
     pub(crate) dialed: Option<Address>,
     pub(crate) stage: LinkStage,
     pub(crate) origin: Origin,
     pub(crate) naming: Naming,
-    /// The account for which the link counts. Links of members count for none.
+    /// The account that this connection is charged to. Connections between members have none.
     pub(crate) account: Option<Arc<str>>,
-    /// Feature level of the other end. Zero before its handshake.
+    /// The feature level of the other end, or zero before its handshake.
     pub(crate) feature_level: u32,
-    /// The levels of a server that wants to join, if it has reported them.
+    /// The feature versions that a joining server announced, if any.
     pub(crate) joiner_levels: Option<BTreeMap<String, u16>>,
-    /// Whether the server that has dialled has shown that it has started from seeds.
+    /// Whether the server that opened this connection sent a profile, which shows that it was started from
+    /// seeds.
     pub(crate) has_profile: bool,
-    /// Probes sent since the last frame arrived.
+    /// The number of liveness checks since the last frame arrived.
     pub(crate) unanswered: u32,
-    /// Set if a member has introduced the client of this link. `origin` is then the client's.
+    /// Set if this connection carries a relayed client. `origin` then describes the client, not the relay.
     pub(crate) relayed: Option<Relayed>,
     deadline: Option<LocalTime>,
 }
@@ -60,53 +62,62 @@ impl Link {
     }
 }
 
-/// What a link is used for.
+/// What a connection is currently used for.
 #[derive(Debug)]
 #[expect(clippy::large_enum_variant, reason = "nearly all links are those of clients")]
 pub(crate) enum LinkStage {
-    /// Being dialled.
+    /// This server is still dialing.
     Dialing,
-    /// To a seed that is only asked for its nameplate.
+    /// A connection to a seed, used only to ask for its nameplate.
     Surveying,
-    /// To the former address of this server, which is only asked for a twin.
+    /// A connection to this server's former address, used only to check whether a process with the same
+    /// identity is still running there (I7).
     CheckingFormerAddress,
-    /// To an address where this server only checks which process responds.
+    /// A connection that is used only to check which process responds at an address (I8).
     CheckingAddress,
-    /// Open, and waiting for the handshake of the other end.
+    /// The connection is open, and is waiting for the other end's handshake.
     Greeting,
-    /// The other end shows the server id of another live process. Probes decide which of the two stays.
+    /// The other end claims the server ID of a process that is already connected. Pinging that process
+    /// decides which of the two is kept (I5).
     Contested(Hello),
-    /// To a server without a common cluster. Only messages about forming and joining a cluster pass.
+    /// A connection to a server that doesn't share a cluster with this one. It carries only messages about
+    /// forming or joining a cluster.
     Forming(Hello),
-    /// To a member. Raft messages go from the dialling end to the other one. Only a server whose
-    /// configuration does not name this one's address yet answers on the same link.
+    /// A connection to or from a member.
+    ///
+    /// Raft messages normally travel from the end that dialed to the other end. A server sends them on an
+    /// accepted connection only if it has no outgoing one, for example because its configuration doesn't
+    /// contain the other server's address yet.
     Peer(PeerLink),
-    /// From a client.
+    /// A connection from a client.
     Client(ClientLink),
-    /// Part of a relay, in which a server passes the frames of a client on to a member.
+    /// Part of a relay, in which one server forwards a client's frames to another.
     Relay(RelayStage),
 }
 
-/// Progress of a relay. `server` is its destination.
+/// The stage of a connection that is part of a relay. `server` is the relay's destination.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum RelayStage {
-    /// From a client that has asked for a relay. `call` is the link to the destination, once it is dialled.
+    /// A connection from a client that asked for a relay. `call` is the connection to the destination, once
+    /// it has been dialed.
     Waiting { server: RelayTarget, as_leader: bool, call: Option<LinkId> },
-    /// To the destination, which has not sent its handshake yet.
+    /// A connection to the destination, which hasn't sent its handshake yet.
     Connecting { server: RelayTarget, client: LinkId },
-    /// Either link of a complete relay. Its frames leave on the other one.
+    /// Either connection of an established relay. Its frames are forwarded to `other`.
     Forwarding { server: RelayTarget, other: LinkId },
-    /// To a voter, which has got the handshake of a client with a token. That client is still `Waiting`.
+    /// A connection to a voter that is checking a client's access token and handshake. The client's
+    /// connection is still `Waiting`.
     Checking { server: RelayTarget, client: LinkId },
-    /// At the destination, from a relay that has not introduced its client yet. `by` is as in [`Relayed`].
+    /// At the destination, a connection from a relay that hasn't introduced its client yet. `by` has the same
+    /// meaning as in [`Relayed`].
     AwaitingIntroduction { by: Option<ServerId> },
 }
 
-/// The server that a relay calls.
+/// The destination of a relay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum RelayTarget {
     Member(ServerId),
-    /// A server without a cluster, which an operator wants to add.
+    /// A server that has no cluster yet, and that an operator wants to add.
     Newcomer,
 }
 
@@ -122,89 +133,92 @@ impl fmt::Display for RelayTarget {
 /// How a relayed client reaches this server.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Relayed {
-    /// The member at the other end of the link. `None` if this server had no cluster, and so knew no members.
+    /// The member that relays the client. This is `None` if this server had no cluster at the time, and
+    /// therefore knew no members.
     pub(crate) by: Option<ServerId>,
-    /// Number of relays on the way.
+    /// The number of relays between the client and this server.
     pub(crate) relays: u8,
 }
 
-/// How a driver treats a link.
+/// What a connection is used for, as far as that matters to a driver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LinkUse {
-    /// To or from a member, for consensus.
+    /// A connection to or from a member, which carries Raft messages.
     Member,
-    /// One of the two links with which this server relays a client.
+    /// One of the two connections through which this server relays a client.
     Relaying,
-    /// From a client that a member relays.
+    /// A connection from a client that another member relays.
     Relayed,
-    /// Any other link, or none.
+    /// Any other connection, or one that doesn't exist.
     Other,
 }
 
-/// A link to a member.
+/// A connection to or from a member.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PeerLink {
     pub(crate) server: ServerId,
-    /// The data directory shown in the handshake. Invariant: no frame counts once a record of `server` names
-    /// another directory.
+    /// The incarnation from the handshake. Invariant: once the record for `server` has a different
+    /// incarnation, no frame from this connection is acted on.
     pub(crate) incarnation: Incarnation,
     pub(crate) boot_nonce: BootNonce,
 }
 
-/// A link from a client.
+/// A connection from a client.
 #[derive(Debug, Default)]
 pub(crate) struct ClientLink {
-    /// The session whose commands come on this link. Set only at a leader.
+    /// The session whose commands arrive on this connection. Only a leader sets this.
     pub(crate) session: Option<SessionId>,
-    /// The session that only reads on this link.
+    /// The session that is attached to this connection only for reading.
     pub(crate) reads_as: Option<SessionId>,
-    /// Whether a session was attached, and its client has learned that it no longer is. Requests sent before
-    /// that are ignored.
+    /// Whether a session was detached from this connection. Requests that the client sent before it learned
+    /// of that aren't protocol violations, so they are dropped or redirected.
     pub(crate) detached: bool,
-    /// A request that waits until this leader is established, or until the session is known here.
+    /// A request that can't be decided yet, for example because this leader isn't established, or because
+    /// this server doesn't know the session yet.
     pub(crate) parked: Option<ClientRequest>,
-    /// Number of reads that wait.
+    /// The number of waiting reads.
     pub(crate) reads: usize,
-    /// Memory that these reads take.
+    /// The memory that the waiting reads use.
     pub(crate) read_bytes: usize,
-    /// The part of this memory that counts for the client's account.
+    /// The part of `read_bytes` that is charged to the client's account.
     pub(crate) charged_bytes: usize,
-    /// The time that these reads have had.
+    /// How much of the state machine's time this connection's queries have used.
     pub(crate) share: Share,
-    /// Results that the client has not taken yet.
+    /// Flow control for the results that the client hasn't read yet.
     pub(crate) pacing: Pacing,
-    /// What the client reports of itself. `None` if its version does not send that.
+    /// The client's description of itself, or `None` if the client is too old to send one.
     pub(crate) introduction: Option<Box<Introduction>>,
     pub(crate) traffic: Traffic,
-    /// Whether a backup was allowed under rules that were up to date.
+    /// Whether a backup was authorized on this connection while the ACL rules were up to date.
     pub(crate) backs_up: bool,
-    /// The latest state that the client had seen when it connected. `None` if its version does not send that.
+    /// The latest state that the client had seen when it connected, or `None` if the client is too old to
+    /// report that.
     pub(crate) seen: Option<Seen>,
 }
 
 impl ClientLink {
-    /// Takes the session from this link. The link may carry another one afterwards.
+    /// Detaches the session from this connection. Another session can be attached afterward.
     pub(crate) fn detach(&mut self) {
         self.session = None;
         self.detached = true;
     }
 
-    /// Returns whether a session depends on this link.
+    /// Returns whether a session depends on this connection.
     pub(crate) fn is_served(&self) -> bool {
         self.session.is_some() || self.reads_as.is_some() || self.detached || self.parked.is_some()
     }
 }
 
-/// All links. Invariant: `deadlines` holds exactly the deadlines of the links in `map`.
+/// All connections. Invariant: `deadlines` contains exactly the deadlines of the connections in `map`.
 #[derive(Debug, Default)]
 pub(crate) struct Links {
     last: u64,
     map: BTreeMap<LinkId, Link>,
     deadlines: BTreeSet<(LocalTime, LinkId)>,
-    /// Clients' links with a parked request.
+    /// The client connections that have a parked request.
     pub(crate) parked: BTreeSet<LinkId>,
     pub(crate) spares: Spares,
-    /// Closed links that the parts of the engine have not forgotten yet.
+    /// The closed connections that the engine's parts haven't been told about yet.
     pub(crate) closed: VecDeque<(LinkId, LinkStage)>,
 }
 
@@ -267,7 +281,7 @@ impl Links {
         }
     }
 
-    /// Returns the ids of all links, so that the caller can close links while it goes through them.
+    /// Returns a copy of all connection IDs, so that the caller can close connections while iterating.
     pub(crate) fn ids(&self) -> Vec<LinkId> {
         self.map.keys().copied().collect()
     }
@@ -305,7 +319,8 @@ impl Links {
         self.map.len() as u64
     }
 
-    /// Sets or clears the time at which a link is looked at again. What happens then depends on its stage.
+    /// Sets or clears a connection's deadline. What happens at the deadline depends on the connection's
+    /// stage.
     pub(crate) fn set_deadline(&mut self, id: LinkId, deadline: Option<LocalTime>) {
         let Some(link) = self.map.get_mut(&id) else { return };
         if let Some(old) = core::mem::replace(&mut link.deadline, deadline) {

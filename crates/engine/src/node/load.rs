@@ -1,7 +1,8 @@
-//! Finds the busiest clients and resources from a sample of the requests.
+//! Finds the busiest clients and resources by sampling requests.
 //!
-//! In each second, the sample begins with every request, and then takes ever fewer. So a quiet server counts
-//! exactly, and a busy one spends only a few hundred look-ups a second, which also bounds the tables.
+//! Sampling restarts every second, which is called a *round*. A round starts by sampling every request, and
+//! then samples fewer and fewer of them. A quiet server therefore gets exact counts, while a busy one does
+//! only a few hundred lookups per second. This also limits the size of the tables.
 
 use core::cmp::Reverse;
 use core::time::Duration;
@@ -18,26 +19,26 @@ use super::Node;
 use super::traffic::Traffic;
 
 const ROUND: Duration = Duration::from_secs(1);
-/// Number of samples in a round after which the distance between two samples doubles.
+/// The distance between samples roughly doubles after every this many samples in a round.
 const SAMPLES_PER_DISTANCE: u32 = 16;
-/// Maximum number of clients, and of resources, in a report.
+/// The maximum number of clients in a report, and also the maximum number of resources.
 const MAX_REPORTED: usize = 16;
 
 #[derive(Debug, Default)]
 pub(crate) struct Sampler {
     round_end: LocalTime,
-    /// Samples in this round.
+    /// The number of samples taken in this round.
     samples: u32,
-    /// Requests since the last sample.
+    /// The number of requests since the last sample.
     requests: u64,
-    /// Number of requests that the next sample stands for.
+    /// The number of requests from one sample to the next.
     distance: u64,
     clients: BTreeMap<ClientKey, (ClientInfo, Traffic)>,
     resources: BTreeMap<String, Traffic>,
 }
 
 impl Sampler {
-    /// Counts a request. If it belongs to the sample, returns how many requests it stands for.
+    /// Counts a request. If the request is chosen as a sample, returns how many requests it represents.
     #[inline]
     fn count(&mut self, now: LocalTime) -> Option<u64> {
         self.requests += 1;
@@ -46,13 +47,15 @@ impl Sampler {
 
     fn take_sample(&mut self, now: LocalTime) -> u64 {
         if now >= self.round_end {
-            // The rest of the last round may be old, and of other clients.
+            // Discard the unsampled requests of the previous round, because they may be old and may have come
+            // from other clients.
             (self.round_end, self.samples, self.requests) = (now + ROUND, 0, 1);
             self.clients.retain(|_, (_, traffic)| traffic.rate(now) > 0.0);
             self.resources.retain(|_, traffic| traffic.rate(now) > 0.0);
         }
         self.samples += 1;
-        // An even distance would see only one of two requests that alternate.
+        // Keep the distance odd. If two requests alternate, an even distance would only ever sample one of
+        // them.
         self.distance = (2 << (self.samples / SAMPLES_PER_DISTANCE)) - 1;
         core::mem::take(&mut self.requests)
     }
@@ -87,7 +90,7 @@ fn busiest<'a, T>(all: impl Iterator<Item = (T, &'a Traffic)>, now: LocalTime) -
 }
 
 impl Node {
-    /// Counts the frame of a command or a query.
+    /// Counts a command or query, and samples its frame if it is chosen.
     #[inline]
     pub(crate) fn count_request(&mut self, link: LinkId, session: Option<SessionId>, frame: &Bytes) {
         if let Some(requests) = self.sampler.count(self.now) {
@@ -101,7 +104,7 @@ impl Node {
         client.session = session;
         let body = body_of(frame).filter(|_| !self.is_lent());
         let path = body.and_then(|body| self.machine.path_of(session, &body));
-        // The path of an opening is not checked yet, and may have any length.
+        // The path in a request to open a resource hasn't been validated yet, so it can have any length.
         let path = path.filter(|path| path.len() <= atomix_protocol::limits::PATH_BYTES);
         self.sampler.add(self.now, requests, client, path);
     }

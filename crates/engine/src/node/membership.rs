@@ -1,5 +1,5 @@
-//! What this server is in its cluster, and what it knows of the members beside the configuration that
-//! consensus uses.
+//! This server's membership status, and what it knows about the other members in addition to Raft's
+//! configuration.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,49 +19,50 @@ use crate::autopilot::standing::Standing;
 use crate::connections::address_checks::AddressCheck;
 use crate::connections::former_address::FormerAddress;
 
-/// How far this server is on its way from an empty directory to a member of a cluster.
+/// This server's progress from an empty data directory to cluster membership.
 #[derive(Debug)]
 pub(crate) enum Membership {
-    /// The directory's incarnation is being written. The server talks to no other one until that is durable.
+    /// The data directory's incarnation is being written. The server doesn't talk to other servers until that
+    /// write is durable.
     Fresh,
-    /// The directory has an incarnation and no configuration.
+    /// The data directory has an incarnation but no configuration.
     Empty {
-        /// The cluster of the listed servers, if they have one. This server is not in it.
+        /// The cluster that the listed servers belong to, if they have one that doesn't include this server.
         outside_of: Option<ClusterId>,
     },
-    /// A first configuration that names this directory is being written.
+    /// The first configuration that includes this data directory is being written.
     Adopting(Adoption),
     /// The server takes part in consensus.
     Member {
-        /// Whether the configuration was on the disk when the process started.
+        /// Whether the configuration was already on the disk when the process started.
         recovered: bool,
     },
-    /// The directory has a configuration that does not name it.
+    /// The data directory has a configuration that doesn't include this server.
     NonMember(NonMember),
     /// The disk has failed.
     Failed(DiskFailure),
 }
 
-/// A configuration on its way to the disk.
+/// A first configuration that is being written to the disk.
 #[derive(Debug)]
 pub(crate) struct Adoption {
     pub(crate) configuration: Configuration,
-    /// The link on which it came. `None` at the server that formed the cluster.
+    /// The connection on which the configuration arrived, or `None` on the server that formed the cluster.
     pub(crate) from: Option<LinkId>,
     pub(crate) formed_here: bool,
 }
 
-/// Why a server with a configuration has no vote.
+/// The state of a server whose configuration doesn't include it.
 #[derive(Debug)]
 pub(crate) struct NonMember {
     pub(crate) configuration: Configuration,
     pub(crate) notice: String,
-    /// Whether it was a member before.
+    /// Whether this server used to be a member.
     pub(crate) was_removed: bool,
 }
 
 impl NonMember {
-    /// Of a server that a committed configuration no longer names.
+    /// Returns the state of a server that a committed configuration removed.
     pub(crate) fn removed(configuration: Configuration) -> Self {
         let index = configuration.index;
         let notice = format!(
@@ -71,67 +72,70 @@ impl NonMember {
     }
 }
 
-/// What remains of a server whose disk has failed. It only answers status requests.
+/// The remaining state of a server whose disk failed. Such a server only reports its status and redirects
+/// clients.
 #[derive(Debug)]
 pub(crate) struct DiskFailure {
-    /// The status at the time of the failure, with its cause.
+    /// The status at the time of the failure, including the cause.
     pub(crate) status: Box<Status>,
-    /// The configuration in use at that time.
+    /// The configuration at the time of the failure.
     pub(crate) configuration: Option<Configuration>,
-    /// Address of the probable leader, for clients.
+    /// The address of the likely leader, to which clients are redirected.
     pub(crate) leader: Option<Address>,
 }
 
 /// What this server knows of the members.
 #[derive(Debug, Default)]
 pub(crate) struct Roster {
-    /// The latest configuration known to be committed. Invariant: its index never goes back.
+    /// The latest configuration that is known to be committed. Invariant: its index never decreases.
     pub(crate) committed: Option<Configuration>,
-    /// Members removed lately, and until when they may still connect.
+    /// The recently removed members, each with the time until which it may still connect.
     pub(crate) departed: BTreeMap<ServerId, (Member, LocalTime)>,
-    /// Addresses of the members of the cluster that this server asks to join.
+    /// The addresses of the members of the cluster that this server is asking to join.
     pub(crate) join_addresses: Vec<Address>,
-    /// Members that answer at another address than the configuration names.
+    /// The members that respond at a different address than the configuration records, with that address.
     pub(crate) moved: BTreeMap<ServerId, Address>,
     /// The checks of members that advertise an address that isn't in the configuration yet.
     pub(crate) address_checks: BTreeMap<ServerId, AddressCheck>,
     pub(crate) former_address: FormerAddress,
-    /// Addresses that this empty server has learned from other empty ones.
+    /// The addresses that this server learned from other empty servers while it was empty itself.
     pub(crate) discovered: BTreeSet<Address>,
-    /// The members that have connected since this server started, with their profiles if they have started from
-    /// seeds.
+    /// The members that have connected since this process started. Those that were started from seeds have a
+    /// profile.
     pub(crate) profiles: BTreeMap<ServerId, Option<Profile>>,
-    /// The kinds of the members' disks, as far as profiles have shown them.
+    /// Whether each member's disk is persistent or ephemeral, as far as profiles have shown.
     pub(crate) disks: BTreeMap<ServerId, Disk>,
-    /// The latest process of each member that has started from seeds.
+    /// The latest process of each member that was started from seeds.
     pub(crate) processes: BTreeMap<ServerId, Process>,
     pub(crate) arrival: Arrival,
-    /// When this server has last kept up with a leader, if it has started from seeds and has been ready.
+    /// The term and the time at which this server last kept up with a leader. This is set only once a server
+    /// that was started from seeds has been ready.
     pub(crate) kept_up: Option<(Term, LocalTime)>,
-    /// When this leader has last told a server that the list of members is full.
+    /// When this leader last told a joining server that the member list is full.
     pub(crate) last_full_rejection: Option<LocalTime>,
-    /// What this server is about to do.
+    /// Whether this server intends to keep running, to stop, or to leave permanently.
     pub(crate) intent: Intent,
-    /// The last leader that has sent this reserve member the configuration, and when it did.
+    /// The leader that last sent this reserve member a configuration or a copy of the data, and when it did.
     pub(crate) configured_by: Option<(ServerId, LocalTime)>,
     pub(crate) standing: Standing,
-    /// The addresses whose servers have lately refused this one as a member.
+    /// The addresses of the servers that recently rejected this one as a non-member (U4).
     pub(crate) witnesses: BTreeMap<Address, RejectionStreak>,
 }
 
 impl Roster {
-    /// Returns the index of the committed configuration, or zero without one.
+    /// Returns the index of the committed configuration, or zero if there is none.
     pub(crate) fn committed_index(&self) -> Index {
         self.committed.as_ref().map_or(Index::ZERO, |committed| committed.index)
     }
 
-    /// Returns whether a member with that directory was removed lately. Its earlier join requests are void.
+    /// Returns whether a member with this data directory was removed recently. If so, its earlier requests to
+    /// join are no longer valid.
     pub(crate) fn has_departed(&self, directory: Incarnation) -> bool {
         self.departed.values().any(|(member, _)| member.incarnation == directory)
     }
 
-    /// Returns the earlier id of a server that a change would add again. Its directory keeps that id, so the
-    /// server would never use a new one.
+    /// Returns the former ID of a recently removed server that `change` would add again. That server's data
+    /// directory keeps the former ID, so the server would never use a new one (I3).
     pub(crate) fn departed_with(&self, change: &Change) -> Option<ServerId> {
         let had = |member: &Member| change.add.iter().any(|new| new.incarnation == member.incarnation);
         self.departed.values().find(|(member, _)| had(member)).map(|(member, _)| member.id)

@@ -1,7 +1,8 @@
-//! What all parts of a server share: consensus, the replicated state, the links, and the outputs.
+//! The state that all parts of the engine share, including Raft, the replicated state, the connections and
+//! the pending outputs.
 //!
-//! The parts call [`Node`]. It calls none of them. When it closes a link, the engine tells the parts
-//! afterwards.
+//! The parts call [`Node`], but it never calls them. For example, when it closes a connection, the engine
+//! notifies the parts afterward.
 
 pub(crate) mod accounts;
 mod addresses;
@@ -48,20 +49,22 @@ use crate::reports::elections::Elections;
 use crate::reports::readiness::Lag;
 use crate::reports::stats::Stats;
 
-/// Heartbeats after which a reserve member forgets a silent leader. A leader writes to it with every 20th.
+/// The number of heartbeat intervals after which a reserve member forgets an unresponsive leader. A leader
+/// contacts its reserve members on every 20th heartbeat.
 const RESERVE_SILENCE: u32 = 60;
 
 /// The shared state of one server.
 pub(crate) struct Node {
     pub(crate) options: Options,
-    /// The data directory. Invariant: the identity is durable before it is sent to another process.
+    /// The identity of the data directory. Invariant: it is durable before it is sent to another process.
     pub(crate) identity: Identity,
     pub(crate) membership: Membership,
     pub(crate) roster: Roster,
-    /// Consensus. Invariant: `Some` iff the disk works, and this directory is in its durable configuration,
-    /// or was at some time since this process started.
+    /// The Raft instance. Invariant: this is `Some` if and only if the disk works, and the durable
+    /// configuration has included this data directory at some point since this process started.
     pub(crate) raft: Option<Raft>,
-    /// The term in which this server leads. Invariant: `Some` iff the engine has a `Leader`.
+    /// The term in which this server leads. Invariant: this is `Some` if and only if the engine has a
+    /// `Leader`.
     pub(crate) leads_in: Option<Term>,
     /// The replicated sessions.
     pub(crate) table: Lendable<Table>,
@@ -81,7 +84,8 @@ pub(crate) struct Node {
     pub(crate) peers: Peers,
     pub(crate) survey: Survey,
     pub(crate) stats: Stats,
-    /// The latest time passed in. Invariant: never runs back, even if the driver's clock does.
+    /// The latest time that the driver passed in. Invariant: it never decreases, even if the driver's clock
+    /// does.
     pub(crate) now: LocalTime,
     pub(crate) outputs: Vec<Output>,
     outgoing: Outgoing,
@@ -128,25 +132,26 @@ impl Node {
         }
     }
 
-    /// Passes an input to consensus, if this server takes part in it.
+    /// Passes an input to Raft, if this server takes part in consensus.
     pub(crate) fn consensus(&mut self, input: atomix_raft::Input) {
         let Some(raft) = &mut self.raft else { return };
         raft.step(self.now, input);
-        // A follower has lost entries that it had acknowledged, without a sign of corruption on its disk.
+        // Report a follower that lost acknowledged entries without finding any corruption on its disk.
         if let Some(server) = raft.take_forgetful() {
             let address = self.record(server).map(|member| member.peer_address.clone()).unwrap_or_default();
             self.notice(Notice::Forgetful { server, address });
         }
     }
 
-    /// Appends an entry of the session table to the log, and returns its index. With `decided_in`, only a
-    /// leader of that term does.
+    /// Appends a session entry to the log, and returns its index. If `decided_in` is set, the entry is
+    /// appended only if this server leads in that term (R8).
     pub(crate) fn propose(&mut self, payload: Bytes, decided_in: Option<Term>) -> Result<Index, Refused> {
         let Some(raft) = &mut self.raft else { return Err(Refused::NotLeader { leader: None }) };
         Ok(raft.propose(self.now, EntryKind::Session, payload, decided_in)?.index)
     }
 
-    /// Adds an output. After a failure of the disk, outputs for the disk are dropped.
+    /// Queues an output for the driver. Drops the output if the server has stopped, or if it is meant for a
+    /// disk that has failed.
     pub(crate) fn push(&mut self, output: Output) {
         let is_futile = self.failed().is_some() && output.is_for_disk();
         if !self.stopped && !is_futile {
@@ -158,7 +163,7 @@ impl Node {
         self.push(Output::Notice(notice));
     }
 
-    /// Writes a batch before there is consensus. Afterwards consensus numbers all writes.
+    /// Writes a batch before Raft has started. After that point, Raft numbers and issues all writes.
     pub(crate) fn write_own(&mut self, batch: WriteBatch) {
         assert!(self.raft.is_none(), "server {}: only consensus writes once it runs", self.options.address);
         self.disk_watch.on_write(self.now);
@@ -170,29 +175,31 @@ impl Node {
         self.stopped = true;
     }
 
-    /// Stops this server if the cluster has agreed on a feature or a revision that its program lacks. Returns
-    /// whether it has stopped. The server does not wait until these are used, so that a rollback fails at its
-    /// first server.
+    /// Stops this server if the cluster enabled a feature or code revision that this binary doesn't support.
+    /// Returns whether the server stopped.
+    ///
+    /// The server doesn't wait until the feature is used, so that an impossible rollback fails on the first
+    /// server.
     pub(crate) fn stop_if_outdated(&mut self) -> bool {
         let Err(reason) = self.levels.follow(self.table.levels()) else { return false };
         self.stop(StopReason::Outdated(reason));
         true
     }
 
-    /// Stops this server if the next entry uses a kind or an operation that its program lacks (M2). Returns
-    /// whether it has stopped.
+    /// Stops this server if `entry` uses a resource type or operation that this binary doesn't support (M2).
+    /// Returns whether the server stopped.
     pub(crate) fn stop_if_unsupported(&mut self, entry: &Entry) -> bool {
         let Err(reason) = self.levels.check_entry(&*self.machine, entry) else { return false };
         self.stop(StopReason::Outdated(reason));
         true
     }
 
-    /// Returns the hold of an upgrade that is in effect.
+    /// Returns the status of the active upgrade hold, if any.
     pub(crate) fn hold(&self) -> Option<HoldStatus> {
         Some(self.levels.hold?.status(self.raft.as_ref()?.cluster_time(self.now)))
     }
 
-    /// Returns the configuration in use, once there is one.
+    /// Returns the current configuration, if this server has one.
     pub(crate) fn configuration(&self) -> Option<&Configuration> {
         match (&self.raft, &self.membership) {
             (Some(raft), _) => Some(raft.configuration()),
@@ -202,7 +209,7 @@ impl Node {
         }
     }
 
-    /// Returns this server's id, once its durable configuration names its data directory.
+    /// Returns this server's ID, once its durable configuration includes its data directory.
     pub(crate) fn server(&self) -> Option<ServerId> {
         match &self.raft {
             Some(raft) => Some(raft.server()),
@@ -210,7 +217,7 @@ impl Node {
         }
     }
 
-    /// Returns the record of this very data directory (I1).
+    /// Returns the member record for this server's data directory (I1).
     pub(crate) fn own_record<'a>(&self, configuration: &'a Configuration) -> Option<&'a Member> {
         configuration.member_by_incarnation(self.identity.incarnation)
     }
@@ -222,18 +229,19 @@ impl Node {
         }
     }
 
-    /// Returns whether this server was started to join a cluster, or from seeds.
+    /// Returns whether this server was told to join an existing cluster, or was started from seeds.
     pub(crate) fn joins(&self) -> bool {
         !self.options.join.is_empty() || self.options.autopilot.is_some()
     }
 
-    /// Returns whether this server has started from seeds, and is a member without a copy.
+    /// Returns whether this server is a reserve member that was started from seeds.
     pub(crate) fn is_managed_reserve(&self) -> bool {
         let own = || self.configuration()?.member(self.server()?);
         self.options.autopilot.is_some() && own().is_some_and(|own| own.kind == MemberKind::Reserve)
     }
 
-    /// Returns the leader, also to a managed member that takes no part in consensus.
+    /// Returns the current leader, if known. A reserve member with an automatic role doesn't receive
+    /// heartbeats, so it returns the leader that contacted it recently and is still connected.
     pub(crate) fn known_leader(&self) -> Option<ServerId> {
         if !self.is_managed_reserve() {
             return self.raft.as_ref()?.leader();
@@ -243,7 +251,7 @@ impl Node {
         (is_recent && self.peers.reaches(leader)).then_some(leader)
     }
 
-    /// Returns the record that this server requests.
+    /// Returns the member record that this server requests when it joins.
     pub(crate) fn join_request(&self) -> NewMember {
         NewMember {
             incarnation: self.identity.incarnation,
@@ -254,40 +262,43 @@ impl Node {
         }
     }
 
-    /// Returns the rules, if the applied state has any.
+    /// Returns the ACL rules, if the applied state has any.
     pub(crate) fn rules(&self) -> Option<&dyn Access> {
         self.access().filter(|access| access.has_rules())
     }
 
-    /// Returns whether this server leads, as far as consensus has reported.
+    /// Returns whether this server is the leader, according to the last role change that the engine handled.
     pub(crate) fn leads(&self) -> bool {
         self.leads_in.is_some()
     }
 
-    /// Returns whether this server leads, and has applied everything that was committed before its term.
+    /// Returns whether this server is an *established* leader, which means that it has applied everything
+    /// that was committed before its term.
     pub(crate) fn is_established(&self) -> bool {
         self.raft.as_ref().is_some_and(|raft| raft.is_established() && self.leads_in == Some(raft.term()))
     }
 
-    /// Returns whether this server has applied what the current leader had committed a moment ago.
+    /// Returns whether this server has applied everything that the current leader had committed a moment ago.
     pub(crate) fn is_current(&self) -> bool {
         if self.is_established() {
             return true;
         }
         let Some(raft) = &self.raft else { return false };
-        // Before the leader has committed an entry of its term, its commit index may be too low.
+        // Until the leader commits an entry from its own term, its commit index may be too low.
         let has_applied_in_term = raft.entry_term(raft.applied_index()) == Some(raft.term());
         has_applied_in_term && raft.is_fresh(self.now, self.options.raft.election_timeout.0)
     }
 
-    /// Returns whether this server can elect itself without another vote.
+    /// Returns whether this server can elect itself without any other vote.
     pub(crate) fn is_majority_alone(&self) -> bool {
         self.raft.as_ref().is_some_and(|raft| raft.is_majority(|server| server == raft.server()))
     }
 
-    /// Returns the index of a configuration that is committed, but whose removed servers this leader has not
-    /// noted yet. Until then no change starts. Otherwise a removed server could be added a second time, and
-    /// keep its earlier id.
+    /// Returns the index of the current configuration if it is committed, but this leader hasn't recorded its
+    /// removed servers in the roster yet.
+    ///
+    /// No membership change may start in that state. Otherwise, a removed server could be added again while
+    /// its data directory keeps its former ID.
     pub(crate) fn unnoted_configuration(&self) -> Option<Index> {
         let raft = self.raft.as_ref().filter(|raft| raft.role() == Role::Leader)?;
         let index = raft.configuration().index;

@@ -1,8 +1,8 @@
-//! Sends large results only as fast as their client takes them (S15).
+//! Sends large results only as fast as the client reads them (S15).
 //!
-//! A thousand small requests can have a gigabyte of results. If the server sent them all at once, it would
-//! close the link for the bytes that wait. So the server sends a ping behind its results. Clients of all
-//! releases answer it, and so confirm those results.
+//! A thousand small requests can produce a gigabyte of results. Sending all of that at once would overflow
+//! the connection's buffer and get the connection closed. The server therefore inserts pings between its
+//! results. Clients of every release respond to a ping, which confirms that they read the results before it.
 
 use std::collections::BTreeMap;
 
@@ -14,20 +14,22 @@ use bytes::Bytes;
 
 use super::Node;
 
-/// A ping follows after this many bytes. The answer then usually arrives before the server has to wait for
-/// it.
+/// The number of bytes between pings. This is small enough that the response usually arrives before the
+/// server has to wait for it.
 const PING_EVERY: u64 = RESULT_BYTES_IN_FLIGHT / 4;
-/// Shorter replies never wait. A whole window of them is small.
+/// Command responses below this size are never delayed, because even a whole window of them is small.
 const LARGE_REPLY_BYTES: usize = 1 << 10;
 
-/// The results on one link. The counts are bytes since the link was accepted.
+/// Flow control for the results on one connection. The counters are in bytes since the connection was
+/// accepted.
 #[derive(Debug, Default)]
 pub(crate) struct Pacing {
     sent: u64,
-    /// Bytes that were sent before the last ping. The ping carries this count.
+    /// The value of `sent` at the time of the last ping, which carries this value.
     pinged: u64,
     confirmed: u64,
-    /// Replies that wait. They share their bodies with the session table.
+    /// The delayed command responses. They share their bodies with the session table, so they use little
+    /// extra memory.
     replies: BTreeMap<Sequence, (ReplyHeader, Bytes)>,
 }
 
@@ -38,12 +40,12 @@ impl Pacing {
 }
 
 impl Node {
-    /// Returns whether the queries of a link must wait until its client has taken earlier results.
+    /// Returns whether a connection's queries must wait until the client has read earlier results.
     pub(crate) fn is_congested(&self, id: LinkId) -> bool {
         self.links.client(id).is_some_and(|client| client.pacing.is_full())
     }
 
-    /// Sends the reply to a command, now or when the client has taken earlier results.
+    /// Sends the response to a command, or delays it until the client has read earlier results.
     pub(crate) fn send_reply(&mut self, id: LinkId, header: ReplyHeader, body: Bytes) {
         let bytes = body.len();
         if bytes < LARGE_REPLY_BYTES {
@@ -56,13 +58,13 @@ impl Node {
             return self.count_result(id, bytes);
         }
         client.pacing.replies.insert(header.sequence, (header, body));
-        // A correct client lacks at most one window of replies.
+        // A well-behaved client never waits for more than one window of responses.
         if client.pacing.replies.len() as u64 > window {
             client.pacing.replies.pop_first();
         }
     }
 
-    /// Counts a result that was just sent.
+    /// Counts a result that was just sent, and sends a ping if one is due.
     pub(crate) fn count_result(&mut self, id: LinkId, bytes: usize) {
         let Some(client) = self.links.client_mut(id) else { return };
         let pacing = &mut client.pacing;
@@ -74,10 +76,10 @@ impl Node {
         }
     }
 
-    /// Takes a client's answer to a ping, and sends the replies that have waited for it.
+    /// Handles a client's response to a ping, and sends as many delayed responses as now fit.
     pub(crate) fn confirm_results(&mut self, id: LinkId, count: u64) {
         let Some(client) = self.links.client_mut(id) else { return };
-        // A client can't confirm more than the last ping has named.
+        // A client can't confirm more bytes than the last ping stated.
         client.pacing.confirmed = count.clamp(client.pacing.confirmed, client.pacing.pinged);
         while let Some(client) = self.links.client_mut(id).filter(|client| !client.pacing.is_full())
             && let Some((_, (header, body))) = client.pacing.replies.pop_first()

@@ -1,4 +1,7 @@
-//! The other servers: their addresses, the links to them, and when to dial again.
+//! Tracks the other servers' addresses, the connections to those servers, and when to redial them.
+//!
+//! A *target* is an address that this server dials. A *listed* server is one whose address is in
+//! `Options::bootstrap` or `Options::join`.
 
 use core::time::Duration;
 use std::collections::BTreeMap;
@@ -10,66 +13,72 @@ use rand::{Rng, SeedableRng};
 
 use crate::options::Options;
 
-/// First pause before dialling again.
+/// The initial pause before redialing.
 const BACKOFF: Duration = Duration::from_millis(10);
-/// Maximum pause before dialling again.
+/// The maximum pause before redialing.
 const BACKOFF_MAX: Duration = Duration::from_millis(500);
-/// After a link that was open for this long, the pause is short again.
+/// The backoff is reset if a connection stayed open for this long.
 const STABLE: Duration = Duration::from_secs(1);
 
-/// An address that this server dials.
+/// What this server knows about an address that it dials.
 #[derive(Debug, Default)]
 pub(crate) struct Target {
-    /// Whether a member should answer there, and not only a listed server.
+    /// Whether a member is expected at this address, as opposed to a server that is only listed.
     pub(crate) member: bool,
     pub(crate) link: Option<LinkId>,
-    /// When to dial. `None` while there is a link, and when none is needed any more.
+    /// When to dial next. This is `None` while there is a connection, or if none is needed anymore.
     next_dial: Option<LocalTime>,
     backoff: Duration,
     open_since: Option<LocalTime>,
-    /// Whether a dial has ended, with or without an answer.
+    /// Whether at least one attempt to connect has finished, successfully or not.
     asked: bool,
-    /// The cluster of the server that last answered there while this server had none.
+    /// The cluster ID from the last handshake at this address with a server that didn't share a cluster with
+    /// this one.
     cluster: Option<ClusterId>,
-    /// Whether a server of another cluster answered there last.
+    /// Whether the last server that responded at this address belongs to another cluster.
     foreign: bool,
-    /// Whether a server of this cluster has ever answered there.
+    /// Whether a server of this cluster has ever responded at this address.
     own: bool,
-    /// Why the server there refuses this one as a member.
+    /// The reason why the server at this address rejects this one as a member, if it does.
     refused: Option<String>,
-    /// The incarnation of the server there, if it reported on the current link that its directory is empty.
+    /// The incarnation of the server at this address, if it reported on the current connection that its data
+    /// directory is empty.
     pub(crate) empty: Option<Incarnation>,
-    /// The incarnation and the answer on the current link, if that empty server has started from seeds.
+    /// The incarnation and the discovery response from the current connection, if the server at this address
+    /// is empty and was started from seeds.
     pub(crate) discovered: Option<(Incarnation, Discovery)>,
-    /// The address that the last such server has advertised.
+    /// The address that was advertised in the last discovery response.
     pub(crate) advertised: Option<Address>,
-    /// The configuration that the server there has last reported to this empty one, and when.
+    /// The configuration that the server at this address last reported while this server was empty, and when
+    /// it did.
     pub(crate) report: Option<(Configuration, LocalTime)>,
-    /// Whether the last answer there came from this very server.
+    /// Whether the last response at this address came from this server itself.
     pub(crate) is_this_server: bool,
-    /// Whether the address leads to no other server, as each address of the seeds does.
+    /// Whether this address can only lead to this server itself. That is known for a seed's address, which
+    /// always belongs to a single server.
     is_only_this_server: bool,
-    /// The member that has last answered there.
+    /// The member that last responded at this address.
     server: Option<ServerId>,
-    /// Whether the last dial has found a cluster with another name.
+    /// Whether the last attempt to connect found a cluster with a different name.
     pub(crate) has_other_name: bool,
-    /// Why the name of the server there does not fit.
+    /// The reason why the cluster name at this address doesn't match this server's, if it doesn't.
     pub(crate) name_problem: Option<String>,
-    /// The leader's address, if the server there has named it when it refused this one as removed.
+    /// The leader's address, if the server at this address provided it when rejecting this one as a removed
+    /// member.
     pub(crate) referral: Option<Address>,
 }
 
-/// The other servers.
+/// The other servers, and the connections to and from them.
 #[derive(Debug)]
 pub(crate) struct Peers {
     pub(crate) targets: BTreeMap<Address, Target>,
-    /// Links that this server dialled. Its messages leave on them. A server that does not know this one's
-    /// address answers on them too.
+    /// The connections that this server dialed, on which it sends its messages. A server that has no
+    /// connection of its own to this one also responds on them.
     pub(crate) outgoing: BTreeMap<ServerId, LinkId>,
-    /// Links that the other servers dialled. Their messages arrive on them.
+    /// The connections that other servers dialed, on which their messages arrive.
     pub(crate) incoming: BTreeMap<ServerId, LinkId>,
     probes: u64,
-    /// Source of the jitter between two dials.
+    /// The source of the random jitter in redial pauses.
     random: Xoshiro256PlusPlus,
 }
 
@@ -84,7 +93,8 @@ impl Peers {
         }
     }
 
-    /// Sets the addresses to dial. The value is whether a member should answer there.
+    /// Replaces the addresses to dial. Each value in `wanted` says whether a member is expected at that
+    /// address.
     pub(crate) fn set_targets(&mut self, now: LocalTime, wanted: BTreeMap<Address, bool>) {
         self.targets.retain(|address, _| wanted.contains_key(address));
         for (address, member) in wanted {
@@ -101,12 +111,12 @@ impl Peers {
         self.targets.get(address).is_some_and(|target| target.member)
     }
 
-    /// Returns when the handshake on the current link to an address ended.
+    /// Returns when the current connection to an address completed its handshake.
     pub(crate) fn open_since(&self, address: &Address) -> Option<LocalTime> {
         self.targets.get(address)?.open_since
     }
 
-    /// Returns whether this server has dialled another one, and is connected to it.
+    /// Returns whether this server has an outgoing connection to `server`.
     pub(crate) fn reaches(&self, server: ServerId) -> bool {
         self.outgoing.contains_key(&server)
     }
@@ -120,7 +130,7 @@ impl Peers {
         self.probes
     }
 
-    /// Notes a handshake with a server at a dialled address, without a common cluster.
+    /// Records a handshake at a dialed address with a server that doesn't share a cluster with this one.
     pub(crate) fn met_forming(&mut self, address: &Address, cluster: Option<ClusterId>, now: LocalTime) {
         if let Some(target) = self.targets.get_mut(address) {
             target.open_since = Some(now);
@@ -132,8 +142,8 @@ impl Peers {
         }
     }
 
-    /// Notes that a server of this cluster answered at a dialled address. Returns whether a member is
-    /// expected there. An address that is only listed is not dialled again.
+    /// Records that a server of this cluster responded at a dialed address, and returns whether a member is
+    /// expected there. An address that is only listed isn't dialed again.
     pub(crate) fn met_member(&mut self, address: &Address, now: LocalTime) -> bool {
         let Some(target) = self.targets.get_mut(address) else { return false };
         target.asked = true;
@@ -164,7 +174,8 @@ impl Peers {
         }
     }
 
-    /// Notes another name at an address, after its link has closed.
+    /// Records that an address leads to a cluster with a different name. This must be called after the
+    /// connection was closed, because `lost` clears the flag.
     pub(crate) fn met_other_name(&mut self, address: &Address) {
         if let Some(target) = self.targets.get_mut(address) {
             target.has_other_name = true;
@@ -178,7 +189,7 @@ impl Peers {
         }
     }
 
-    /// Returns whether the last server that has answered at an address had another cluster id or name.
+    /// Returns whether the last server that responded at an address had a different cluster ID or name.
     pub(crate) fn leads_to_other_cluster(&self, address: &Address) -> bool {
         self.targets.get(address).is_some_and(|target| target.foreign || target.name_problem.is_some())
     }
@@ -189,17 +200,18 @@ impl Peers {
         foreign * 2 > self.listed(options).count() && !self.listed(options).any(|target| target.own)
     }
 
-    /// Returns whether another member of this cluster has ever answered.
+    /// Returns whether another member of this cluster has ever responded.
     pub(crate) fn have_met_own(&self) -> bool {
         self.targets.values().any(|target| target.own)
     }
 
-    /// Returns whether each of the other listed servers has answered, or was found to be unreachable.
+    /// Returns whether each of the other listed servers has either responded or proved unreachable.
     pub(crate) fn were_all_asked(&self, options: &Options) -> bool {
         self.listed(options).all(|target| target.asked)
     }
 
-    /// Returns the other listed servers with which this one has no completed handshake now.
+    /// Returns the addresses of the other listed servers that currently have no completed handshake. Omits
+    /// addresses that lead to a cluster with a different name.
     pub(crate) fn not_connected<'a>(&'a self, options: &'a Options) -> impl Iterator<Item = &'a Address> {
         let listed = options.bootstrap.iter().chain(&options.join);
         let is_missing =
@@ -207,43 +219,43 @@ impl Peers {
         listed.filter(move |address| self.targets.get(*address).is_some_and(is_missing))
     }
 
-    /// Returns how many of the other listed servers have a completed handshake now.
+    /// Returns how many of the other listed servers currently have a completed handshake.
     pub(crate) fn connected(&self, options: &Options) -> usize {
         self.listed(options).filter(|target| target.open_since.is_some()).count()
     }
 
-    /// Returns how many of the other listed servers belonged to a cluster when they last answered, and
-    /// whether one of them is connected now.
+    /// Returns how many of the other listed servers belonged to `cluster` when they last responded, and
+    /// whether any of those is connected now.
     pub(crate) fn presence(&self, cluster: ClusterId, options: &Options) -> (usize, bool) {
         let members = || self.listed(options).filter(|target| target.cluster == Some(cluster));
         (members().count(), members().any(|target| target.open_since.is_some()))
     }
 
-    /// Returns the other servers that are listed.
+    /// Returns the targets of all listed servers except this one.
     pub(crate) fn listed<'a>(&'a self, options: &'a Options) -> impl Iterator<Item = &'a Target> {
         let is_listed = |address| options.bootstrap.contains(address) || options.join.contains(address);
         let listed = self.targets.iter().filter(move |(address, _)| is_listed(address));
         listed.map(|(_, target)| target).filter(|target| !target.is_this_server)
     }
 
-    /// Returns the addresses at which another cluster answers.
+    /// Returns the addresses at which a server of another cluster responded.
     pub(crate) fn foreign(&self) -> impl Iterator<Item = &Address> {
         self.targets.iter().filter(|(_, target)| target.foreign).map(|(address, _)| address)
     }
 
-    /// Notes that the server at an address refuses this one as a member. Returns whether its reason is new.
+    /// Records that the server at an address rejects this one as a member. Returns whether the reason is new.
     pub(crate) fn refused(&mut self, address: &Address, detail: &str) -> bool {
         let Some(target) = self.targets.get_mut(address) else { return false };
         let earlier = target.refused.replace(detail.into());
         earlier.as_deref() != Some(detail)
     }
 
-    /// Returns the addresses whose servers refuse this one as a member, with their reasons.
+    /// Returns the addresses of the servers that reject this one as a member, with their reasons.
     pub(crate) fn refusals(&self) -> impl Iterator<Item = (&Address, &str)> {
         self.targets.iter().filter_map(|(address, target)| Some((address, target.refused.as_deref()?)))
     }
 
-    /// Makes the next pause the longest one, since the server there will refuse again.
+    /// Raises an address's backoff to the maximum, because the next handshake would probably be rejected too.
     pub(crate) fn slow_down(&mut self, address: &Address) {
         if let Some(target) = self.targets.get_mut(address) {
             target.backoff = BACKOFF_MAX;
@@ -251,7 +263,8 @@ impl Peers {
         }
     }
 
-    /// Notes that a dialled link has closed. The next attempt comes after a growing pause with jitter.
+    /// Records that a dialed connection closed, and schedules the next attempt with exponential backoff and
+    /// jitter.
     pub(crate) fn lost(&mut self, now: LocalTime, address: &Address, link: LinkId) {
         let Some(target) = self.targets.get_mut(address).filter(|target| target.link == Some(link)) else {
             return;
@@ -265,14 +278,15 @@ impl Peers {
         if open_since.is_some_and(|since| now.since(since) >= STABLE) {
             target.backoff = BACKOFF;
         }
-        // The pause lies between half of the backoff and all of it.
+        // Choose a random pause between half of the backoff and all of it.
         let half = u64::try_from(target.backoff.as_micros()).unwrap_or(u64::MAX) / 2;
         let pause = Duration::from_micros(half + self.random.next_u64() % (half + 1));
         target.next_dial = Some(now + pause);
         target.backoff = (target.backoff * 2).min(BACKOFF_MAX);
     }
 
-    /// Notes that a link to or from a member has closed. Returns whether that member's messages came on it.
+    /// Forgets a closed connection to or from a member. Returns whether it was the incoming connection, which
+    /// carried that member's messages.
     pub(crate) fn forget(&mut self, server: ServerId, link: LinkId) -> bool {
         if self.outgoing.get(&server) == Some(&link) {
             self.outgoing.remove(&server);
@@ -288,8 +302,10 @@ impl Peers {
         self.targets.values().filter_map(|target| target.next_dial).min()
     }
 
-    /// Returns an address to dial now. It skips the second address of a member that is reached, because the member
-    /// would take the new link for a replacement, and close the current one.
+    /// Returns an address that is due to be dialed.
+    ///
+    /// Skips a second address of a member that is already connected, because that member would treat the new
+    /// connection as a replacement and close the current one.
     pub(crate) fn take_due(&mut self, now: LocalTime) -> Option<(Address, &mut Target)> {
         let Peers { targets, outgoing, .. } = self;
         targets.iter_mut().find_map(|(address, target)| {

@@ -1,4 +1,7 @@
-//! What servers that start from seeds tell each other of themselves.
+//! Sends and records *profiles*, with which servers that were started from seeds describe themselves.
+//!
+//! A profile contains the server's desired number of voters, its zone, and whether it is about to stop. The
+//! same frame says which disks are persistent (U9).
 
 use atomix_protocol::autopilot::{Disks, Intent, Message, Profile};
 use atomix_protocol::handshake::UPGRADES;
@@ -9,7 +12,7 @@ use crate::autopilot::policy::{Disk, Margin};
 use crate::output::Output;
 
 impl Node {
-    /// Returns this server's profile, if it has started from seeds.
+    /// Returns this server's profile, if it was started from seeds.
     pub(crate) fn own_profile(&self) -> Option<Profile> {
         let settings = self.options.autopilot.as_ref()?;
         Some(Profile { voters: settings.voters, zone: settings.zone.clone(), intent: self.roster.intent })
@@ -28,25 +31,27 @@ impl Node {
         self.links.link(id).is_some_and(|link| link.feature_level >= UPGRADES)
     }
 
-    /// Sends a message, unless the server at the other end is too old for it.
+    /// Sends a message about automatic roles, unless the server at the other end is too old to understand it.
     pub(crate) fn send_autopilot(&mut self, id: LinkId, message: &Message) {
         if self.knows_autopilot(id) {
             self.push(Output::Send(id, message.encode()));
         }
     }
 
-    /// Notes the profile of another server, or that it has none. Any process can claim an id that the
-    /// configuration lacks, so the number of such profiles is limited.
+    /// Records another server's profile, or that it has none. Any process can claim an ID that isn't in the
+    /// configuration, so the number of profiles for such IDs is limited.
     pub(crate) fn note_profile(&mut self, server: ServerId, profile: Option<Profile>) {
         if self.record(server).is_some() || self.roster.profiles.len() < 2 * limits::MEMBERS {
             self.roster.profiles.insert(server, profile);
         }
     }
 
-    /// Notes what a profile shows of disks. A member's own word overrides what others have said of it.
+    /// Records the disk types from a profile frame. What a member says about its own disk overrides what
+    /// others said about it.
     pub(crate) fn note_disks(&mut self, from: ServerId, intent: Intent, disks: Option<Disks>) {
         let Some(Disks { is_ephemeral, lasting }) = disks else {
-            // A server before 0.1.5 does not tell, but with an ephemeral disk it would leave.
+            // Servers older than 0.1.5 don't report their disk type. One that is only stopping must have a
+            // persistent disk, because with an ephemeral disk it would be leaving.
             if intent == Intent::Stop {
                 self.note_disk(from, Disk::Persistent);
             }
@@ -70,29 +75,31 @@ impl Node {
         self.options.autopilot.as_ref().is_some_and(|settings| settings.has_ephemeral_disk)
     }
 
-    /// Returns what this server knows of a member's disk.
+    /// Returns the type of a member's disk, as far as this server knows.
     pub(crate) fn disk_of(&self, server: ServerId) -> Disk {
         if self.server() == Some(server) {
             return if self.has_ephemeral_disk() { Disk::Ephemeral } else { Disk::Persistent };
         }
         match self.roster.profiles.get(&server) {
-            // The settings allow no ephemeral disk with a fixed role.
+            // A server without a profile has a fixed role, and the settings don't allow that with an
+            // ephemeral disk.
             Some(None) => Disk::Persistent,
             _ => self.roster.disks.get(&server).copied().unwrap_or(Disk::Unknown),
         }
     }
 
-    /// Returns by how many votes persistent disks outnumber ephemeral ones, as far as this server knows.
+    /// Returns the number of voters with persistent disks minus the number with ephemeral ones, as far as
+    /// this server knows.
     pub(crate) fn margin(&self, configuration: &Configuration) -> Margin {
         Margin::of(configuration.voters().map(|voter| self.disk_of(voter)))
     }
 
-    /// Returns whether the leader has a fixed role, so that it changes no roles by itself.
+    /// Returns whether the leader has a fixed role, in which case it doesn't assign roles automatically.
     pub(crate) fn has_fixed_leader(&self) -> bool {
         self.known_leader().is_some_and(|leader| matches!(self.roster.profiles.get(&leader), Some(None)))
     }
 
-    /// Returns what a member was about to do when this server last heard of it.
+    /// Returns a member's last known intent to keep running, stop or leave.
     pub(crate) fn intent_of(&self, server: ServerId) -> Intent {
         if self.server() == Some(server) {
             return self.roster.intent;

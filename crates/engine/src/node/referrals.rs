@@ -1,7 +1,8 @@
-//! The addresses to which this server sends clients (U8).
+//! Chooses the addresses to which this server refers clients (U8).
 //!
-//! A clone's configuration has the addresses of the originals, and the same cluster id. Clients before 0.1.5 would
-//! take a server there for one of the clone's cluster.
+//! A cloned cluster has the same cluster ID as the original, and its configuration still contains the
+//! original servers' addresses. A client older than 0.1.5 would mistake a server at such an address for a
+//! member of the clone, so doubtful addresses are withheld.
 
 use atomix_protocol::client::{ClientResponse, Servers};
 use atomix_protocol::status::Status;
@@ -12,7 +13,8 @@ use crate::autopilot::removal;
 use crate::connections::former_address;
 
 impl Node {
-    /// Returns the address at which clients should look for a member, unless it may lead to another cluster.
+    /// Returns the address at which clients should look for a member, or `None` if that address may lead to
+    /// another cluster.
     pub(crate) fn referral_to(&self, member: &Member) -> Option<Address> {
         let is_moving = former_address::is_moving(self);
         if Some(member.id) == self.server() {
@@ -20,7 +22,8 @@ impl Node {
                 if is_moving { &self.options.client_address } else { &member.client_address }.clone(),
             );
         }
-        // A server that has moved may be a clone, so it vouches only for an address that has accepted it.
+        // A server that moved may be a clone. If either server moved, refer clients to the member's recorded
+        // address only while a handshake with that address is in place.
         let is_doubtful = is_moving || self.roster.moved.contains_key(&member.id);
         let is_unconfirmed = is_doubtful && self.peers.open_since(&member.peer_address).is_none();
         let is_usable = !is_unconfirmed
@@ -29,15 +32,20 @@ impl Node {
         is_usable.then(|| member.client_address.clone())
     }
 
-    /// Returns whether the server at a member's address takes this one for removed, although this one has a leader.
-    /// Clones of members that were replaced since find no twin, and meet their original cluster that way.
+    /// Returns whether the server at a member's address considers this server removed, even though this
+    /// server has a leader.
+    ///
+    /// This is how a clone notices the original cluster if the cloned member was since replaced there. The
+    /// check of its former address (I7) finds no duplicate in that case.
     fn is_rival(&self, member: &Member) -> bool {
         let mut refusals = self.peers.refusals().filter(|(address, _)| **address == member.peer_address);
         self.known_leader().is_some() && refusals.any(|(_, detail)| removal::is_reported_in(detail))
     }
 
-    /// Takes the addresses of other clusters out of a status, because `atomix member` sends its change to any leader
-    /// that it finds there. A client that has asked for the cluster's name recognises other names by itself.
+    /// Removes the client addresses that may belong to another cluster from a status.
+    ///
+    /// This is needed because `atomix member` sends its change to whichever leader it finds at those
+    /// addresses. A client that asked for the cluster's name can recognize a different name itself.
     pub(crate) fn omit_foreign_addresses(&self, id: LinkId, status: &mut Status) {
         let ignores_name = self.options.cluster_name.is_some()
             && self.links.link(id).is_some_and(|link| !link.naming.has_sent);
@@ -50,12 +58,12 @@ impl Node {
         }
     }
 
-    /// Sends clients the addresses of the members, since those that a client was started with may all be
-    /// replaced one day. A removed server sends them too.
+    /// Sends clients the members' addresses, because the addresses that a client was started with may all be
+    /// replaced over time. A removed server does this too.
     pub(crate) fn tell_servers(&mut self, links: &[LinkId]) {
         let Some(configuration) = self.roster.committed.as_ref().or(self.configuration()) else { return };
         let of_kind = |kind| configuration.members.iter().filter(move |member| member.kind == kind);
-        // Reserve members do not know the leader.
+        // Leave out reserve members, because they may not know the leader.
         let members = of_kind(MemberKind::Voter).chain(of_kind(MemberKind::Learner));
         let addresses = members.filter_map(|member| self.referral_to(member)).collect();
         let servers = ClientResponse::Servers(Servers { configuration: configuration.index, addresses });
@@ -64,7 +72,7 @@ impl Node {
         }
     }
 
-    /// Returns the client address of the leader, if one is known. This server names itself only once it is
+    /// Returns the leader's client address, if known. A leader returns its own address only once it is
     /// established.
     pub(crate) fn leader_address(&self) -> Option<Address> {
         if let Some(failed) = self.failed() {
@@ -86,14 +94,16 @@ impl Node {
         ClientResponse::NotLeader { leader: self.leader_address(), term }
     }
 
-    /// As [`Node::not_leader`], for the clients of a leader that steps down. In a hand-over, it names the
-    /// candidate that has this server's vote. Otherwise most clients would connect twice to find that one.
+    /// Like [`Node::not_leader`], but for the clients of a leader that is stepping down.
+    ///
+    /// During a leadership transfer, the response names the candidate that this server voted for. Otherwise,
+    /// most clients would have to reconnect twice to find the new leader.
     pub(crate) fn referral_to_successor(&self) -> ClientResponse {
         if let Some(raft) =
             self.raft.as_ref().filter(|raft| raft.began_by_transfer() && raft.leader().is_none())
             && let Some(successor) =
                 raft.hard_state().voted_for.and_then(|vote| raft.configuration().member(vote))
-            // A leader that loses its quorum stays in the term in which it has voted for itself.
+            // A leader that lost its quorum is still in the term in which it voted for itself.
             && successor.id != raft.server()
         {
             return ClientResponse::NotLeader { leader: self.referral_to(successor), term: raft.term() };

@@ -1,4 +1,4 @@
-//! Sending frames, and closing links.
+//! Sends frames and closes connections.
 
 use std::sync::Arc;
 
@@ -15,19 +15,20 @@ use super::accounts::Amounts;
 use super::links::{CONTEST, LinkStage};
 use crate::output::{Notice, Output};
 
-/// What the frames of one turn share.
+/// The encoding state that is shared by all frames of one event loop iteration.
 #[derive(Default)]
 pub(super) struct Outgoing {
     buffer: FrameBuffer,
-    /// The last message of consensus with its bytes. The next follower usually gets the same.
+    /// The last Raft message and its encoding. The next follower usually gets the same message, so the
+    /// encoding can be reused.
     last_message: Option<(Frame, Bytes)>,
 }
 
 impl Node {
-    /// Ends a turn.
+    /// Returns the queued outputs at the end of an event loop iteration.
     pub(crate) fn take_outputs(&mut self) -> Vec<Output> {
         self.outgoing = Outgoing::default();
-        // The next turn seldom has to grow its list, whose items are large.
+        // Outputs are large, so allocate enough that the next iteration rarely has to grow the vector.
         let next = Vec::with_capacity(self.outputs.capacity().min(2 * self.outputs.len()));
         core::mem::replace(&mut self.outputs, next)
     }
@@ -41,9 +42,11 @@ impl Node {
         self.push(Output::Send(id, bytes));
     }
 
-    /// Sends a message of consensus, or drops it if the server is not connected: consensus repeats what
-    /// matters. If this server's configuration is too old to name the other one's address, the answer goes
-    /// back on the other one's link. Otherwise that one might never be elected.
+    /// Sends a Raft message, or drops it if the server isn't connected. Raft resends anything important.
+    ///
+    /// If there is no outgoing connection, the message is sent on the incoming one. This server's
+    /// configuration may be too old to contain the other server's address, and without a response, that
+    /// server might never be elected.
     pub(crate) fn send_to(&mut self, to: ServerId, message: PeerMessage) {
         let links = [&self.peers.outgoing, &self.peers.incoming];
         let Some(link) = links.iter().find_map(|links| links.get(&to)).copied() else { return };
@@ -61,7 +64,8 @@ impl Node {
         self.push(Output::Send(id, bytes));
     }
 
-    /// Keeps a request that can't be decided yet. The engine handles it again after each batch of inputs.
+    /// Sets aside, or *parks*, a request that can't be decided yet. The engine retries it after each batch of
+    /// inputs.
     pub(crate) fn park(&mut self, id: LinkId, request: ClientRequest) {
         if let Some(client) = self.links.client_mut(id) {
             client.parked = Some(request);
@@ -69,23 +73,24 @@ impl Node {
         }
     }
 
-    /// Closes an accepted link soon, unless the other end answers a probe.
+    /// Pings the other end of an accepted connection, and closes the connection if nothing arrives within
+    /// `CONTEST`.
     pub(crate) fn challenge(&mut self, id: LinkId) {
         let Some(link) = self.links.link_mut(id) else { return };
-        // With this count, the next look closes the link. Any frame resets it.
+        // With a nonzero count, the next liveness check closes the connection. Any frame resets the count.
         link.unanswered = link.unanswered.max(1);
         let probe = self.peers.next_probe();
         self.send(id, &Frame::Ping(probe));
         self.links.set_deadline(id, Some(self.now + CONTEST));
     }
 
-    /// Refuses a request that no correct client sends, and closes the link.
+    /// Rejects a request that a well-behaved client would never send, and closes the connection.
     pub(crate) fn refuse_and_close(&mut self, id: LinkId, detail: &str) {
         self.respond(id, ClientResponse::Refused { detail: detail.into() });
         self.reject(id, detail.into());
     }
 
-    /// Ends a handshake from this end.
+    /// Rejects the other end's handshake, tells it why, and closes the connection.
     pub(crate) fn refuse(&mut self, id: LinkId, reason: RefusalReason, detail: &str) {
         self.send(id, &Frame::Refusal(Refusal { reason, detail: detail.into() }));
         if let Some(address) = self.links.link(id).and_then(|link| link.dialed.clone()) {
@@ -94,7 +99,7 @@ impl Node {
         self.reject(id, detail.into());
     }
 
-    /// Closes a link whose other end violated the protocol.
+    /// Closes a connection whose other end was rejected or violated the protocol, and reports the reason.
     pub(crate) fn reject(&mut self, id: LinkId, mut detail: String) {
         let session = self.links.client(id).and_then(|client| client.session.or(client.reads_as));
         if let Some(client) = session.and_then(|session| self.client_of(session, Some(id))) {
@@ -105,7 +110,8 @@ impl Node {
         self.close(id);
     }
 
-    /// Returns the client of a session. While the state is lent, only the session's link tells.
+    /// Describes the client of a session. While the state is lent, the description can only come from the
+    /// session's connection.
     pub(crate) fn client_of(&self, session: SessionId, link: Option<LinkId>) -> Option<ClientInfo> {
         if !self.is_lent() {
             return self.table.client(session);
@@ -115,7 +121,7 @@ impl Node {
         Some(client)
     }
 
-    /// Returns what a link shows of its other end, without a session.
+    /// Describes the client on a connection, without any information about its session.
     pub(crate) fn client_at(&self, link: LinkId) -> Option<ClientInfo> {
         let origin = &self.links.link(link)?.origin;
         let mut client = ClientInfo::default();
@@ -125,13 +131,13 @@ impl Node {
         Some(client)
     }
 
-    /// Closes a link from this end.
+    /// Closes a connection from this end.
     pub(crate) fn close(&mut self, id: LinkId) {
         self.push(Output::Close(id));
         self.on_closed(id);
     }
 
-    /// Removes a link that has closed, or could not be dialled.
+    /// Removes a connection that closed or couldn't be established.
     pub(crate) fn on_closed(&mut self, id: LinkId) {
         self.release_connection(id);
         let Some(link) = self.links.remove(id) else { return };
@@ -152,7 +158,7 @@ impl Node {
         self.links.link(id).and_then(|link| link.account.clone()).unwrap_or_default()
     }
 
-    /// Counts a link and its waiting queries no more.
+    /// Stops charging a connection and its waiting queries to the client's account.
     pub(crate) fn release_connection(&mut self, id: LinkId) {
         let bytes = self.links.client(id).map_or(0, |client| client.charged_bytes as u64);
         if let Some(account) = self.links.link_mut(id).and_then(|link| link.account.take()) {

@@ -1,4 +1,4 @@
-//! How busy the client at a link is.
+//! Measures the request rate of each client connection.
 
 use core::time::Duration;
 
@@ -7,27 +7,28 @@ use atomix_protocol::introduction::QueryCount;
 
 use super::links::ClientLink;
 
-/// Length of a period. A rate covers the current period and the one before.
+/// The length of a counting period. A rate covers the current period and the previous one.
 const PERIOD: Duration = Duration::from_secs(5);
-/// Minimum time over which a rate is taken. Otherwise the first request of a client would seem a flood.
+/// The minimum time over which a rate is computed. Without it, a client's first request would look like a
+/// flood.
 const SHORTEST: Duration = Duration::from_secs(1);
-/// Minimum time between two reports of a link that only reads.
+/// The minimum interval between reports to the leader about a read-only connection.
 const REPORT_EVERY: Duration = Duration::from_secs(1);
 
-/// The requests on one link.
+/// The recent request counts of one connection, client or resource.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Traffic {
-    /// When the last frame of any kind arrived.
+    /// When the last request of any type arrived, including keep-alives.
     pub(crate) heard: LocalTime,
-    /// Beginning of the current period. `None` before the first request.
+    /// When the current period started, or `None` before the first request.
     began: Option<LocalTime>,
     present: u64,
-    /// Requests in the period before, if there was one.
+    /// The number of requests in the previous period, if there was one.
     previous: Option<u64>,
 }
 
 impl Traffic {
-    /// Counts commands or queries.
+    /// Counts commands or queries, starting a new period first if the current one is over.
     pub(crate) fn count(&mut self, now: LocalTime, requests: u64) {
         let began = *self.began.get_or_insert(now);
         let passed = now.since(began);
@@ -40,7 +41,7 @@ impl Traffic {
         self.present = self.present.saturating_add(requests);
     }
 
-    /// Returns the requests per second.
+    /// Returns the number of requests per second.
     pub(crate) fn rate(mut self, now: LocalTime) -> f64 {
         self.count(now, 0);
         let present = self.began.map_or(Duration::ZERO, |began| now.since(began));
@@ -48,7 +49,7 @@ impl Traffic {
         self.present.saturating_add(self.previous.unwrap_or(0)) as f64 / time.as_secs_f64()
     }
 
-    /// Takes the count of a link that only reads, if a report to the leader is due.
+    /// Returns and resets the request count of a read-only connection, if a report to the leader is due.
     fn take_report(&mut self, now: LocalTime) -> Option<u64> {
         self.began.take_if(|began| now.since(*began) >= REPORT_EVERY)?;
         Some(core::mem::take(&mut self.present) + self.previous.take().unwrap_or(0))
@@ -56,8 +57,10 @@ impl Traffic {
 }
 
 impl ClientLink {
-    /// Counts commands and queries; zero for another request. Returns a report for the leader, if this link
-    /// only reads and one is due.
+    /// Records a client's request. `calls` is the number of commands and queries, or zero for any other
+    /// request.
+    ///
+    /// Returns a report for the leader if this connection is read-only and a report is due.
     pub(crate) fn count(&mut self, now: LocalTime, calls: u64) -> Option<QueryCount> {
         self.traffic.heard = now;
         if calls > 0 {
