@@ -27,9 +27,9 @@
 //! | `reports` | Reports status, readiness, counters, audit records, holders and the causes of elections. |
 //!
 //! The parts share the `node` module, which holds the Raft instance, the replicated state, the connections
-//! and the pending outputs. Calls go in one direction only: `node` doesn't call the parts, and the parts
-//! don't call the engine. If one part needs another, the engine passes it in as an argument. The `legacy`
-//! module chooses rejections that older clients can decode.
+//! and the pending outputs. Apart from a few read-only helper functions, `node` doesn't call the parts, and
+//! the parts never call the engine. If one part needs another, the engine passes it in as an argument. The
+//! `legacy` module chooses rejections that older clients can decode.
 //!
 //! In identifiers, a connection is called a *link*, and an iteration of the event loop is called a *turn*.
 //! Codes such as (D4) refer to the protocol rules in docs/internals/protocol.md.

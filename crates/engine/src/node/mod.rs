@@ -1,8 +1,8 @@
 //! The state that all parts of the engine share, including Raft, the replicated state, the connections and
 //! the pending outputs.
 //!
-//! The parts call [`Node`], but it never calls them. For example, when it closes a connection, the engine
-//! notifies the parts afterward.
+//! The parts call [`Node`], but it never passes events to them. For example, when it closes a connection, the
+//! engine notifies the parts afterward.
 
 pub(crate) mod accounts;
 mod addresses;
