@@ -1,4 +1,4 @@
-//! Errors of the resources of this crate.
+//! The error type for locks, elections, semaphores, barriers and latches.
 
 use atomix_resource::grant::{Denied, Refusal};
 use atomix_resource::{Effect, HasEffect, ResourceError};
@@ -78,7 +78,7 @@ impl From<Denied> for LockError {
             Denied::Refused(Refusal::Deleted) => LockError::Deleted,
             Denied::Refused(Refusal::TooMany) => LockError::TooMany,
             Denied::Refused(Refusal::Broken) => LockError::Broken,
-            // Handles return the other refusals as `None`.
+            // `Held` and `TimedOut` normally don't get here, because `attempt` turns them into `None`.
             Denied::Refused(_) => ResourceError::with_effect_of(&denied).into(),
             Denied::Resource(error) => error.into(),
         }

@@ -1,6 +1,7 @@
-//! What the examples have in common.
+//! Shared setup for this crate's documentation examples.
 
-/// An example over the loop-back session, with a free `lock` and an `election` without candidates.
+/// Wraps `$lines` in a doc test whose hidden setup provides a `loopback`, a `session`, a free `lock` and an
+/// `election` with no candidates.
 macro_rules! example {
     ($lines:literal) => {
         concat!(

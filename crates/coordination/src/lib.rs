@@ -25,9 +25,10 @@
 //! check it. An external store can do that with a [`Fence`]. Atomix resources such as maps check tokens as
 //! described in the [`fencing`](atomix_resource::fencing) module.
 
-// Each resource is a folder. `mod` states its guarantees, and `op` is its wire format. `state` runs on
-// servers, and `handle` on clients. `guard` runs on clients too, and `fence` in the program that a holder
-// writes to.
+// Each resource has its own directory. There, `mod.rs` documents the guarantees, `op` defines the wire format
+// (`operations` for the lock), `state` runs on the servers, and `handle` runs on clients. The read-write lock
+// has only a handle, because it shares the lock's state. The `guard` module also runs on clients, while
+// `fence` runs in the external store that a holder writes to.
 
 #![forbid(unsafe_code)]
 

@@ -25,7 +25,7 @@ pub fn register(registry: Registry) -> Registry {
     registry.with::<Semaphore>().with::<Barrier>().with::<Latch>().with::<Group>().with::<Shards>()
 }
 
-/// Returns a loop-back that audits each kind of this crate.
+/// Returns a loopback with auditing enabled for every resource type in this crate.
 #[cfg(test)]
 pub(crate) fn loopback() -> atomix_testkit::loopback::Loopback {
     atomix_testkit::loopback::Loopback::new(register(Registry::new()))
@@ -39,8 +39,8 @@ pub(crate) fn loopback() -> atomix_testkit::loopback::Loopback {
         .audit::<Shards>()
 }
 
-/// As [`loopback`], for a test with thousands of commands. The audits would take most of its time, so it has
-/// them only at the full size of the tests.
+/// Returns a loopback for tests that run thousands of commands. Auditing would take up most of their time, so
+/// it is enabled only when the tests run at full size.
 #[cfg(test)]
 pub(crate) fn bulk_loopback() -> atomix_testkit::loopback::Loopback {
     test_sizes::pick(atomix_testkit::loopback::Loopback::new(register(Registry::new())), loopback())

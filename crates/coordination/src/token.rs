@@ -1,4 +1,4 @@
-//! Fencing tokens, and the holder of a grant.
+//! Types that identify the holder of a lock: its fencing token and its session.
 
 use std::fmt;
 
@@ -27,7 +27,7 @@ use serde::{Deserialize, Serialize};
 pub struct Token(u64);
 
 impl Token {
-    /// Smaller than the token of any grant.
+    /// A placeholder that is lower than every token that the cluster issues.
     pub(crate) const NONE: Token = Token(0);
 }
 

@@ -1,11 +1,12 @@
-//! Waits for a future, unless another one interrupts it.
+//! A helper for waiting on a future that another future can interrupt.
 
 use futures_lite::future::or;
 use futures_util::FutureExt as _;
 
 /// Returns the output of `future`, or `None` if `interruption` is ready first or at the same time.
 ///
-/// This is no `async fn`, because that would keep room for each future twice: as an argument, and while it runs.
+/// This isn't an `async fn` because the resulting future would reserve space for each input twice: once as an
+/// argument, and once while it is being awaited.
 pub(crate) fn unless<T>(
     interruption: impl Future,
     future: impl Future<Output = T>,

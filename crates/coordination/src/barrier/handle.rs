@@ -1,4 +1,4 @@
-//! The handle of a barrier.
+//! The client-side handle to a barrier.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -11,10 +11,11 @@ use serde::{Deserialize, Serialize};
 
 use super::op::{Arrive, BarrierOperations, Inspect, Inspection, Leave};
 
-/// Maximum number of parties of a barrier: one entry of the log lets them all pass.
+/// The maximum number of parties. The number is limited because a single log entry releases all of them (L7).
 pub(super) const MAX_PARTIES: u32 = 1_024;
 
-/// Number of waiting parties that may pass now.
+/// The number of waiting parties that may pass the barrier now. This is nonzero only while the last party's
+/// arrival is being applied.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 struct ReleasedParties(u32);
 
@@ -35,12 +36,13 @@ impl Capacity for ReleasedParties {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Barrier {
     parties: u32,
-    /// Invariant: fewer than `parties` wait.
+    /// The parties that are waiting in the current round. There are always fewer of them than `parties`.
     arrived: Grants<ReleasedParties>,
 }
 
 impl Barrier {
-    /// Changes which parties wait. If one of them leaves, all others are refused (L7).
+    /// Applies `change` to the waiting parties. If that removes a party, the round is broken and all
+    /// remaining parties are rejected (L7).
     fn change<T>(
         &mut self,
         cx: &mut Context<'_>,
@@ -90,7 +92,7 @@ impl Resource for Barrier {
     }
 }
 
-/// The hooks.
+/// Implementations of the hooks in `Resource::HOOKS`.
 impl Barrier {
     fn state_size(&self) -> StateSize {
         self.arrived.size()
@@ -99,7 +101,8 @@ impl Barrier {
 
 impl Apply<Arrive> for Barrier {
     fn apply(&mut self, cx: &mut CommandContext<'_>, Arrive { wait }: Arrive) -> Verdict<bool> {
-        // The session of a party can have ended a moment ago.
+        // A waiting party's session may have ended without being cleaned up yet. That party must break the
+        // round rather than count toward it.
         if self.arrived.queue().commands().any(|party| cx.has_ended(party.session)) {
             self.arrived.refuse_all(cx, Refusal::Broken);
         }
@@ -127,7 +130,7 @@ impl Answer<Inspect> for Barrier {
 }
 
 impl Granting for Barrier {
-    /// Returns whether the party was the last one.
+    /// Whether the party was the last to arrive.
     type Grant = bool;
     type Leave = Leave;
 

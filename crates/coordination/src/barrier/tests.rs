@@ -1,4 +1,4 @@
-//! A barrier against a naive model, and the bytes of its operations.
+//! Checks the barrier against a simple model, and pins the encoding of its operations.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The data of candidates, in the replicated state of an election (L24).
+//! Stores the data that candidates attach, as part of an election's replicated state (L24).
 
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
@@ -6,14 +6,14 @@ use atomix_resource::{Bytes, Caller, InstanceId, Sequence, SessionId, Slice, ord
 use imbl::OrdMap;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// Maximum number of candidates of an ended session whose data one log entry removes.
+/// The maximum number of candidates whose data is removed in one log entry when their session ends.
 const PER_SLICE: usize = 1_024;
 
-/// The data of each candidate that has some.
+/// The data that candidates attached. A candidate without data has no entry.
 #[derive(Clone, Debug, Default)]
 pub(super) struct CandidateData {
     by_candidate: OrdMap<Caller, Bytes>,
-    /// Invariant: the length of all data.
+    /// The total length of the values in `by_candidate`.
     bytes: usize,
 }
 
@@ -56,8 +56,11 @@ impl Serialize for CandidateData {
     }
 }
 
-/// A state without data ends before this field, which postcard reports as an error. Corrupt data is still
-/// refused, because a restored state must encode to the bytes from which it was read.
+/// Treats a decoding error as an empty map.
+///
+/// If no candidate has data, the snapshot ends before this field, which postcard reports as an error. A
+/// corrupt snapshot is still rejected, because a restored state must encode to the bytes that it was read
+/// from.
 impl<'de> Deserialize<'de> for CandidateData {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let by_candidate: OrdMap<Caller, Bytes> = ordered::deserialize(deserializer).unwrap_or_default();

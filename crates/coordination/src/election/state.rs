@@ -18,7 +18,7 @@ use super::op::{
     ReadLeader, Stand, StandWith, Unwatch, Watch,
 };
 
-/// The leadership is granted to one candidate at a time.
+/// The leader and the queue of waiting candidates. The leadership is an exclusive grant, like a lock.
 type Candidates = Grants<Exclusive, ElectionEvent>;
 
 /// The server-side state of an election: its leader, its candidates and the clients that are watching it.
@@ -26,7 +26,8 @@ type Candidates = Grants<Exclusive, ElectionEvent>;
 pub struct Election {
     candidates: Candidates,
     watchers: Watchers<()>,
-    /// Absent from a snapshot while it is empty, so that released servers can read that.
+    /// The candidates' data. Snapshots omit this field while it is empty, so that older servers can read
+    /// them.
     #[serde(skip_serializing_if = "CandidateData::is_empty")]
     data: CandidateData,
 }
@@ -37,7 +38,7 @@ impl Election {
         leaders.map(|(leader, epoch, ())| Leader { session: leader.session, epoch: epoch.into() }).next()
     }
 
-    /// Changes the candidates. If that changes the leader, publishes an event to the watching clients.
+    /// Applies `edit` to the candidates, and notifies the watchers if the leader changed.
     fn change<T>(&mut self, cx: &mut Context, edit: impl FnOnce(&mut Candidates, &mut Context) -> T) -> T {
         let before = self.leader();
         let result = edit(&mut self.candidates, cx);
@@ -102,7 +103,7 @@ impl Resource for Election {
         self.candidates.revocable(session)
     }
 
-    /// Evicts the leader, so that watching clients learn at once that it no longer leads.
+    /// Also evicts the leader, so that watchers learn immediately that it is no longer the leader.
     fn revoke_grants(&mut self, cx: &mut Context<'_>, session: SessionId, through: Index) {
         self.change(cx, |candidates, cx| {
             candidates.revoke(cx);
@@ -120,7 +121,7 @@ impl Resource for Election {
     }
 }
 
-/// The hooks.
+/// Implementations of the hooks in `Resource::HOOKS`.
 impl Election {
     fn standing(&self, request: Caller) -> Standing {
         self.candidates.standing(request, |()| true)

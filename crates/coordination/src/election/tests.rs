@@ -1,4 +1,4 @@
-//! An election against a naive model, and the bytes of its operations and events.
+//! Checks the election against a simple model, and pins the encoding of its operations and events.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,6 @@
 //! The format of the file in which a fence stores its token, and the steps that replace that file safely.
 
-/// The first word of the file.
+/// The identifier at the start of every fence file.
 const MAGIC: &str = "atomix-fence-1";
 /// The length of a fence file, in bytes.
 pub const FILE_BYTES: usize = MAGIC.len() + 2 * 17 + 1;

@@ -1,4 +1,4 @@
-//! A check for the receiver of a holder's requests: it refuses tokens of earlier holders.
+//! A fencing check for external stores, which rejects requests that carry a previous holder's token.
 
 pub mod file;
 
@@ -111,10 +111,10 @@ impl HasEffect for FenceError {
 struct FenceFile {
     path: PathBuf,
     folder: PathBuf,
-    /// A locked file that keeps others from opening the fence. The fence's own file can't be locked, because
-    /// each write replaces it.
+    /// The lock file that keeps a second `Fence` from opening the same path. Locking the fence file itself
+    /// wouldn't work, because every write replaces that file.
     _exclusive: File,
-    /// Error of a failed write. All tokens are refused from then on.
+    /// The error message of a failed write. Once this is set, the fence rejects every token.
     failed: Option<String>,
 }
 
@@ -155,7 +155,7 @@ assert!(reopened.check(Token::from(11)).is_err());
     pub fn in_file(path: impl AsRef<Path>) -> Result<Self, FenceError> {
         let path = path.as_ref();
         let unusable = |error: io::Error| unusable(path, &error);
-        // An absolute path stays valid if the program changes its working directory.
+        // Resolve the path now, so that it remains valid if the application changes its working directory.
         let absolute = files::follow_links(path).map_err(unusable)?;
         let Some(folder) = absolute.parent().filter(|_| absolute.file_name().is_some()) else {
             return Err(unusable(io::ErrorKind::IsADirectory.into()));
@@ -222,7 +222,7 @@ impl FenceFile {
         })
     }
 
-    /// Replaces the file.
+    /// Atomically and durably replaces the fence file with one that stores `token`.
     fn replace(&self, token: Token) -> io::Result<()> {
         let new = beside(&self.path, "new");
         let mut file = None;
@@ -249,13 +249,15 @@ impl FenceFile {
     }
 }
 
-/// Opens the file that keeps others from opening a fence. A new one gets the owner of the fence, who must be
-/// able to open it after root has used the fence.
+/// Opens or creates the lock file for the fence file at `fence`.
+///
+/// A new lock file inherits the fence file's ownership, so that the owner can still open the fence after root
+/// has used it.
 fn open_lock(fence: &Path) -> io::Result<File> {
     let path = beside(fence, "lock");
     match open_private(OpenOptions::new().write(true).create_new(true), &path) {
         Ok(lock) => files::inherit(&lock, fence).map(|_| lock),
-        // Most file systems also lock a file that is open only for reading.
+        // Fall back to read-only access, which is enough to lock a file on most file systems.
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
             OpenOptions::new().write(true).open(&path).or_else(|_| File::open(&path))
         }
@@ -263,7 +265,8 @@ fn open_lock(fence: &Path) -> io::Result<File> {
     }
 }
 
-/// Reads a file, but not more than one byte beyond the length of a fence's file.
+/// Reads a fence file. Reading stops one byte past the expected length, which is enough to detect a file that
+/// is too long.
 fn read(path: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     File::open(path)?.take(FILE_BYTES as u64 + 1).read_to_end(&mut bytes)?;
@@ -277,14 +280,15 @@ fn beside(path: &Path, extension: &str) -> PathBuf {
     name.into()
 }
 
-/// Opens a file that only its owner can read and write.
+/// Opens a file. On Unix, a newly created file is readable and writable only by its owner.
 fn open_private(options: &mut OpenOptions, path: &Path) -> io::Result<File> {
     #[cfg(unix)]
     std::os::unix::fs::OpenOptionsExt::mode(options, 0o600);
     options.open(path)
 }
 
-/// Makes a rename durable. On other systems than Unix a folder can't be opened, and needs no sync.
+/// Flushes a directory to make a rename durable. Does nothing on non-Unix systems, where `File::open` can't
+/// open a directory.
 fn sync_folder(folder: &Path) -> io::Result<()> {
     if cfg!(unix) { File::open(folder)?.sync_all() } else { Ok(()) }
 }

@@ -1,4 +1,4 @@
-//! Errors of a group.
+//! The error type for groups.
 
 use atomix_resource::encoding::EncodingError;
 use atomix_resource::grant::{Denied, Refusal};
@@ -117,14 +117,14 @@ impl From<Denied> for GroupError {
     fn from(denied: Denied) -> Self {
         match denied {
             Denied::Refused(Refusal::Deleted) => ResourceError::Deleted.into(),
-            // A group has no other refusals.
+            // A group never sends any other `Refusal`. It reports a rejected task as `TaskEnd::Refused`.
             Denied::Refused(_) => ResourceError::with_effect_of(&denied).into(),
             Denied::Resource(error) => error.into(),
         }
     }
 }
 
-/// The encoded output of a task.
+/// Returns a task's encoded output, or the error that explains why there is none.
 pub(super) fn output(end: TaskEnd) -> Result<atomix_resource::Bytes, GroupError> {
     match end {
         TaskEnd::Done(output) => Ok(output),

@@ -204,6 +204,6 @@ pub enum GroupEvent {
     /// A member that has sent a [`Report`] also receives this event. In that case, [`GrantEvent::Revoked`]
     /// identifies a single task whose caller is no longer waiting.
     Ended(GrantEvent<TaskEnd>),
-    /// Tells all clients that the group was deleted.
+    /// Tells members, watchers and clients that serve tasks that the group was deleted.
     Deleted,
 }

@@ -1,4 +1,4 @@
-//! What all handles of one resource share in one client, and the request for a guard.
+//! Client-side state for requesting locks, permits and leaderships, and the future that resolves to a guard.
 
 use std::fmt;
 use std::panic::Location;
@@ -11,13 +11,14 @@ use atomix_resource::{Apply, Handle, LocalTime, Operation};
 
 use super::inner::{GuardInner, LostGuards};
 
-/// The requests and the lost guards of one client at one resource.
+/// One client's pending requests and lost guards for one resource.
 ///
-/// Handles share it. So each event is decoded once, however many handles the program has opened.
+/// The client's handles to the resource share this value, so each event is decoded only once, no matter how
+/// many handles the application opened.
 pub(crate) struct Contender<S: Granting> {
     pub(crate) requests: Arc<Requests<S>>,
     pub(crate) lost: LostGuards,
-    /// The permits, parties or count with which the handles were opened.
+    /// The number of permits, number of parties or initial count that the handles were opened with.
     configuration: Option<u64>,
 }
 
@@ -27,8 +28,10 @@ impl<S: Granting> Contender<S> {
         Self::configured(handle, None)
     }
 
-    /// Returns the contender for a handle. After a recovery, it opens the resource with the same
-    /// configuration.
+    /// Returns the contender for a handle that was opened with `configuration`.
+    ///
+    /// After a session recovery, a contender reopens the resource with its original configuration. A handle
+    /// whose configuration differs from that of the shared contender therefore gets a separate one.
     pub(crate) fn configured(handle: &Handle<S>, configuration: Option<u64>) -> Arc<Self> {
         let create = || {
             let lost = LostGuards::new(handle.path());
@@ -44,8 +47,9 @@ impl<S: Granting> Contender<S> {
 }
 
 impl<S: Granting<Grant = ()>> Contender<S> {
-    /// Immediately submits a request for a lock or for permits. The request does not wait for a guard that
-    /// its own task has lost.
+    /// Submits a request for a lock or for permits immediately.
+    ///
+    /// The current task's lost guards are released first, so that the request doesn't wait behind them.
     #[track_caller]
     pub(crate) fn request<O>(self: &Arc<Self>, command: &O, until: Option<LocalTime>) -> PendingGuard
     where
@@ -56,8 +60,8 @@ impl<S: Granting<Grant = ()>> Contender<S> {
         self.guarded(self.requests.request(command, until), Location::caller())
     }
 
-    /// Makes a guard of the grant for which `pending` waits. `location` is the program's line that asked for
-    /// it.
+    /// Wraps `pending` in a future that resolves to a guard. `location` is the place in the application's
+    /// code that made the request.
     pub(crate) fn guarded(
         self: &Arc<Self>,
         pending: Pending<()>,
@@ -79,7 +83,8 @@ impl<S: Granting> fmt::Debug for Contender<S> {
     }
 }
 
-/// A request until its grant. Dropping it ends the request, or gives the grant back.
+/// A future that resolves to a guard when its request is granted. Dropping the future cancels the request, or
+/// releases the grant if the request already succeeded.
 pub(crate) struct PendingGuard {
     pending: Pending<()>,
     contender: Arc<dyn AsRef<LostGuards> + Send + Sync>,

@@ -1,9 +1,12 @@
-//! The inside of a guard, and the lost guards that the program still keeps.
+//! The implementation shared by all guard types, and the tracking of lost guards that haven't been dropped.
 //!
-//! `guard = lock.lock().await` drops the old guard only after the new one was granted. If the session has
-//! survived the loss, the cluster still counts the old grant, and the task would wait for itself. So a
-//! request ends the lost grants of its own task. A guard that another task has used keeps its grant, because
-//! that task may still be stopping its work.
+//! In `guard = lock.lock().await?`, the old guard is dropped only after the new request succeeds. If the old
+//! guard was lost but its session survived, the cluster still considers the lock held, so the task would
+//! deadlock with itself. To prevent that, a new request first releases the lost guards that only the current
+//! task has used. A guard that another task has used is left alone, because that task may still be stopping
+//! its work.
+//!
+//! A task *uses* a guard when it reads the guard's token, checks its validity or runs work under it.
 
 use std::collections::HashMap;
 use std::panic::Location;
@@ -16,7 +19,7 @@ use atomix_resource::ResourceError;
 use atomix_resource::grant::{Hold, Loss, Lost, WeakHold};
 use parking_lot::Mutex;
 
-/// A tokio task, or a thread outside of tasks.
+/// Identifies the code that uses a guard: a tokio task, or a thread if the code isn't running in a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum User {
     Task(tokio::task::Id),
@@ -29,24 +32,24 @@ impl User {
     }
 }
 
-/// How the program has used one guard.
+/// Records which tasks have used a guard, and whether the application knows that the guard is lost.
 pub(crate) struct Usage {
     hold: WeakHold,
-    /// The program's line that asked for the guard.
+    /// The place in the application's code that requested the guard.
     location: &'static Location<'static>,
-    /// The first task that asked for the guard's token, or whether it is valid.
+    /// The first task that used the guard.
     user: OnceLock<User>,
-    /// Whether another task has asked too.
+    /// Whether more than one task has used the guard.
     is_shared: AtomicBool,
-    /// The task that has asked last.
+    /// The task that used the guard most recently.
     latest: Mutex<Option<User>>,
-    /// Whether the program has learned of the loss.
+    /// Whether the guard has reported its loss to the application.
     is_lost: AtomicBool,
 }
 
 impl Usage {
-    /// Gives the grant up if it is lost, unless another task has used the guard last. Returns whether the
-    /// program still holds it.
+    /// Releases the grant if it is lost, unless another task was the last to use the guard. Returns whether
+    /// the application still holds the grant.
     pub(crate) fn give_up_if_lost(&self) -> bool {
         let latest = *self.latest.lock();
         if latest.is_none_or(|user| user == User::current()) {
@@ -56,13 +59,13 @@ impl Usage {
     }
 }
 
-/// A grant that the program holds.
+/// A held lock, permit or leadership, together with a record of its use. Every public guard type wraps one.
 pub(crate) struct GuardInner {
     hold: Hold,
     record: Record,
 }
 
-/// Removes a guard from its [`LostGuards`] when it is dropped.
+/// Tracks a guard's use. Adds the guard to [`LostGuards`] when it reports its loss, and removes it on drop.
 struct Record {
     usage: Arc<Usage>,
     contender: Arc<dyn AsRef<LostGuards> + Send + Sync>,
@@ -85,7 +88,7 @@ impl GuardInner {
         GuardInner { hold, record: Record { usage: Arc::new(usage), contender } }
     }
 
-    /// Returns the grant, for a task that uses its token.
+    /// Records that the current task used the guard, and returns the underlying grant.
     pub(crate) fn used(&self) -> &Hold {
         self.record.used();
         &self.hold
@@ -125,7 +128,7 @@ impl GuardInner {
 }
 
 impl Record {
-    /// Notes that the current task uses the guard. Returns the guard's first user.
+    /// Records that the current task used the guard, and returns the guard's first user.
     fn used(&self) -> User {
         let current = User::current();
         let first = *self.usage.user.get_or_init(|| current);
@@ -136,7 +139,7 @@ impl Record {
         first
     }
 
-    /// Notes that the program has learned of the loss.
+    /// Records that the application learned about the loss. `user` must be the guard's first user.
     fn lost(&self, user: User) {
         if !self.usage.is_lost.swap(true, Ordering::AcqRel) {
             let mut kept = (*self.contender).as_ref().kept.lock();
@@ -160,7 +163,7 @@ impl Drop for Record {
     }
 }
 
-/// The guards of one resource that the program keeps, although it has learned of their loss.
+/// The guards for one resource that the application knows are lost but hasn't dropped yet.
 pub(crate) struct LostGuards {
     path: Box<str>,
     kept: Mutex<LostGuardTable>,
@@ -168,9 +171,10 @@ pub(crate) struct LostGuards {
 
 #[derive(Default)]
 struct LostGuardTable {
-    /// The guards, by their first user.
+    /// The lost guards, grouped by the first task that used each one.
     by_user: HashMap<User, Vec<Arc<Usage>>>,
-    /// Whether the log has named a guard since the last loss.
+    /// Whether a request has already checked for a guard to warn about. Each new loss resets this flag, so
+    /// there is at most one warning per loss.
     is_logged: bool,
 }
 
@@ -179,8 +183,10 @@ impl LostGuards {
         LostGuards { path: path.into(), kept: Mutex::default() }
     }
 
-    /// Calls `end` for each lost guard that only the current task has used. Names one of the other lost
-    /// guards in the log.
+    /// Calls `end` on each lost guard that only the current task has used.
+    ///
+    /// If another lost guard still holds its grant and could block the new request, logs a warning that says
+    /// where that guard was acquired.
     pub(crate) fn end_own(&self, end: fn(&WeakHold)) {
         let mut kept = self.kept.lock();
         if kept.by_user.is_empty() {
@@ -196,7 +202,7 @@ impl LostGuards {
         let is_logged = std::mem::replace(&mut kept.is_logged, true);
         let others = kept.by_user.values().flatten().filter(|usage| usage.hold.is_held());
         let other = if is_logged { None } else { others.map(|usage| usage.location).min() };
-        // `end` calls the session.
+        // Unlock the table first, because `end` calls into the session.
         drop(kept);
         for usage in own {
             end(&usage.hold);

@@ -1,4 +1,4 @@
-//! Runs on clients: guards of locks, shares, permits and leaderships.
+//! The client-side guards that represent a held lock, read lock, permit or leadership.
 
 pub(crate) mod contender;
 pub(crate) mod inner;
@@ -220,7 +220,7 @@ assert_eq!(guard.run(std::future::pending::<()>()).await, Err(Lost));
             /// the work may have finished. If the guard was already lost before the call, `work` is never
             /// polled.
             pub async fn run<F: Future>(&self, work: F) -> Result<F::Output, Lost> {
-                // Each level below would keep room for another copy of unboxed work.
+                // Box the work, or each nested future would reserve space for its own copy.
                 self.0.run(Box::pin(work)).await
             }
         }

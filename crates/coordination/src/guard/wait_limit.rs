@@ -1,4 +1,4 @@
-//! How long a request waits for its grant.
+//! Timeouts for requests that wait, such as a request for a lock.
 
 use std::time::Duration;
 
@@ -7,7 +7,8 @@ use atomix_resource::{LocalTime, Session};
 
 use crate::error::LockError;
 
-/// How long a request waits: by the cluster's clock, and by this client's.
+/// How long a request may wait. The servers enforce `wait` in cluster time, and the client enforces `until`
+/// on its own clock (L4).
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct WaitLimit {
     pub(crate) wait: Wait,
@@ -18,7 +19,9 @@ impl WaitLimit {
     pub(crate) const NONE: WaitLimit = WaitLimit { wait: Wait::No, until: None };
     pub(crate) const FOREVER: WaitLimit = WaitLimit { wait: Wait::Forever, until: None };
 
-    /// The call also ends in time if the cluster can't be reached.
+    /// Returns a timeout of `limit` from now. The client-side deadline lets the call time out even if the
+    /// cluster is unreachable. A `limit` of zero has no such deadline, so the call waits for the cluster's
+    /// response.
     pub(crate) fn of(limit: Duration, session: &dyn Session) -> Self {
         let milliseconds = limit.as_nanos().div_ceil(1_000_000).try_into().unwrap_or(u64::MAX);
         let until = (milliseconds > 0).then(|| session.now() + limit);
@@ -26,7 +29,7 @@ impl WaitLimit {
     }
 }
 
-/// Waits for a grant. `None` if there was none in time.
+/// Awaits `request`. Returns `None` if it timed out, or if it couldn't be granted and asked not to wait.
 pub(crate) async fn attempt<T>(
     request: impl Future<Output = Result<T, Denied>>,
 ) -> Result<Option<T>, LockError> {

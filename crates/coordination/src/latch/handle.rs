@@ -1,4 +1,4 @@
-//! The handle of a latch.
+//! The client-side handle to a latch.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,7 +49,7 @@ impl DistributedCountDownLatch {
         let latch = self.0.clone();
         let left = self.count();
         async move {
-            // An open latch costs no entry of the log.
+            // Check the count with a query first, so that waiting on an open latch doesn't write to the log.
             if left.await? > 0 {
                 let WaitLimit { wait, until } = WaitLimit::FOREVER;
                 latch.requests.wait(&Await { wait }, until).await?;

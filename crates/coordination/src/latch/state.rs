@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::op::{Await, CountDown, Inspect, Inspection, LatchOperations, Leave};
 
-/// The remaining count. Requests pass when it is zero, and all later ones too (L7).
+/// A latch's remaining count. Once it reaches zero, all waiting and future requests succeed (L7).
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 struct RemainingCount(u64);
 
@@ -48,7 +48,7 @@ impl Resource for Latch {
     serve_grants!(waiting, |()| "the opening");
 }
 
-/// The hooks.
+/// Export support, and implementations of the hooks in `Resource::HOOKS`.
 impl Latch {
     /// Returns the initial count and the remaining count, for use in an export.
     #[doc(hidden)]

@@ -1,4 +1,4 @@
-//! A latch against a naive model, and the bytes of its operations.
+//! Checks the latch against a simple model, and pins the encoding of its operations.
 
 use std::time::Duration;
 

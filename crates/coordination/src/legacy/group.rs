@@ -1,4 +1,7 @@
-//! Groups at servers up to 0.1.1, which lack `Report`. A member repeats its report until the upgrade is final.
+//! Group support for servers that run Atomix 0.1.1 or older.
+//!
+//! These servers don't support `Report`, so a member keeps resending its report until the upgrade is
+//! finished.
 
 use std::time::Duration;
 

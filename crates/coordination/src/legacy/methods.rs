@@ -1,4 +1,4 @@
-//! The first release's names for the methods of a lock and its guard.
+//! The deprecated names that the methods of a lock and its guard had in Atomix 0.1.0.
 
 use std::time::Duration;
 

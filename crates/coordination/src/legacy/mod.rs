@@ -1,16 +1,19 @@
-//! Frozen code that only earlier releases need.
+//! Frozen code that exists only for compatibility with older releases.
 //!
-//! | module | serves | last release that needs it |
+//! | Module | What it supports | Last release that needs it |
 //! |---|---|---|
-//! | `lock` | locks that the first release has created | 0.1.0 |
-//! | `methods` | programs that use the first names of a lock's methods | 0.1.0 |
-//! | `election` | servers that keep no data of candidates | 0.1.1 |
-//! | `group` | servers that take no reports of stalled tasks | 0.1.1 |
-//! | `shards` | servers that know no terms of members | 0.1.2 |
-//! | `shards::state::legacy` | log entries with the former rules for failing members | 0.1.3 |
+//! | `lock` | Locks that have the original resource type | 0.1.0 |
+//! | `methods` | Applications that use the original names of the lock's methods | 0.1.0 |
+//! | `election` | Servers that don't store candidate data | 0.1.1 |
+//! | `group` | Servers that don't accept reports of stalled tasks | 0.1.1 |
+//! | `shards` | Servers that don't support a shard member's `Terms` | 0.1.2 |
+//! | `shards::state::legacy` | Log entries that use the old rules for failing members | 0.1.3 |
+//! | `shards::state::legacy` | Log entries that use the old shard quotas | 0.1.5 |
 //!
-//! The last module lies beside the current code, because it uses the private fields of the state. A handle boxes
-//! the future of an async fallback, so that the fallback does not enlarge every call.
+//! `shards::state::legacy` lives next to the current code because it needs the state's private fields.
+//!
+//! When a handle calls an async fallback, it should box the future so that the fallback doesn't increase the
+//! size of every call's future.
 
 pub(crate) mod election;
 pub(crate) mod group;

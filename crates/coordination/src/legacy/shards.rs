@@ -1,4 +1,7 @@
-//! Shards at servers up to 0.1.2. A member joins without its terms, and sends them after the upgrade.
+//! Shard support for servers that run Atomix 0.1.2 or older.
+//!
+//! These servers don't support a member's `Terms`, so the member joins without them and sends them once the
+//! cluster has been upgraded.
 
 use std::time::Duration;
 
@@ -7,12 +10,14 @@ use atomix_resource::{Consistency, Handle, Sequence, Subscription};
 use crate::shards::op::{JoinWith, SetTerms, Suspensions};
 use crate::shards::{Shards, ShardsError};
 
-/// Pause between two checks whether the servers know terms by now.
+/// How long to wait between checks for whether the servers support `Terms` yet.
 const UPGRADE_PAUSE: Duration = Duration::from_secs(30);
 
-/// Replaces `JoinWith`. Returns whether the process is active, and the task that sends the terms later.
+/// Joins on a cluster that doesn't support `JoinWith`. Returns whether the process is active, along with the
+/// background task that sends the member's terms later.
 ///
-/// `process` gets the number of the command before the reply, so that a dropped member can still leave.
+/// `process` is set to the command's sequence number before the response arrives, so that the member can
+/// still leave if this future is dropped.
 pub(crate) async fn join(
     handle: &Handle<Shards>,
     join: &JoinWith,
@@ -30,7 +35,7 @@ async fn set_terms_later(handle: Handle<Shards>, command: SetTerms) {
     let session = handle.session();
     while !session.state().is_final() {
         session.sleep_until(session.now() + UPGRADE_PAUSE).await;
-        // A query comes first, because a command that the servers lack would still enter their log.
+        // Probe with a query first, because an unsupported command would still be appended to the log.
         let is_known = handle.query(&Suspensions {}, Consistency::Linearizable).await.is_ok();
         if is_known && handle.command(&command).await.is_ok() {
             return;

@@ -1,4 +1,7 @@
-//! The replicated state of a lock.
+//! The replicated state of a lock, which also backs the read-write lock.
+//!
+//! The lock is modeled as a semaphore whose permits are called *shares*. A reader takes one share, and an
+//! exclusive holder takes all of them.
 
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
@@ -13,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::operations::{Acquire, Inspect, Inspection, Leave, LockOperations, Share, Shares};
 
-/// How many shares a lock has. The holder of the lock has all of them.
+/// The total number of shares in a lock. An exclusive holder takes all of them.
 const ALL: u32 = u32::MAX;
 
 /// The server-side state of a lock: its exclusive holder or its readers, and the waiting requests.
@@ -52,7 +55,7 @@ impl Resource for Lock {
     }
 }
 
-/// The hooks.
+/// Implementations of the hooks in `Resource::HOOKS`, and their helpers.
 impl Lock {
     fn standing(&self, request: Caller) -> Standing {
         self.0.standing(request, |shares| *shares == ALL)
@@ -62,7 +65,8 @@ impl Lock {
         self.0.size()
     }
 
-    /// Returns the exclusive holder and its token. No other request is held beside that one.
+    /// Returns the exclusive holder's session and token. An exclusive holder is the only holder, so it is
+    /// enough to check the first one.
     fn holder(&self) -> Option<(SessionId, Index)> {
         let holder = self.0.held().next().filter(|(.., share)| **share == ALL);
         holder.map(|(request, token, _)| (request.session, token))
@@ -98,7 +102,8 @@ impl Answer<Inspect> for Lock {
 
 impl Answer<Shares> for Lock {
     fn answer(&self, _: &QueryContext, _: Shares) -> u32 {
-        // A deletion revokes all grants at once, and no new ones follow.
+        // Checking the first holder is enough. `held` skips the holders that a forced deletion revoked, but a
+        // deletion revokes all of them at once and nothing is granted afterward.
         let is_shared = self.0.held().next().is_some_and(|(.., share)| *share == 1);
         if is_shared { ALL - self.0.capacity().free() } else { 0 }
     }

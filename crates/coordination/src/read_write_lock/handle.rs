@@ -1,4 +1,4 @@
-//! The handle of a read-write lock.
+//! The client-side handle to a read-write lock.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The commands of delegated sessions, as any client can send them.
+//! Tests delegated sessions (L31) by sending their commands directly, as any client could.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Candidates with data.
+//! Tests election candidates that attach data, and the reads and watches that return it (L24).
 
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};

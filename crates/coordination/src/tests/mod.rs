@@ -1,4 +1,4 @@
-//! Tests that concern several resources. Each resource has its own tests in its folder.
+//! Tests that involve several resources. Tests for a single resource are in that resource's directory.
 
 mod delegation;
 mod leaders;

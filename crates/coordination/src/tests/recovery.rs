@@ -1,4 +1,4 @@
-//! Locks and elections of a client that recovers (S14).
+//! Tests how locks and elections behave when their client recovers from a lost session (S14).
 
 use std::pin::pin;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! The candidacy of a client, from one leadership to the next.
+//! A client's candidacy in an election, which registers again after each leadership and after a session
+//! recovery.
 
 use std::fmt;
 use std::future::poll_fn;
@@ -29,34 +30,35 @@ use crate::guard::inner::Usage;
 #[must_use = "dropping it ends the candidacy"]
 pub struct Elections {
     election: Arc<Contender<Election>>,
-    /// The command of each registration, if the candidate has data.
+    /// The command to register with if the candidate has data. Otherwise, it registers with `Stand`.
     with_data: Option<StandWith>,
     step: Step,
     backoff: Backoff,
     pace: Pace,
-    /// The leadership that this candidacy returned last.
+    /// The usage record of the most recent `Leadership` that this candidacy returned.
     last: Option<Arc<Usage>>,
-    /// The program's line that asked last.
+    /// The place in the application's code that most recently registered or called `next`.
     location: &'static Location<'static>,
     /// Whether the [`Stream`] has returned its last item.
     is_over: bool,
 }
 
 enum Step {
-    /// The program has got a leadership, and has not asked for the next one yet.
+    /// The application received a leadership and hasn't asked for the next one yet.
     Elected,
-    /// The client has led too often. The future ends when it may register again.
+    /// The candidate hit the rate limit. The future resolves when it may register again.
     Pausing(Pin<Box<dyn Future<Output = ()> + Send>>),
-    /// The client is no candidate. It registers at the next poll.
+    /// The client isn't registered as a candidate, and will register on the next poll.
     Idle,
-    /// The client is a candidate.
+    /// The client is waiting to be elected.
     Standing(PendingGuard),
-    /// A request has failed. The future ends when the client can register again.
+    /// The registration failed. The future resolves when the client can retry, or fails if retrying can't
+    /// help.
     Recovering(Pin<Box<dyn Future<Output = Result<Backoff, Denied>> + Send>>),
 }
 
 impl Elections {
-    /// Immediately registers a candidate.
+    /// Submits a candidate's registration immediately. The future resolves once the cluster has accepted it.
     #[track_caller]
     pub(super) fn register(
         election: Arc<Contender<Election>>,
@@ -139,7 +141,11 @@ assert!(leadership.epoch() > first);
         }
     }
 
-    /// Runs once for each ask of the program. On a later poll, the program may be stopping the leader's work.
+    /// Gives up the previous leadership if it is lost, along with the current task's other lost guards.
+    ///
+    /// This must run only when the application asks for the next leadership, not on every poll. By a later
+    /// poll, the leadership may have just been lost, and the application may still be stopping the leader's
+    /// work.
     fn give_up_last(&self) {
         self.election.lost.end_own(WeakHold::give_up_if_lost);
         let Some(last) = self.last.as_ref().filter(|_| matches!(self.step, Step::Elected | Step::Idle))

@@ -1,7 +1,7 @@
-//! Reads and follows the leader with its data.
+//! Reads and watches the elected leader together with its data.
 //!
-//! Released clients can't decode a new event. So a watch gets the released events, and reads the leader after
-//! each of them.
+//! The data isn't sent in an event, because older clients can't decode new event types. Instead, a watch
+//! queries the leader whenever one of the existing events reports a change (L24).
 
 use std::fmt;
 use std::future::poll_fn;
@@ -49,7 +49,8 @@ impl LeaderWithData {
     }
 }
 
-/// Immediately asks for the leader.
+/// Submits a query for the leader and its data immediately. If the servers are too old to support that query,
+/// falls back to reading the leader without data.
 pub(super) fn read(
     handle: &Handle<Election>,
 ) -> impl Future<Output = Result<Option<LeaderWithData>, ResourceError>> + Send + use<> {
@@ -66,7 +67,7 @@ pub(super) fn read(
     }
 }
 
-/// Reads the leader, until that succeeds or a retry can't help.
+/// Reads the leader, retrying until the read succeeds or fails permanently.
 async fn read_with_retries(handle: Handle<Election>) -> Result<Option<LeaderWithData>, StreamEnd> {
     handle.retry(|| read(&handle)).await.map_err(|_| StreamEnd::Ended)
 }
@@ -83,9 +84,10 @@ type Reading = Pin<Box<dyn Future<Output = Result<Option<LeaderWithData>, Stream
 pub struct LeaderWatch {
     handle: Handle<Election>,
     changes: Resubscribing<Option<Leader>, StreamEnd>,
-    /// The read that follows a change. The mutex is never locked. It makes the stream `Sync`.
+    /// The read in progress, which was triggered by a change. The mutex is never locked, and exists only to
+    /// make the watch `Sync`.
     reading: Mutex<Option<Reading>>,
-    /// The leader of the last item.
+    /// The leader that was reported most recently. The outer `Option` is `None` until the first item.
     last: Option<Option<Leader>>,
     end: Option<StreamEnd>,
 }

@@ -1,4 +1,4 @@
-//! Runs on clients: the handle of an election.
+//! The client-side handle to an election.
 
 pub(super) mod candidacy;
 pub(super) mod leaders;

@@ -1,16 +1,19 @@
-//! The rate limit of a candidacy. Without one, leaders whose work fails at once would pass the leadership around
-//! as fast as the cluster can write.
+//! Limits how often a candidate registers again after being the leader.
+//!
+//! Without a limit, leaders whose work fails immediately would pass the leadership around as fast as the
+//! cluster can commit writes.
 
 use std::time::Duration;
 
 use atomix_resource::LocalTime;
 
-/// Minimum time between two registrations, on average.
+/// The minimum average interval between registrations.
 const INTERVAL: Duration = Duration::from_millis(200);
-/// Maximum credit: 16 registrations without a pause.
+/// The size of the token bucket, which allows a burst of 16 registrations.
 const MAX_CREDIT: Duration = INTERVAL.saturating_mul(16);
 
-/// A token bucket for the registrations that follow a leadership.
+/// A token bucket that limits a candidate's registrations. Credit accumulates as time passes, and each
+/// registration costs one `INTERVAL`.
 pub(super) struct Pace {
     credit: Duration,
     last_registration: LocalTime,
@@ -21,9 +24,11 @@ impl Pace {
         Pace { credit: MAX_CREDIT, last_registration: now }
     }
 
-    /// Counts a registration. Returns its time, if it has to wait.
+    /// Accounts for one registration. Returns the time until which it must wait, or `None` if it can go ahead
+    /// now.
     pub(super) fn reserve(&mut self, now: LocalTime) -> Option<LocalTime> {
-        // On a clock that stands still, as that of a loop-back session does, a pause would never end.
+        // Skip the limit if the clock hasn't advanced. A loopback session's clock doesn't advance
+        // automatically, so the pause would never end.
         if now == self.last_registration {
             return None;
         }

@@ -1,4 +1,7 @@
-//! The calls that change the membership of this client, also through recoveries.
+//! Joins and leaves a group, updates the member's data, and rejoins after a session recovery.
+//!
+//! Several functions here take a *session-bound* handle, which is one that `Handle::present` returned. Such a
+//! handle remains tied to one session, even if the client has since opened another.
 
 use std::future::{pending, poll_fn};
 use std::pin::pin;
@@ -19,9 +22,11 @@ use crate::group::error::GroupError;
 use crate::group::op::{GroupEvent, How, Join, JoinRefusal, Leave, Leaving, SetData};
 use crate::group::state::Group;
 
-/// One opening of a group. A handle shares it with its clones, members and streams.
+/// The value created by opening a group once. A handle shares it with its clones, and with the members, views
+/// and streams that it returns.
 ///
-/// The membership ends when all openings are dropped through which the program has joined.
+/// The client leaves the group once every `GroupInner` through which it joined or is serving has been
+/// dropped.
 pub(super) struct GroupInner {
     pub(super) client: Arc<GroupClient>,
 }
@@ -32,15 +37,18 @@ impl GroupInner {
         Arc::new(GroupInner { client })
     }
 
-    /// Returns an opening that keeps the present membership, and every later one.
+    /// Returns a new `GroupInner` for a call to `serve`. As long as it exists, it keeps the client's current
+    /// membership, and any later one, from being dropped.
     pub(super) fn for_serving(&self) -> Arc<Self> {
         let opened = Arc::new(GroupInner { client: self.client.clone() });
         self.client.update(|membership| membership.servers.push(Arc::downgrade(&opened)));
         opened
     }
 
-    /// Joins the group through a present handle. The command is submitted immediately. The future waits until
-    /// the other clients know the member. Dropping it ends the membership, unless there was one before.
+    /// Submits `join` immediately through a session-bound handle.
+    ///
+    /// The future resolves once the clients that watch the group know about the member. Dropping it earlier
+    /// undoes the join, unless the client was already a member.
     pub(super) fn join(
         self: &Arc<Self>,
         handle: Handle<Group>,
@@ -81,23 +89,26 @@ impl Drop for GroupInner {
     }
 }
 
-/// The part of one client in a group. All its openings of the group share it, so that they agree.
+/// A client's state for one group. All of the client's shared handles to the group use the same value, so
+/// they agree on its membership.
 pub(super) struct GroupClient {
     pub(super) requests: Arc<Requests<Group>>,
     pub(super) view: SharedView,
     membership: Arc<watch::Sender<Membership>>,
-    /// The join in the latest session. The lock also gives changes of `membership` the order of their
-    /// commands.
+    /// The most recent attempt to rejoin after a session recovery.
+    ///
+    /// This mutex is also held while submitting membership commands, so that `membership` is updated in the
+    /// same order in which the commands are submitted.
     rejoin: Mutex<Option<Rejoin>>,
-    /// Subscription to the end of the membership.
+    /// Each session's subscription to the events that end the membership.
     ends: PerSession<Subscription>,
 }
 
-/// The command by which a client joins again after a recovery.
+/// An attempt to rejoin the group after a session recovery.
 struct Rejoin {
-    /// The group in that session.
+    /// A handle that is bound to the session in which the `Join` was submitted.
     handle: Handle<Group>,
-    /// `None` once the renewal waits for it.
+    /// The pending command, or `None` once `join_again` has taken it to await the response.
     submitted: Option<JoinCall>,
 }
 
@@ -105,7 +116,7 @@ struct JoinCall {
     call: Call<Result<String, JoinRefusal>>,
     how: How,
     data: Data,
-    /// [`Membership::left`] at the submission.
+    /// The value of [`Membership::left`] when the command was submitted.
     left: u64,
 }
 
@@ -120,7 +131,7 @@ impl GroupClient {
         });
         if let Some(client) = group.handle().session().client() {
             let renewal: Weak<dyn Renewal> = Arc::downgrade(&(group.clone() as Arc<dyn Renewal>));
-            // The client can open its next session in between.
+            // Retry if the client switches to a new session between `current` and `renew`.
             while !client.renew(&client.current(), renewal.clone()) {}
         }
         group
@@ -130,8 +141,10 @@ impl GroupClient {
         self.requests.handle()
     }
 
-    /// Changes the membership. `change` must not use the session, whose event sinks change the membership
-    /// too.
+    /// Applies `change` to the membership and notifies anything that is waiting on it.
+    ///
+    /// `change` must not call into the session. The session's event sinks also update the membership, so that
+    /// could deadlock.
     fn update<T>(&self, change: impl FnOnce(&mut Membership) -> T) -> T {
         let mut result = None;
         self.membership.send_modify(|membership| result = Some(change(membership)));
@@ -142,8 +155,10 @@ impl GroupClient {
         self.rejoin.lock()
     }
 
-    /// Takes the lock for a command about the membership. If the client is a member in an earlier session
-    /// than that of the present handle, it joins again first.
+    /// Acquires the lock that orders membership commands.
+    ///
+    /// If the client joined in an older session than the one that `handle` is bound to, this first submits a
+    /// command to rejoin, so that the caller's command is applied after it.
     fn in_order(&self, handle: &Handle<Group>) -> MutexGuard<'_, Option<Rejoin>> {
         let mut rejoin = self.lock_order();
         let is_submitted =
@@ -159,14 +174,15 @@ impl GroupClient {
         };
         if let Some((join, data, left)) = due {
             self.follow_dismissals(handle);
-            // A recovering client does not wait for the other clients, because a silent one would delay it.
+            // Unlike a normal join, a rejoin doesn't wait for delivery to the watchers, because an
+            // unresponsive watcher would delay the recovery.
             let submitted = JoinCall { call: handle.command(&join), how: join.how, data, left };
             *rejoin = Some(Rejoin { handle: handle.clone(), submitted: Some(submitted) });
         }
         rejoin
     }
 
-    /// Leaves the group if the program holds nothing that keeps the membership.
+    /// Leaves the group if the application no longer holds anything that keeps the client a member.
     fn settle(&self) {
         let _order = self.lock_order();
         if let Some(how) = self.update(Membership::settle) {
@@ -174,7 +190,7 @@ impl GroupClient {
         }
     }
 
-    /// Replaces the data through a present handle. The command is submitted immediately.
+    /// Submits a command that replaces the member's data immediately, through a session-bound handle.
     pub(super) fn set_data(
         self: &Arc<Self>,
         handle: Handle<Group>,
@@ -193,14 +209,16 @@ impl GroupClient {
                 client.update(|membership| membership.accept(data));
                 return Ok(Ok(()));
             }
-            // The reply names no reason. A removal would have reached this client before it.
+            // The response doesn't say why the command failed. If the member had been removed, that event
+            // would have arrived before the response, so a client that is still a member must have hit the
+            // size limit.
             let is_member =
                 client.membership.borrow().joined.as_ref().is_some_and(|joined| joined.is_in(&handle));
             Ok(Err(if is_member { GroupError::NotJoined(JoinRefusal::Full) } else { GroupError::NoMember }))
         }
     }
 
-    /// Leaves the group through a present handle. The command is submitted immediately.
+    /// Submits a command to leave the group immediately, through a session-bound handle.
     pub(super) fn leave(
         self: &Arc<Self>,
         handle: Handle<Group>,
@@ -211,7 +229,8 @@ impl GroupClient {
             membership.left += 1;
             (membership.joined.take(), membership.departed.take(), membership.data().clone(), membership.left)
         });
-        // A persistent member has outlasted its session, and only its client can leave.
+        // An earlier attempt to leave failed when its session ended, and a persistent member outlives its
+        // session. `Leave` applies only to the caller's own membership, so rejoin first.
         if let Some(departed) = departed.as_ref().filter(|departed| departed.persistence.is_some()) {
             drop(handle.command(&departed.again(data.bytes)));
         }
@@ -230,7 +249,7 @@ impl GroupClient {
                 if is_refused && has_ended {
                     membership.departed = before.or(departed);
                 } else if is_refused {
-                    // It is still a member.
+                    // The command had no effect, so the client is still a member.
                     membership.joined = before;
                     membership.departed = departed;
                 } else if reply.is_ok() && membership.joining == 0 {
@@ -242,7 +261,7 @@ impl GroupClient {
         }
     }
 
-    /// Waits until this client is no member and will not join again by itself.
+    /// Waits until this client is no longer a member and won't rejoin automatically.
     pub(super) async fn left(&self) {
         let mut membership = self.membership.subscribe();
         let mut left = pin!(membership.wait_for(|membership| membership.joined.is_none()));
@@ -260,7 +279,8 @@ impl GroupClient {
         .await;
     }
 
-    /// Lets events in the session of a present handle report the end of this client's membership.
+    /// Subscribes to the events that end this client's membership, in the session that `handle` is bound to.
+    /// Does nothing if that session already has a subscription.
     fn follow_dismissals(&self, handle: &Handle<Group>) {
         let membership = Arc::downgrade(&self.membership);
         let recovers = self.handle().session().client().is_some();
@@ -270,7 +290,8 @@ impl GroupClient {
         });
     }
 
-    /// Joins again with the same id and data. Returns whether that is done, or will never be.
+    /// Rejoins with the same ID and data after a session recovery. Returns `false` if the attempt should be
+    /// retried, and `true` if it succeeded, wasn't needed or failed permanently.
     async fn join_again(&self) -> bool {
         if self.membership.borrow().joined.is_none() {
             return true;
@@ -294,8 +315,8 @@ impl GroupClient {
                 Err(error) if error != ResourceError::Deleted && !error.is_denied() => return false,
                 Ok((_, Err(_))) | Err(_) => {}
             }
-            // The group will not take this member again. The program may have joined as another one
-            // meanwhile.
+            // The rejection is permanent, so forget the old membership. Keep any new one that the application
+            // created in this session in the meantime.
             membership.joined.take_if(|joined| !joined.is_in(&handle));
             true
         });
@@ -321,8 +342,8 @@ impl Renewal for GroupClient {
     }
 }
 
-/// A pending join. Dropping it before its outcome is known leaves the group, unless the client is a member
-/// otherwise.
+/// Tracks a `Join` that is in flight. If this is dropped before the outcome is known, the client undoes the
+/// join, unless it is also a member through another call.
 struct PendingJoin {
     client: Arc<GroupClient>,
     how: How,
@@ -350,7 +371,10 @@ impl Drop for PendingJoin {
     }
 }
 
-/// A pending change of the data. It takes effect even if it is dropped, so a recovery must not undo it.
+/// Tracks a `SetData` that is in flight.
+///
+/// The command can take effect even if its future is dropped. If the outcome is unknown, the client therefore
+/// remembers the new data, so that rejoining after a session recovery doesn't revert it.
 struct PendingWrite {
     client: Arc<GroupClient>,
     data: Data,
@@ -365,8 +389,9 @@ impl Drop for PendingWrite {
     }
 }
 
-/// Receives events about the end of the membership, in one session. It is dropped when that session has
-/// ended.
+/// The event sink that detects the end of the membership in one session.
+///
+/// The sink is dropped when that session ends, which also ends the membership if the client doesn't recover.
 struct MembershipEnd {
     membership: Weak<watch::Sender<Membership>>,
     recovers: bool,

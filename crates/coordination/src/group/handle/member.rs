@@ -1,4 +1,4 @@
-//! A member of a group, and the calls that send it tasks.
+//! `GroupMember`, and the methods that run or schedule tasks on a member.
 
 use std::fmt;
 use std::marker::PhantomData;

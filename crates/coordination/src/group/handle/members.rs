@@ -1,4 +1,4 @@
-//! The client's view of the members: a local copy that events keep up to date, and streams of changes.
+//! A client's local copy of a group's member list, and streams of the changes to that list.
 
 use std::fmt;
 use std::future::poll_fn;
@@ -20,27 +20,28 @@ use crate::group::error::GroupError;
 use crate::group::op::Listed;
 use crate::group::state::Group;
 
-/// Time within which the copies of a client are counted.
+/// The length of the window in which `SharedView` counts how often it loads the member list.
 const PERIOD: Duration = Duration::from_secs(1);
-/// Maximum number of copies in a period. The last one is kept until the period ends.
+/// Once the member list has been loaded this many times in one period, the latest copy is kept until the
+/// period ends.
 const COPIES_PER_PERIOD: u32 = 8;
 
-/// The one copy of the members in a client. It goes with its last user, so that the client delays no join any
-/// more.
+/// The copy of the member list that all of a client's views and streams share.
 ///
-/// A program that takes a view for each of its requests does follow the members. It gets the same copy for a
-/// while.
+/// The copy is normally dropped with its last user, so that the client stops watching and no longer delays
+/// other clients' joins. However, an application that creates a short-lived view for every request would then
+/// reload the list every time. A copy is therefore kept briefly if the list is being reloaded frequently.
 #[derive(Default)]
 pub(super) struct SharedView(Mutex<Copies>);
 
 #[derive(Default)]
 struct Copies {
     present: Weak<View<Group>>,
-    /// End of the present period.
+    /// When the current period ends.
     until: Option<LocalTime>,
-    /// Number of copies in this period.
+    /// How many times the member list was loaded in the current period.
     count: u32,
-    /// The task that keeps a copy.
+    /// The background task that keeps the latest copy alive until the period ends.
     keeping: Option<Subscription>,
 }
 
@@ -90,13 +91,13 @@ impl SharedView {
 pub struct Members<M> {
     group: Arc<GroupInner>,
     shared: Arc<View<Group>>,
-    /// A clone of `shared`, which remembers the changes that this value has reported.
+    /// A clone of `shared` that separately tracks which changes this value has reported.
     view: View<Group>,
     data: PhantomData<fn() -> M>,
 }
 
 impl<M> Members<M> {
-    /// Copies the members. The handles of a client share the copy.
+    /// Returns a view of the client's shared copy of the member list, loading the list if there is no copy.
     pub(super) async fn of(group: Arc<GroupInner>) -> Result<Self, GroupError> {
         let shared = group.client.view.get(group.client.handle()).await?;
         let view = View::clone(&shared);
@@ -170,7 +171,7 @@ assert_eq!((members.all().len(), members.has_changed()), (1, false));
         self.view.end().map(GroupError::from)
     }
 
-    /// Returns the later changes for which `select` returns a value.
+    /// Converts this view into a stream of future changes, filtered and mapped by `select`.
     pub(super) fn changes<T>(self, select: fn(MemberChange<M>) -> Option<T>) -> MemberStream<M, T> {
         let selection = Selection { group: self.group, _view: self.shared, select };
         MemberStream { changes: self.view.changes(), selection, is_over: false }
@@ -221,10 +222,10 @@ pub struct MemberStream<M, T = GroupMember<M>> {
     is_over: bool,
 }
 
-/// Makes the items of a stream from the changes of a view.
+/// Converts a view's changes into the items of a `MemberStream`.
 struct Selection<M, T> {
     group: Arc<GroupInner>,
-    /// Lets further streams find the copy.
+    /// Keeps the shared copy alive, so that new views and streams can reuse it.
     _view: Arc<View<Group>>,
     select: fn(MemberChange<M>) -> Option<T>,
 }

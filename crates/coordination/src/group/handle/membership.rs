@@ -1,4 +1,7 @@
-//! What a client knows of its own membership in a group.
+//! A client's local record of its own membership in a group.
+//!
+//! The client uses this record to rejoin with the same ID and data after a session recovery, and to decide
+//! when to leave because the application dropped its handles.
 
 use std::sync::{Arc, Weak};
 
@@ -8,23 +11,23 @@ use super::inner::GroupInner;
 use crate::group::op::{How, Join, Leaving};
 use crate::group::state::Group;
 
-/// The member that a client is.
+/// The details of a successful join.
 #[derive(Clone)]
 pub(super) struct Joined {
     pub(super) id: String,
-    /// For a persistent member: how long it stays after the end of its session.
+    /// `None` for a temporary member. For a persistent member, `Some` with its `forget_after_ms` setting.
     pub(super) persistence: Option<Option<u64>>,
-    /// The session and the instance that have joined.
+    /// The session in which the client joined.
     session: Weak<dyn Session>,
     instance: InstanceId,
-    /// Index at which it has joined.
+    /// The log index of the `Join` command.
     pub(super) since: Index,
-    /// The handles through which the program has joined.
+    /// The handles through which the application joined. Each one keeps the client a member while it exists.
     pub(super) holders: Vec<Weak<GroupInner>>,
 }
 
 impl Joined {
-    /// `handle` is [present](Handle::present).
+    /// Records a join through `handle`, which must be [bound to one session](Handle::present).
     pub(super) fn new(handle: &Handle<Group>, id: String, how: &How, since: Index) -> Self {
         let persistence = match how {
             How::Temporary => None,
@@ -36,12 +39,12 @@ impl Joined {
         Joined { id, persistence, session, instance, since, holders: Vec::new() }
     }
 
-    /// Returns whether the client has joined in the session of a present handle.
+    /// Returns whether the client joined in the session that `handle` is bound to.
     pub(super) fn is_in(&self, handle: &Handle<Group>) -> bool {
         self.session.ptr_eq(&Arc::downgrade(handle.session()))
     }
 
-    /// Returns the command that joins as this member in a later session.
+    /// Returns the command that rejoins as this member in a new session.
     pub(super) fn again(&self, data: Bytes) -> Join {
         Join {
             how: How::Again { id: self.id.clone(), persistence: self.persistence, before: self.instance },
@@ -50,48 +53,52 @@ impl Joined {
     }
 }
 
-/// Data that the program has given to its member.
+/// One version of the data that the application set for its member.
 #[derive(Clone, Default)]
 pub(super) struct Data {
-    /// Position among this client's commands with data. Their futures can complete in another order.
+    /// The position of the command that carried this data among the client's `Join` and `SetData` commands.
+    /// Their futures can complete out of order, so this number determines which data is newest.
     number: u64,
     pub(super) bytes: Bytes,
 }
 
-/// The present membership of a client, and the last changes of it.
+/// A client's current membership, and the changes to it that are in flight or have an unknown outcome.
 #[derive(Default)]
 pub(super) struct Membership {
     pub(super) joined: Option<Joined>,
-    /// The member that the program has left between two sessions. The cluster does not know that yet.
+    /// A member that the application tried to remove with `leave`, but whose session ended before the command
+    /// took effect. The client doesn't rejoin as this member automatically, but the cluster may still list
+    /// it.
     pub(super) departed: Option<Joined>,
-    /// Index of the last event that has ended a membership of this client.
+    /// The log index of the most recent event that ended this client's membership.
     pub(super) dismissed: Index,
-    /// How often the client has left.
+    /// The number of times that the client has left. A pending command compares this with the value at its
+    /// submission to detect that the client left in the meantime.
     pub(super) left: u64,
-    /// Number of joins in progress.
+    /// The number of joins in flight.
     pub(super) joining: usize,
-    /// Whether a join was dropped, or had an unknown outcome, and may have to be taken back.
+    /// Whether a join was dropped or had an unknown outcome, and may therefore need to be undone.
     pub(super) has_doubtful_join: bool,
     /// Whether the cluster may list this client as a member.
     pub(super) may_be_listed: bool,
-    /// The calls of `serve`. Each keeps the membership, as a holder does.
+    /// The active calls to `serve`. Like `Joined::holders`, each one keeps the client a member.
     pub(super) servers: Vec<Weak<GroupInner>>,
-    /// Number of the last data.
+    /// The most recently assigned `Data::number`.
     numbered: u64,
-    /// The last data that the cluster has accepted.
+    /// The newest data that the cluster accepted.
     accepted: Data,
-    /// Later data whose outcome is unknown.
+    /// Data that is newer than `accepted`, but whose command has an unknown outcome.
     doubtful: Option<Data>,
 }
 
 impl Membership {
-    /// Numbers the data of the next command.
+    /// Assigns the next number to data that is about to be submitted.
     pub(super) fn number(&mut self, bytes: Bytes) -> Data {
         self.numbered += 1;
         Data { number: self.numbered, bytes }
     }
 
-    /// Returns the data with which the client joins again.
+    /// Returns the data to rejoin with, which is the newest data that the cluster may have accepted.
     pub(super) fn data(&self) -> &Data {
         self.doubtful.as_ref().unwrap_or(&self.accepted)
     }
@@ -103,22 +110,22 @@ impl Membership {
         }
     }
 
-    /// Notes data whose command may have taken effect.
+    /// Records that the command that carried `data` has an unknown outcome.
     pub(super) fn doubt(&mut self, data: &Data) {
         if data.number > self.data().number {
             self.doubtful = Some(data.clone());
         }
     }
 
-    /// Notes that the group has no room for this data. Returns whether there is earlier data to fall back on.
+    /// Records that the group is too full for `data`. Returns whether there is other data to retry with.
     pub(super) fn reject(&mut self, data: &Data) -> bool {
         self.doubtful.take_if(|doubtful| doubtful.number == data.number);
         data.number != self.data().number
     }
 
-    /// Notes a successful join. `left` is the value of that field when the join was submitted.
+    /// Records a successful join. `left` is the value that `self.left` had when the join was submitted.
     pub(super) fn admit(&mut self, mut joined: Joined, left: u64) {
-        // Meanwhile the program can have left, or another client can have joined with the same id.
+        // Ignore the join if the application has since left, or if the group has since dismissed the member.
         if self.left != left || self.dismissed >= joined.since {
             return;
         }
@@ -133,8 +140,10 @@ impl Membership {
         self.joined = Some(joined);
     }
 
-    /// Ends the membership if the program holds nothing that keeps it. Returns how the client has to leave
-    /// then.
+    /// Ends the membership if the application no longer holds anything that keeps the client a member.
+    ///
+    /// Returns the kind of `Leave` command that the caller must send, if any. The decision is deferred while
+    /// a join is in flight.
     pub(super) fn settle(&mut self) -> Option<Leaving> {
         let is_alive = |opened: &Weak<GroupInner>| opened.strong_count() > 0;
         self.servers.retain(is_alive);

@@ -1,5 +1,5 @@
-//! Runs on clients: the handle of a group, the client's membership, its view of the members, and the tasks
-//! that it sends and serves.
+//! The client side of a group: its handle, the client's own membership, the view of the member list, and
+//! sending and serving tasks.
 
 mod inner;
 pub(super) mod member;
@@ -166,7 +166,8 @@ impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
             let member = |(id, listed)| GroupMember::new(self.group.clone(), id, listed);
             return Ok(page.into_iter().map(member).collect());
         }
-        // Several pages could show the group at different times.
+        // The list may not fit in one page. Use a view instead, because separately queried pages could show
+        // the group at different times.
         let members = self.view().await?;
         members.refresh().await?;
         Ok(members.all())
@@ -278,7 +279,7 @@ impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
         let serving = group.for_serving();
         let mut server = Server::serve(&self.handle().present(), tasks.clone());
         async move {
-            // The client stays a member as long as it runs tasks.
+            // Keep the client a member for as long as this future is serving tasks.
             let _serving = serving;
             let handle = group.client.handle();
             let mut backoff = Backoff::default();

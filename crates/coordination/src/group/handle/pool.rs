@@ -1,7 +1,8 @@
-//! The futures of a member's tasks, and the drivers that poll them.
+//! A small executor for the tasks that a member is running.
 //!
-//! The future of `serve` is the first driver. If a handler blocks its thread, a further driver polls the
-//! other tasks meanwhile.
+//! The pool stores the tasks' futures, and *drivers* poll them. Normally, the only driver is the future that
+//! `serve` returns. If a handler blocks that driver's thread, an additional driver polls the other tasks in
+//! the meantime.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -17,48 +18,49 @@ use super::schedule::Schedule;
 
 pub(super) type Work<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
-/// What the drivers and the event sink share.
+/// The futures and scheduling state that the drivers share with the event sink.
 ///
-/// The sink and wakers take the lock while the session holds its own. So no future is polled or dropped with
-/// the lock held.
+/// The sink and the wakers lock the pool while the session holds its own lock. Polling or dropping a future
+/// can call into the session, so doing either while the pool is locked could deadlock.
 pub(super) struct Pool {
     state: Mutex<State>,
-    /// Signals that a driver has something to do.
+    /// Wakes the drivers when there may be something for them to do.
     changed: watch::Sender<()>,
 }
 
 pub(super) struct State {
     pub(super) schedule: Schedule,
     slots: BTreeMap<Index, Slot>,
-    /// The slots to poll, in order.
+    /// The tasks that were woken and need to be polled, in order.
     woken: VecDeque<Index>,
-    /// Whether the member serves no more in this session.
+    /// Whether the member has stopped serving tasks in this session.
     pub(super) is_over: bool,
     pub(super) drivers: usize,
-    /// Number of drivers that are in a poll.
+    /// The number of drivers that are currently polling a future.
     pub(super) polling: usize,
-    /// Number of polls that have begun.
+    /// The total number of polls started, which is used to detect that all drivers are blocked.
     pub(super) polls: u64,
 }
 
 /// The outcome of [`Pool::poll_next`].
 pub(super) enum Step {
-    /// No work is woken.
+    /// No future needed to be polled.
     Idle,
     Polled,
-    /// The work has woken itself, to let the runtime poll its other tasks.
+    /// The future was woken during its own poll, which is how a future yields. The driver should yield to the
+    /// runtime too.
     Yielded,
 }
 
 struct Slot {
-    /// `None` while a driver polls it.
+    /// The task's future, or `None` while a driver is polling it.
     work: Option<Work<()>>,
     waker: Waker,
     is_woken: bool,
 }
 
 impl State {
-    /// Returns the tasks that a driver polls right now.
+    /// Returns the tasks that are being polled right now.
     pub(super) fn polled(&self) -> Vec<Index> {
         self.slots.iter().filter(|(_, slot)| slot.work.is_none()).map(|(task, _)| *task).collect()
     }
@@ -72,7 +74,7 @@ impl State {
         }
     }
 
-    /// Takes the next work to poll.
+    /// Takes the next woken future out of its slot so that the caller can poll it without holding the lock.
     fn take_woken(&mut self) -> Option<(Index, Work<()>, Waker)> {
         while let Some(task) = self.woken.pop_front() {
             if let Some(slot) = self.slots.get_mut(&task)
@@ -100,7 +102,7 @@ impl Pool {
         self.state.lock()
     }
 
-    /// Changes the state, and wakes the drivers.
+    /// Applies `change` to the state and wakes the drivers.
     pub(super) fn update(&self, change: impl FnOnce(&mut State)) {
         change(&mut self.lock());
         self.changed.send_replace(());
@@ -110,7 +112,8 @@ impl Pool {
         self.changed.subscribe()
     }
 
-    /// Runs `work` under the name of a task. Drops the earlier work of that name.
+    /// Stores `work` as the future for `task` and queues it for polling. Any previous future for that task is
+    /// dropped.
     pub(super) fn put(self: &Arc<Self>, task: Index, work: Work<()>) {
         let waker = Waker::from(Arc::new(SlotWaker { pool: self.clone(), task }));
         let slot = Slot { work: Some(work), waker, is_woken: false };
@@ -121,7 +124,7 @@ impl Pool {
         discard(earlier.and_then(|earlier| earlier.work));
     }
 
-    /// Polls the next woken work.
+    /// Polls the next woken future once.
     pub(super) fn poll_next(&self) -> Step {
         let Some((task, mut work, waker)) = self.lock().take_woken() else { return Step::Idle };
         let is_done = work.as_mut().poll(&mut Context::from_waker(&waker)).is_ready();
@@ -129,7 +132,7 @@ impl Pool {
         let mut step = Step::Polled;
         let mut state = self.lock();
         state.polling -= 1;
-        // Another driver may have replaced the work meanwhile.
+        // Compare the wakers, because another driver may have replaced this task's future during the poll.
         if let Some(slot) = state.slots.get_mut(&task).filter(|slot| slot.waker.data() == waker.data()) {
             if is_done {
                 state.slots.remove(&task);
@@ -147,7 +150,7 @@ impl Pool {
         step
     }
 
-    /// Drops all work, and ends the drivers.
+    /// Drops all futures and tells the drivers to stop.
     pub(super) fn close(&self) {
         let mut slots = BTreeMap::new();
         self.update(|state| {
@@ -160,7 +163,7 @@ impl Pool {
     }
 }
 
-/// Drops work. A panic in a destructor of the program concerns only that task.
+/// Drops a future, catching any panic from the application's destructors so that other tasks aren't affected.
 fn discard(work: Option<Work<()>>) {
     let _ = catch_unwind(AssertUnwindSafe(|| drop(work)));
 }

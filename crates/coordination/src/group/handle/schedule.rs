@@ -1,7 +1,13 @@
-//! Decides which of a member's tasks run. Time is a count of ticks.
+//! Decides when a member starts or gives up on the tasks that it received. Time is measured in ticks.
 //!
-//! Tasks start in the order of their arrival. That changes only when tasks have made no progress for
-//! [`LONG`].
+//! Tasks normally start in the order in which they arrived. The scheduler departs from that order only when
+//! some task is *long-running* or *long-queued*, meaning that it has been running or queued for [`LONG`]
+//! ticks. Two more terms are used here:
+//!
+//! - A task is *wanted* if its caller is still waiting for it, and *abandoned* otherwise. A scheduled task
+//!   needs no caller, so it remains wanted.
+//! - A handler is *stuck* if all slots are in use, the handler occupies at least its fair share of them, and
+//!   each of its running tasks is long-running.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -10,37 +16,38 @@ use atomix_resource::{Bytes, Index};
 
 use crate::group::op::Stalls;
 
-/// Time between two ticks.
+/// The length of one tick.
 pub(super) const TICK: Duration = Duration::from_millis(100);
-/// How many tasks run at the same time, beside those of stuck handlers.
+/// The maximum number of tasks that run concurrently, not counting those of stuck handlers.
 const MAX_RUNNING: usize = 64;
-/// Ticks after which a task has run or waited for long. That is at least a second.
+/// The number of ticks after which a task counts as long-running or long-queued. The first tick can come at
+/// any moment, so it takes 11 to guarantee a full second.
 const LONG: u64 = 11;
-/// Ticks after which a task can displace an abandoned one. By then, it is known if its own caller never
-/// waited.
+/// The number of ticks that a task must be queued for before it can displace an abandoned task. The delay
+/// gives the member time to learn whether the new task was itself abandoned right away.
 const SETTLED: u64 = 2;
-/// Size from which a task that runs for long is reported. Smaller ones can't fill the bytes that a member may
-/// have.
+/// The size from which a long-running task is reported as stalled even if it is still wanted. Smaller tasks
+/// can't use up the group's limit on a member's bytes in progress, even if they fill all `MAX_RUNNING` slots.
 const LARGE_BYTES: usize = 8 << 10;
-/// Maximum number of abandoned tasks that wait for long.
+/// The maximum number of long-queued abandoned tasks that the member keeps.
 const MAX_ABANDONED: usize = 256;
-/// Maximum bytes of these tasks.
+/// The maximum combined size of the long-queued abandoned tasks that the member keeps.
 const ABANDONED_BYTES: usize = 4 << 20;
 
-/// A task that this client has received.
+/// A task that the group delivered to this client.
 pub(super) struct Assignment {
     pub(super) task: Index,
     pub(super) name: String,
     pub(super) body: Bytes,
 }
 
-/// What the schedule knows of a task.
+/// The scheduler's record of a queued or running task.
 struct Entry {
     name: String,
     size: usize,
-    /// Tick at which the task arrived or, if it runs, started.
+    /// The tick at which the task started, or at which it arrived if it is still queued.
     since: u64,
-    /// Whether no caller waits for it any more.
+    /// Whether the task's caller has stopped waiting for it.
     is_abandoned: bool,
 }
 
@@ -50,25 +57,26 @@ struct Queued {
     entry: Entry,
 }
 
-/// What the member has to do after a tick.
+/// The actions that the driver must carry out after a tick.
 #[derive(Default)]
 pub(super) struct Decisions {
-    /// Tasks to give up, and whether each has started.
+    /// The tasks to give up on, each with a flag that says whether it had started.
     pub(super) stop: Vec<(Index, bool)>,
     pub(super) start: Vec<Assignment>,
-    /// Stalls of which the cluster does not know yet.
+    /// A new report to send, if there are stalls that the cluster doesn't know about or a stuck handler
+    /// recovered.
     pub(super) report: Option<Stalls>,
 }
 
-/// The tasks that a member has.
+/// A member's queued and running tasks.
 #[derive(Default)]
 pub(super) struct Schedule {
-    /// Number of the member's handlers.
+    /// The number of handlers that the member registered.
     handlers: usize,
     now: u64,
     queue: VecDeque<Queued>,
     running: BTreeMap<Index, Entry>,
-    /// Handlers that hold their share of a full member, and whose tasks have all run for long.
+    /// The names of the handlers that are currently stuck.
     stuck: BTreeSet<String>,
     reported: Stalls,
 }
@@ -78,7 +86,7 @@ impl Schedule {
         Schedule { handlers, ..Schedule::default() }
     }
 
-    /// Returns whether ticks would change nothing.
+    /// Returns whether there is nothing to schedule or report, so that the driver can stop ticking.
     pub(super) fn is_idle(&self) -> bool {
         self.queue.is_empty() && self.running.is_empty() && self.reported.handlers.is_empty()
     }
@@ -88,7 +96,7 @@ impl Schedule {
         self.queue.push_back(Queued { task, body, entry });
     }
 
-    /// Notes that no caller waits for a task any more.
+    /// Records that the caller of `task` has stopped waiting for it.
     pub(super) fn abandon(&mut self, task: Index) {
         let queued = self.queue.iter_mut().rfind(|queued| queued.task == task);
         if let Some(entry) = queued.map(|queued| &mut queued.entry).or(self.running.get_mut(&task)) {
@@ -102,7 +110,9 @@ impl Schedule {
         }
     }
 
-    /// Returns the next task that can start, and counts it as running.
+    /// Picks the next task to start and marks it as running. Returns `None` if no task can start now.
+    ///
+    /// Tasks of stuck handlers are skipped. A wanted task that is long-queued goes ahead of abandoned tasks.
     pub(super) fn start_next(&mut self) -> Option<Assignment> {
         let is_free = |entry: &Entry| !self.stuck.contains(&entry.name);
         if self.queue.is_empty()
@@ -128,7 +138,8 @@ impl Schedule {
         self.now - entry.since >= LONG
     }
 
-    /// Lets a tick pass. `can_stop` tells whether a running task can be dropped now.
+    /// Advances time by one tick and returns the actions to take. `can_stop` must return whether a running
+    /// task's future can be dropped right now.
     pub(super) fn tick(&mut self, can_stop: impl Fn(Index) -> bool) -> Decisions {
         self.now += 1;
         let mut decisions = Decisions::default();
@@ -158,7 +169,7 @@ impl Schedule {
         by_name.into_keys().map(str::to_owned).collect()
     }
 
-    /// Starts wanted tasks in the places of abandoned ones that have run for long.
+    /// Stops long-running abandoned tasks and gives their slots to wanted tasks from the queue.
     fn displace(&mut self, can_stop: &impl Fn(Index) -> bool, decisions: &mut Decisions) {
         let mut yielding: Vec<Index> = (self.running.iter())
             .filter(|(task, entry)| entry.is_abandoned && self.is_long(entry) && can_stop(**task))
@@ -169,7 +180,8 @@ impl Schedule {
             && let Some(Queued { entry, .. }) = self.queue.get(position)
         {
             let is_wanted = !entry.is_abandoned && self.now - entry.since >= SETTLED;
-            // A stuck handler gets no place of another one.
+            // A stuck handler may only displace its own tasks, so that it can't take slots from other
+            // handlers.
             let fits = |task: &Index| {
                 !self.stuck.contains(&entry.name)
                     || self.running.get(task).is_some_and(|running| running.name == entry.name)
@@ -185,7 +197,8 @@ impl Schedule {
         }
     }
 
-    /// Gives up the abandoned tasks that have waited for long, beyond their limit.
+    /// Discards the long-queued abandoned tasks that exceed `MAX_ABANDONED` or `ABANDONED_BYTES`, keeping the
+    /// oldest.
     fn discard(&mut self, decisions: &mut Decisions) {
         let mut tasks = 0;
         let mut bytes = 0;
@@ -210,7 +223,8 @@ impl Schedule {
         let queued = self.queue.iter().map(|queued| (&queued.task, &queued.entry));
         let (abandoned, wanted): (Vec<_>, Vec<_>) = queued.partition(|(_, entry)| entry.is_abandoned);
         let tasks = running.chain(abandoned).filter(|(_, entry)| self.is_long(entry)).map(|(task, _)| *task);
-        // A stuck handler must get one wanted task, which can displace an abandoned one.
+        // The group sends no more tasks for a reported handler. Report a stuck handler only once it has a
+        // wanted task in the queue, so that there is a task that can displace an abandoned one.
         let has_wanted = |name: &&String| wanted.iter().any(|(_, entry)| entry.name == **name);
         let handlers = self.stuck.iter().filter(|_| self.handlers > 1).filter(has_wanted);
         Stalls { handlers: handlers.cloned().collect(), tasks: tasks.collect() }

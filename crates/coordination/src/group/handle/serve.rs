@@ -1,4 +1,4 @@
-//! The member's side of tasks: runs them, and returns their output.
+//! Runs the tasks that a member receives, and sends their results back to the group.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -22,11 +22,11 @@ use crate::group::op::{Finish, GroupEvent, Report, Serve, Stalls, StopServing, T
 use crate::group::state::Group;
 use crate::legacy;
 
-/// Maximum number of polls of tasks before a driver yields to its runtime.
+/// The maximum number of task polls that a driver makes before it yields to the runtime.
 const POLLS_IN_A_ROW: usize = 256;
-/// Time for which a handler may block its thread before another thread polls the other tasks.
+/// How long all drivers must be blocked in handlers before another driver starts on a separate thread.
 const BLOCKED: Duration = Duration::from_millis(500);
-/// Name of the report in the pool. No task has this index.
+/// The pool key of the future that sends the current `Report`. No task has this index.
 const REPORT: Index = Index::ZERO;
 
 /// A request that a client can send to a group member for remote execution.
@@ -86,7 +86,8 @@ impl fmt::Debug for Tasks {
     }
 }
 
-/// Passes the events of one session to the pool. It is dropped when that session has ended.
+/// The event sink that forwards one session's events to the pool. It is dropped when that session ends, which
+/// stops the drivers.
 struct Sink {
     pool: Arc<Pool>,
     serve: Arc<OnceLock<Sequence>>,
@@ -113,14 +114,15 @@ impl Drop for Sink {
     }
 }
 
-/// Runs tasks in one session. Dropping it ends that, and unfinished tasks are lost.
+/// Serves tasks within one session. Dropping the server stops serving, and its unfinished tasks are lost.
 pub(super) struct Server {
     driver: Driver,
     _events: Subscription,
 }
 
 impl Server {
-    /// Submits the command immediately. The future runs tasks, and returns why it has ended.
+    /// Submits the `Serve` command immediately. The returned future runs tasks, and resolves to the reason
+    /// why serving stopped.
     pub(super) fn serve(
         handle: &Handle<Group>,
         tasks: Tasks,
@@ -139,7 +141,8 @@ impl Server {
         Server { driver, _events: events }.run(begun)
     }
 
-    /// Runs tasks until the session has ended. Returns why.
+    /// Waits for the response to `Serve`, and then runs tasks until the session ends or the group is deleted.
+    /// Returns the reason why serving stopped.
     async fn run(mut self, begun: Call<bool>) -> GroupError {
         let _watchdog = self.driver.handle.session().spawn(Box::pin(self.driver.clone().relieve_blocked()));
         match begun.await {
@@ -174,12 +177,12 @@ struct Driver {
     handle: Handle<Group>,
     tasks: Arc<Tasks>,
     pool: Arc<Pool>,
-    /// Sequence number of the [`Serve`] command. `None` if it was refused.
+    /// The sequence number of the [`Serve`] command, or `None` if the command was rejected.
     serve: Option<Sequence>,
 }
 
 impl Driver {
-    /// Drives the pool until it is over, or until `can_retire` returns true.
+    /// Runs the pool's tasks until serving stops or `can_retire` returns `true`.
     async fn drive(&self, can_retire: impl Fn() -> bool) {
         let session = self.handle.session();
         let mut changes = self.pool.changes();
@@ -219,7 +222,7 @@ impl Driver {
         }
     }
 
-    /// Polls the woken tasks, until it is time to yield. Returns whether some may be left.
+    /// Polls woken tasks until none are left or it is time to yield. Returns whether more may need polling.
     fn round(&self) -> bool {
         for _ in 0..POLLS_IN_A_ROW {
             match self.step() {
@@ -231,7 +234,7 @@ impl Driver {
         true
     }
 
-    /// Starts the tasks that have room, and polls one.
+    /// Starts as many queued tasks as the schedule allows, and then polls one woken task.
     fn step(&self) -> Step {
         loop {
             let mut state = self.pool.lock();
@@ -262,7 +265,8 @@ impl Driver {
         }
     }
 
-    /// Runs a task, and sends its output. A panic of the handler ends only this task.
+    /// Adds a future to the pool that runs the task's handler and sends the result. If the handler panics,
+    /// only this task fails.
     fn start(&self, Assignment { task, name, body }: Assignment) {
         let handle = self.handle.clone();
         let run = self.tasks.0.get(name.as_str()).cloned();
@@ -270,8 +274,9 @@ impl Driver {
         let session = handle.session().clone();
         let mut work = Box::pin(async move {
             let Some(run) = run else { return TaskEnd::Refused(TaskRefusal::NotServed) };
-            // If the session has expired, the caller knows this task as lost, and may have asked another
-            // member. A handler that has begun is still polled, because it may have to react to a lost grant.
+            // Don't start the handler while the session may have expired, because the caller may already have
+            // been told that the task was lost and sent it to another member. A handler that already started
+            // is still polled, since it may need to react to losing a lock.
             while session.valid_until() <= session.now() {
                 session.sleep_until(session.now() + TICK).await;
             }
@@ -286,7 +291,8 @@ impl Driver {
         self.pool.put(task, Box::pin(async move { finish(handle, task, caught.await).await }));
     }
 
-    /// Submits a report immediately, and repeats it until the cluster has it or a later one replaces it.
+    /// Submits a report immediately, and retries until the cluster accepts it, a newer report replaces it or
+    /// it fails permanently.
     fn report(&self, stalls: Stalls) {
         let Some(serve) = self.serve else { return };
         let handle = self.handle.clone();
@@ -309,14 +315,15 @@ impl Driver {
         self.pool.put(REPORT, Box::pin(reporting));
     }
 
-    /// Starts a driver on another thread whenever handlers block all drivers.
+    /// Acts as a watchdog, starting an additional driver on another thread whenever handlers block all
+    /// drivers.
     async fn relieve_blocked(self) {
         let session = self.handle.session();
         let mut changes = self.pool.changes();
         let mut reliefs = Vec::new();
         loop {
             while self.pool.lock().schedule.is_idle() {
-                // The pool keeps the sender.
+                // This can't fail, because the pool owns the sender.
                 let _ = changes.changed().await;
             }
             let before = self.pool.lock().polls;
@@ -334,7 +341,7 @@ impl Driver {
         }
     }
 
-    /// Drives the pool until another driver is free again.
+    /// Runs as an additional driver until another driver is no longer blocked.
     async fn relieve(self) {
         self.pool.lock().drivers += 1;
         let retire = || {
@@ -344,12 +351,12 @@ impl Driver {
             has_other
         };
         self.drive(retire).await;
-        // The other driver takes over the work that is woken.
+        // Wake the remaining drivers so that they take over any tasks that still need polling.
         self.pool.update(|_| ());
     }
 }
 
-/// Sends the end of a task until the cluster has it.
+/// Sends a task's result to the group, retrying until the command succeeds or the session ends.
 async fn finish(handle: Handle<Group>, task: Index, mut end: TaskEnd) {
     let mut backoff = Backoff::default();
     loop {
@@ -357,14 +364,14 @@ async fn finish(handle: Handle<Group>, task: Index, mut end: TaskEnd) {
             Err(ResourceError::NotDone(NotDone::TooLarge)) => {
                 end = TaskEnd::NoOutput("it is too large".into())
             }
-            // The caller waits until the task ends, so even a denial is worth further attempts.
+            // The caller is waiting for this result, so retry after any error, even a denied permission.
             Err(_) if !handle.session().state().is_final() => backoff.pause(&**handle.session()).await,
             _ => return,
         }
     }
 }
 
-/// Lets the runtime poll its other tasks.
+/// Yields once so that the runtime can poll its other tasks.
 async fn yield_now() {
     let mut has_yielded = false;
     poll_fn(|cx| {

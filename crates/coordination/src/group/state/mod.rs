@@ -1,4 +1,8 @@
-//! Runs on servers: the replicated state of a group, with its members and the clients that watch.
+//! The replicated state of a group: its members, their tasks and its watchers.
+//!
+//! In this module, a *client* is one resource instance of one session. A client can be at most one member,
+//! and can serve tasks whether or not it has joined yet. The `table` module stores the unfinished tasks, and
+//! the `tasks` module delivers them.
 
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
@@ -26,23 +30,24 @@ use super::op::{
     SetData, Stalls, Status, TaskEnd, Unwatch, Watch,
 };
 
-/// Maximum length of the id of a member.
+/// The maximum length of a member ID, in bytes.
 const ID_BYTES: usize = 256;
-/// Maximum data of all members together.
+/// The maximum combined size of all members, including their IDs, data and overhead.
 const DATA_BYTES: usize = 1 << 20;
-/// Bytes that each member counts, beside its id and its data.
+/// The overhead that counts toward each member's size, in addition to its ID and data.
 const MEMBER_BYTES: usize = 64;
-/// Memory of the first nodes of a group's maps.
+/// The estimated memory for the first nodes of a group's maps.
 const NODES_MEMORY: usize = 4 << 10;
-/// Bytes of data with which a known member may return at the quota, even if it had less.
+/// How much data an existing persistent member may rejoin with when the cluster is at its memory quota, even
+/// if the member had less data before.
 const RETURNING_BYTES: usize = 1 << 10;
-/// How many clients of an ended session are cleaned up with one entry. All tasks together have a limit of
-/// their own.
+/// The maximum number of clients that one log entry cleans up when their session ends. The session's tasks
+/// are handled all at once, because the number of tasks in a group is already limited.
 const PER_SLICE: usize = 128;
-/// Size of a page of members.
+/// The size at which a page of members is full. The last member on a page may take it over this size.
 const PAGE_BYTES: usize = 64 << 10;
 
-/// Returns whether a page of members has room left, so that no member follows it.
+/// Returns whether `page` isn't full, which means that no more members follow it.
 pub(super) fn is_last_page(page: &[(String, Listed)]) -> bool {
     page.iter().map(|(id, member)| id.len() + member.data.len() + MEMBER_BYTES).sum::<usize>() < PAGE_BYTES
 }
@@ -52,12 +57,12 @@ pub(super) fn is_last_page(page: &[(String, Listed)]) -> bool {
 pub struct Group {
     #[serde(with = "atomix_resource::ordered")]
     members: OrdMap<String, Member>,
-    /// Size of all members.
+    /// The combined size of all members, as measured by `Member::size`.
     bytes: usize,
-    /// Membership and tasks of each instance.
+    /// The clients that are members or are serving tasks.
     #[serde(with = "atomix_resource::ordered")]
     clients: OrdMap<(SessionId, InstanceId), Client>,
-    /// When dead members are removed.
+    /// The deadlines at which dead members are removed, by member ID.
     forget: Deadlines<String>,
     tasks: Tasks,
     watchers: Watchers<()>,
@@ -66,32 +71,39 @@ pub struct Group {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Member {
     data: Bytes,
-    /// The command by which it has joined.
+    /// The caller of the member's most recent `Join` command.
     client: Caller,
-    /// For persistent members: after how many milliseconds a dead one is removed.
+    /// `None` for a temporary member. For a persistent member, `Some` with the number of milliseconds after
+    /// which it is removed once it is dead, if there is such a limit.
     persistence: Option<Option<u64>>,
     status: Status,
-    /// Set by a client that has recovered: its instance in the previous session. If the previous session
-    /// joined without a reply, this shows that the member is the same client.
+    /// The client's previous resource instance, if it rejoined after a session recovery.
+    ///
+    /// If the client loses its session again before it receives the response, its next attempt names the same
+    /// previous instance. This field lets the group recognize that it is still the same client.
     before: Option<InstanceId>,
-    /// Whether the group already had a member with this id.
+    /// Whether a member with this ID existed before this client joined. If so, undoing the join marks the
+    /// member as dead instead of removing it.
     was_there: bool,
 }
 
-/// An instance that is a member, or runs tasks.
+/// A resource instance that is a member, serves tasks, or both.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct Client {
     member: Option<String>,
     serves: Serves,
 }
 
-/// The tasks that an instance runs. The first two variants have the bytes of an `Option`, which earlier
-/// servers write.
+/// Whether a client serves tasks, and which ones.
+///
+/// Older servers store an `Option<Serving>` here, so the first two variants must encode like `None` and
+/// `Some`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) enum Serves {
     #[default]
     Nothing,
-    /// The instance has sent no [`Report`](super::op::Report). Servers of all versions treat it alike.
+    /// The client serves tasks but hasn't sent a [`Report`](super::op::Report), so it gets the behavior that
+    /// servers of all versions support (L8).
     Legacy(Serving),
     Reporting(Serving, Stalls),
 }
@@ -114,9 +126,9 @@ impl Serves {
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Serving {
-    /// The [`Serve`] command.
+    /// The sequence number of the `Serve` command.
     pub(super) serve: Sequence,
-    /// Names of the tasks.
+    /// The names of the task types that the client has handlers for.
     pub(super) names: BTreeSet<String>,
 }
 
@@ -130,18 +142,18 @@ impl Member {
     }
 }
 
-/// The instance of a caller.
+/// Returns the key that identifies a caller's client in `Group::clients`.
 fn instance_of(caller: Caller) -> (SessionId, InstanceId) {
     (caller.session, caller.instance)
 }
 
 impl Group {
-    /// Id of the member that an instance is.
+    /// Returns the member ID of `client`, or `None` if it isn't a member.
     fn member_of(&self, client: (SessionId, InstanceId)) -> Option<String> {
         self.clients.get(&client)?.member.clone()
     }
 
-    /// Publishes the present state of a member to the watching clients.
+    /// Sends the watchers the current state of the member `id`, or tells them that it left.
     fn tell(&mut self, cx: &mut Context<'_>, id: &str) {
         let event = match self.members.get(id) {
             Some(member) => GroupEvent::Member(id.to_owned(), member.listed()),
@@ -150,7 +162,8 @@ impl Group {
         self.watchers.tell(cx, [()], &event);
     }
 
-    /// Adds a member, or replaces the one with the same id. Returns false if there is no room.
+    /// Adds or replaces the member `id`, and notifies the watchers. Returns `false` if the member doesn't fit
+    /// in the group.
     fn put(&mut self, cx: &mut Context<'_>, id: &str, member: Member) -> bool {
         let before = self.members.get(id).map_or(0, |before| before.size(id));
         let bytes = self.bytes - before + member.size(id);
@@ -163,8 +176,8 @@ impl Group {
         true
     }
 
-    /// Ends the membership of a client, for example because another client joined with the same id. Its
-    /// unfinished tasks are lost.
+    /// Detaches the member `id` from its client, before the member is removed or marked as dead. The tasks
+    /// that were already delivered to the client are lost.
     fn detach(&mut self, cx: &mut Context<'_>, id: &str) {
         let Some(client) = self.members.get(id).map(|member| member.client) else { return };
         if self.member_of(instance_of(client)).as_deref() == Some(id) {
@@ -174,7 +187,7 @@ impl Group {
         }
     }
 
-    /// Changes the membership or the tasks of an instance.
+    /// Applies `change` to a client's record, which exists only while the client is a member or serves tasks.
     fn update(&mut self, client: (SessionId, InstanceId), change: impl FnOnce(&mut Client)) {
         let state = self.clients.entry(client).or_default();
         change(state);
@@ -183,7 +196,7 @@ impl Group {
         }
     }
 
-    /// Removes a member and ends its tasks.
+    /// Removes a member and fails its unfinished tasks. Returns whether the member existed.
     fn remove(&mut self, cx: &mut Context<'_>, id: &str) -> bool {
         self.detach(cx, id);
         let Some(member) = self.members.remove(id) else { return false };
@@ -194,7 +207,8 @@ impl Group {
         true
     }
 
-    /// Handles the end of a member's client.
+    /// Handles the departure of a member's client. A temporary member is removed, and a persistent member is
+    /// marked as dead.
     fn gone(&mut self, cx: &mut Context<'_>, id: &str) {
         let Some(mut member) = self.members.get(id).cloned() else { return };
         let Some(forget_after) = member.persistence else {
@@ -207,11 +221,12 @@ impl Group {
         if let Some(after) = forget_after {
             self.forget.set(cx, id.to_owned(), Duration::from_millis(after));
         }
-        // Scheduled tasks wait for its return.
+        // Keep the scheduled tasks, which wait for the member to return.
         self.lose_waiting(cx, id, |task| !task.is_scheduled, &TaskEnd::Lost { may_have_run: false });
     }
 
-    /// Returns whether another client has taken the id of a recovered client.
+    /// Returns whether another client has taken over `id` from the recovering client whose previous resource
+    /// instance was `before`.
     fn has_moved(&self, id: &str, before: InstanceId) -> bool {
         self.members
             .get(id)
@@ -290,7 +305,7 @@ impl Resource for Group {
     }
 }
 
-/// The hooks.
+/// Implementations of the hooks in `Resource::HOOKS`.
 impl Group {
     fn standing(&self, request: Caller) -> Standing {
         let member = self.member_of(instance_of(request));
@@ -300,14 +315,18 @@ impl Group {
     fn state_size(&self) -> StateSize {
         let requests = self.members.len() + self.watchers.len() + 3 * self.tasks.all.len();
         let bytes = self.bytes + self.tasks.stored_bytes();
-        // The keys of deadlines repeat the ids, twice each.
+        // Each deadline stores two more copies of the member's ID.
         let deadlines = memory::deadlines::<String>(self.forget.len()) + self.forget.len() * 2 * ID_BYTES;
         let members = self.members.len() * memory::item::<(String, Member)>();
         let memory = NODES_MEMORY + bytes + members + deadlines;
         StateSize::new(self.members.len(), bytes).with_memory(memory).with_requests(requests)
     }
 
-    /// A persistent member outlasts its session. A client that recovers was a member before, so it passes.
+    /// Predicts how much memory a persistent `Join` adds.
+    ///
+    /// Joins are normally exempt from the quota, but a persistent member outlives its session and therefore
+    /// counts as stored data. Rejoining after a session recovery remains exempt, and so does joining as an
+    /// existing member whose data is small or doesn't grow.
     fn size_change(&self, measure: Measure, _: Caller, command: u16, body: &Bytes) -> Option<SizeChange> {
         if measure != Measure::Memory || command != Join::NUMBER {
             return None;
@@ -359,7 +378,7 @@ impl Apply<Join> for Group {
         let earlier = earlier
             .map(|earlier| earlier.client)
             .filter(|earlier| instance_of(*earlier) != instance_of(client));
-        // Another client that is this member now must give way.
+        // If another client is currently this member, the new client replaces it.
         let replaced = earlier.filter(|earlier| self.member_of(instance_of(*earlier)).as_ref() == Some(&id));
         let member = Member { data, client, persistence, status: Status::Alive, before, was_there };
         if !self.put(cx, &id, member) {

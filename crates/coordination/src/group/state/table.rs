@@ -1,4 +1,7 @@
 //! The table of a group's unfinished tasks, with its indexes and limits.
+//!
+//! A task is identified by the log index of its `Execute` command. It remains in the table until its result
+//! is sent to the caller, or until it is canceled or evicted.
 
 use std::collections::BTreeSet;
 
@@ -9,37 +12,40 @@ use serde::{Deserialize, Serialize};
 
 use crate::group::op::Stalls;
 
-/// Maximum number of tasks of a group.
+/// The maximum number of unfinished tasks in a group.
 const MAX_TASKS: usize = 16_384;
-/// Maximum bytes of all tasks.
+/// The maximum combined size of a group's unfinished tasks, not counting held outputs.
 const TASK_BYTES: usize = 64 << 20;
-/// Maximum number of tasks that one member has at the same time, beside its stalls.
+/// The maximum number of tasks that one member can have in progress, not counting those that it reported as
+/// stalled.
 const MAX_IN_PROGRESS: usize = 256;
-/// Maximum bytes of these tasks. A single task may be larger.
+/// The maximum combined size of a member's tasks in progress. A larger task can still be delivered on its
+/// own.
 const MAX_IN_PROGRESS_BYTES: usize = 1 << 20;
-/// The member of [held](TaskStage::Held) tasks. No member has this id.
+/// The placeholder member ID of [held](TaskStage::Held) tasks. A real member's ID is never empty.
 pub(super) const NO_MEMBER: &str = "";
 
-/// All tasks that have not ended.
+/// A group's unfinished tasks.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(from = "SnapshotForm")]
 pub(super) struct Tasks {
     #[serde(with = "atomix_resource::ordered")]
     pub(super) all: OrdMap<Index, Task>,
-    /// Size of each task, by member and stage. Invariant: one to one with `all`.
+    /// The size of each task, keyed by member and stage. Has exactly one entry for each task in `all`.
     pub(super) by_member: ByMember,
-    /// The task of each call. Invariant: one to one with `all`.
+    /// Maps each `Execute` command to its task. Has exactly one entry for each task in `all`.
     #[serde(with = "atomix_resource::ordered")]
     pub(super) calls: OrdMap<Caller, Index>,
-    /// When scheduled tasks begin to wait for their member.
+    /// The deadlines at which scheduled tasks become ready for delivery, and the next check of the held
+    /// outputs.
     pub(super) due: Deadlines<Index>,
-    /// Size of all tasks that are not held.
+    /// The combined size of all tasks, not counting held outputs.
     bytes: usize,
     #[serde(skip)]
     indexes: Indexes,
 }
 
-/// [`Tasks`] in a snapshot.
+/// The fields of [`Tasks`] that are stored in a snapshot.
 #[derive(Deserialize)]
 struct SnapshotForm {
     #[serde(with = "atomix_resource::ordered")]
@@ -61,10 +67,10 @@ impl From<SnapshotForm> for Tasks {
     }
 }
 
-/// The indexes that snapshots do not contain.
+/// Indexes that are derived from `Tasks::all`. They aren't stored in snapshots, and are rebuilt on restore.
 #[derive(Clone, Debug, Default)]
 struct Indexes {
-    /// The waiting tasks, by member and name.
+    /// The tasks in the `Waiting` stage, keyed by member ID and task name.
     waiting: OrdSet<(String, String, Index)>,
     orphans: OrdSet<Index>,
     held_bytes: usize,
@@ -104,7 +110,7 @@ pub(super) struct ByMember(
 );
 
 impl ByMember {
-    /// The tasks of a member at a stage, with their sizes.
+    /// Returns the index and size of each of a member's tasks in `stage`, oldest first.
     pub(super) fn at(&self, id: &str, stage: TaskStage) -> impl Iterator<Item = (Index, usize)> + '_ {
         let range = (id.to_owned(), stage, Index::ZERO)..=(id.to_owned(), stage, Index(u64::MAX));
         self.0.range(range).map(|((_, _, task), size)| (*task, *size))
@@ -131,23 +137,27 @@ impl Task {
     }
 }
 
-/// The last two stages occur only after a [`Report`](crate::group::op::Report), so earlier servers never read
-/// them.
+/// The stage that an unfinished task is in.
+///
+/// `Orphaned` and `Held` occur only after a [`Report`](crate::group::op::Report), so servers that predate
+/// that command never have to decode them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(in crate::group) enum TaskStage {
-    /// The member has the task.
+    /// The task was delivered to the member, which hasn't reported a result yet.
     InHand,
-    /// The task waits for the member.
+    /// The task is ready to be delivered to the member.
     Waiting,
-    /// The scheduled time has not come.
+    /// The task is scheduled and isn't due yet.
     Delayed,
-    /// The session of the caller has ended. The task waits behind all others.
+    /// The caller's session ended before the task was delivered. The task is delivered only when the member
+    /// has no `Waiting` tasks, and may be evicted to make space for new ones.
     Orphaned,
-    /// The member has run the task. Its body is the output, which waits for room in the caller's outbox.
+    /// The member finished the task, but the caller's outbox is too full for the output. Until there is
+    /// space, the output is stored in place of the task's body.
     Held,
 }
 
-/// Number and size of tasks that a member has.
+/// The number and combined size of a member's tasks in progress.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Load {
     tasks: usize,
@@ -165,7 +175,7 @@ impl Load {
 }
 
 impl Tasks {
-    /// Returns the size of all tasks, including the held ones.
+    /// Returns the combined size of all tasks, including held outputs.
     pub(super) fn stored_bytes(&self) -> usize {
         self.bytes + self.indexes.held_bytes
     }
@@ -197,7 +207,8 @@ impl Tasks {
         }
     }
 
-    /// Keeps the output of a task for its caller. The task no longer depends on its member.
+    /// Stores a task's output until the caller can receive it. The task is detached from its member, so the
+    /// output survives even if the member leaves.
     pub(super) fn hold(&mut self, index: Index, output: Bytes) {
         if let Some(task) = self.take(index) {
             self.add(index, Task { to: NO_MEMBER.into(), body: output, stage: TaskStage::Held, ..task });
@@ -208,7 +219,8 @@ impl Tasks {
         self.indexes.held_bytes
     }
 
-    /// Returns whether a further task fits into the group. Removes orphaned tasks until it does.
+    /// Tries to make space for a new task of `size` bytes by evicting orphaned tasks, newest first. Returns
+    /// whether the task fits.
     pub(super) fn ensure_capacity(&mut self, size: usize) -> bool {
         while self.all.len() >= MAX_TASKS || self.bytes + size > TASK_BYTES {
             let Some(orphan) = self.indexes.orphans.get_max().copied() else { return false };
@@ -217,14 +229,14 @@ impl Tasks {
         true
     }
 
-    /// Returns the tasks that a session has asked for.
+    /// Returns the unfinished tasks that `session` submitted.
     pub(super) fn called_by(&self, session: SessionId) -> Vec<Index> {
         let first = Caller { session, instance: InstanceId(0), sequence: Sequence::ZERO };
         let calls = self.calls.range(first..).take_while(|(call, _)| call.session == session);
         calls.map(|(_, task)| *task).collect()
     }
 
-    /// Returns the load of a member, without these stalls.
+    /// Returns a member's load, not counting the tasks and handlers that are listed in `stalls`.
     pub(super) fn load(&self, id: &str, stalls: Option<&Stalls>) -> Load {
         let is_stalled = |index: &Index, stalls: &Stalls| {
             let is_stuck = || self.all.get(index).is_some_and(|task| stalls.handlers.contains(&task.name));
@@ -235,7 +247,10 @@ impl Tasks {
         moving.fold(Load::default(), |load, (_, size)| load.with(size))
     }
 
-    /// Returns the next task for a member that serves `names`. Tasks of stuck handlers are passed over.
+    /// Returns the next task to deliver to the member `id`, which serves the task types in `names`.
+    ///
+    /// Waiting tasks go before orphaned ones. While any handler is stuck, only the waiting tasks of the other
+    /// handlers are eligible.
     pub(super) fn next(
         &self,
         id: &str,

@@ -1,4 +1,9 @@
-//! The unfinished tasks of a group. Only one instance gets a task, and only once.
+//! Delivers a group's tasks to its members, and their results to the callers.
+//!
+//! Each task is delivered at most once, to a single client (L8). A member that has sent a `Report` also gets
+//! two newer behaviors. It is told when a task is *abandoned*, meaning that no caller is waiting for it
+//! anymore. In addition, its large outputs are *held* in the group while their caller is too slow to receive
+//! them.
 
 use std::time::Duration;
 
@@ -11,27 +16,30 @@ use crate::group::op::{
     Cancel, Execute, Finish, GroupEvent, Report, Serve, Stalls, Status, StopServing, TaskEnd, TaskRefusal,
 };
 
-/// Smallest output that waits for a slow caller. All smaller ones together fit into an outbox.
+/// The size from which an output is held for a slow caller. Smaller outputs are always sent immediately,
+/// because an outbox has space for one from every task in the group.
 const LARGE_OUTPUT_BYTES: usize = 256;
-/// Size of a caller's outbox from which large outputs wait. The leader trims an outbox below this size, and
-/// watches lag above it.
+/// The outbox size at which the group starts holding a caller's large outputs.
+///
+/// This is above the size at which the leader trims acknowledged events from an outbox, and below the size at
+/// which the caller's watches lag (E7).
 const FULL_OUTBOX_BYTES: u64 = limits::OPTIONAL_EVENTS_BYTES / 4 * 3;
-/// Maximum bytes of all outputs that wait for their callers.
+/// The maximum combined size of a group's held outputs.
 const HELD_BYTES: usize = 256 << 20;
-/// Size of the held outputs after which an entry sends no further one.
+/// A log entry stops sending held outputs once it has sent this many bytes.
 const RELEASED_BYTES: usize = 256 << 10;
-/// Pause before the outboxes of slow callers are checked again.
+/// How long to wait before checking the outboxes of slow callers again.
 const HELD_PAUSE: Duration = Duration::from_millis(50);
-/// Key of the deadline at which they are checked. No task has this index.
+/// The key in `Tasks::due` for the next check of the held outputs. No task has this index.
 const HELD_CHECK: Index = Index::ZERO;
 
-/// Returns whether the caller of a task can take a large output now.
+/// Returns whether the outbox of a task's caller has space for a large output.
 fn can_receive_output(cx: &Context<'_>, task: &Task) -> bool {
     cx.backlog_bytes(task.call.session) < FULL_OUTBOX_BYTES
 }
 
 impl Group {
-    /// Ends a task, and publishes the result to its caller.
+    /// Removes a task and sends its result to the caller.
     fn end_task(&mut self, cx: &mut Context<'_>, index: Index, end: &TaskEnd) {
         if let Some(task) = self.tasks.take(index) {
             self.tasks.due.clear(cx, &index);
@@ -41,7 +49,8 @@ impl Group {
         }
     }
 
-    /// Ends the unfinished tasks of a member. They may have run, so no other member gets them (L8).
+    /// Fails the tasks that were already delivered to a member. They may have run, so they are never
+    /// delivered again (L8).
     pub(super) fn lose_in_progress(&mut self, cx: &mut Context<'_>, id: &str) {
         let in_progress: Vec<_> = self.tasks.by_member.at(id, TaskStage::InHand).collect();
         for (task, _) in in_progress {
@@ -49,7 +58,7 @@ impl Group {
         }
     }
 
-    /// Ends the tasks that a member does not have yet, if they are `concerned`.
+    /// Finishes with `end` each of a member's undelivered tasks for which `concerned` returns `true`.
     pub(super) fn lose_waiting(
         &mut self,
         cx: &mut Context<'_>,
@@ -66,7 +75,7 @@ impl Group {
         }
     }
 
-    /// Ends all tasks, because the group is deleted.
+    /// Fails all tasks because the group is being deleted.
     pub(super) fn lose_all(&mut self, cx: &mut Context<'_>) {
         while let Some((index, task)) = self.tasks.all.get_min() {
             let index = *index;
@@ -75,7 +84,7 @@ impl Group {
         }
     }
 
-    /// Sends the scheduled tasks whose time has come, and held outputs.
+    /// Handles an expired timer by delivering the scheduled tasks that are due and retrying held outputs.
     pub(super) fn send_due(&mut self, cx: &mut Context<'_>, timer: TimerId) {
         while let Some(task) = self.tasks.due.next_due(cx, timer) {
             if task == HELD_CHECK {
@@ -89,8 +98,10 @@ impl Group {
         }
     }
 
-    /// Sends a member its waiting tasks, each once, up to the limit of unfinished tasks. While the member
-    /// serves no task at all, they go on waiting (L8).
+    /// Delivers a member's waiting tasks until it reaches its limit of tasks in progress.
+    ///
+    /// If the member is dead or isn't serving at all, its tasks keep waiting. If it is serving but has no
+    /// handler for a task, that task is rejected.
     pub(super) fn deliver_waiting(&mut self, cx: &mut Context<'_>, id: &str) {
         let alive = self.members.get(id).filter(|member| member.status == Status::Alive);
         let Some(client) = alive.map(|member| member.client) else { return };
@@ -103,7 +114,8 @@ impl Group {
                 self.end_task(cx, task, &TaskEnd::Refused(TaskRefusal::NotServed));
                 continue;
             }
-            // The room that stalls leave is only for tasks that a caller waits for.
+            // Stalled tasks don't count toward the limit, but orphaned tasks may not use the capacity that
+            // this frees up. They are checked against the member's whole load.
             let is_orphan = waiting.stage == TaskStage::Orphaned;
             let load = if is_orphan { whole } else { moving };
             if !load.has_capacity_for(waiting.size()) {
@@ -122,32 +134,38 @@ impl Group {
         }
     }
 
-    /// Returns the tasks that a client runs, unless its session has ended.
+    /// Returns what `client` is serving, or `None` if it isn't serving or its session has ended.
     fn serving(&self, cx: &Context<'_>, client: Caller) -> Option<&Serving> {
         let lives = !cx.has_ended(client.session);
         self.clients.get(&instance_of(client)).filter(|_| lives)?.serves.serving()
     }
 
-    /// Returns the last report of a client. Without one, its tasks are treated as earlier servers treat them.
+    /// Returns a client's most recent report. If there is none, the client's tasks must be handled exactly as
+    /// older servers handle them (L8).
     fn stalls(&self, client: Caller) -> Option<&Stalls> {
         self.clients.get(&instance_of(client))?.serves.stalls()
     }
 
-    /// Tells the client that has a task that no caller waits for it.
+    /// Tells `client` that no caller is waiting for `task` anymore. Does nothing if the client hasn't sent a
+    /// report.
     fn abandon(&self, cx: &mut Context<'_>, task: Index, client: Caller) {
         if self.stalls(client).is_some() {
             cx.publish([client], &GroupEvent::Ended(GrantEvent::Revoked { through: task }));
         }
     }
 
-    /// Abandons all tasks of a client that is no longer the member `id`.
+    /// Tells `client`, which is no longer the member `id`, that all of its tasks in progress are abandoned.
     pub(super) fn abandon_in_progress(&self, cx: &mut Context<'_>, id: &str, client: Caller) {
         for (task, _) in self.tasks.by_member.at(id, TaskStage::InHand) {
             self.abandon(cx, task, client);
         }
     }
 
-    /// Makes a task give way, because its caller waits no more. A scheduled task needs no caller.
+    /// Handles a task whose caller stopped waiting.
+    ///
+    /// A held output is discarded. Otherwise, if the member has sent a report, a delivered task is abandoned
+    /// and a waiting task is orphaned. Scheduled tasks are exempt, because they are meant to run without a
+    /// caller.
     fn on_caller_gone(&mut self, cx: &mut Context<'_>, index: Index) {
         let Some(task) = self.tasks.all.get(&index) else { return };
         if task.stage == TaskStage::Held {
@@ -165,15 +183,15 @@ impl Group {
         }
     }
 
-    /// Makes the tasks of an ended session give way.
+    /// Calls `on_caller_gone` for each task that the ended session submitted.
     pub(super) fn caller_ended(&mut self, cx: &mut Context<'_>, session: SessionId) {
         for task in self.tasks.called_by(session) {
             self.on_caller_gone(cx, task);
         }
     }
 
-    /// Ends a task with a large output. While the caller's outbox is full, the output waits: it could end the
-    /// caller's session.
+    /// Sends a large output to the task's caller, or holds it if the caller's outbox is too full. Sending it
+    /// anyway could overflow the outbox, which would end the caller's session (E3).
     fn end_or_hold(&mut self, cx: &mut Context<'_>, index: Index, output: Bytes) {
         if self.tasks.all.get(&index).is_some_and(|task| can_receive_output(cx, task)) {
             return self.end_task(cx, index, &TaskEnd::Done(output));
@@ -188,7 +206,8 @@ impl Group {
         self.tasks.hold(index, output);
     }
 
-    /// Sends held outputs to the callers that have room now.
+    /// Sends held outputs to the callers whose outboxes now have space, and schedules another check if any
+    /// outputs remain.
     fn release_held(&mut self, cx: &mut Context<'_>) {
         let mut released = Vec::new();
         let mut bytes = 0;
@@ -210,7 +229,7 @@ impl Group {
         }
     }
 
-    /// Returns why a member can't get a task now.
+    /// Returns the reason why the member `to` can't accept a task called `name` right now, if there is one.
     fn refusal(&self, cx: &Context<'_>, to: &str, name: &str) -> Option<TaskRefusal> {
         let Some(member) = self.members.get(to) else { return Some(TaskRefusal::NoMember) };
         let session = member.client.session;
@@ -261,7 +280,7 @@ impl Apply<StopServing> for Group {
         self.update(instance_of(client), |client| client.serves = Serves::Nothing);
         if let Some(id) = member {
             self.lose_in_progress(cx, &id);
-            // Scheduled tasks wait until it serves again.
+            // Keep the scheduled tasks, which wait until the member serves again.
             let refused = TaskEnd::Refused(TaskRefusal::NotServed);
             self.lose_waiting(cx, &id, |task| !task.is_scheduled, &refused);
         }
@@ -273,7 +292,8 @@ impl Apply<Execute> for Group {
         let Execute { to, name, body, after_ms } = execute;
         let is_scheduled = after_ms > 0;
         let refusal = match self.refusal(cx, &to, &name) {
-            // These conditions can change before the scheduled time.
+            // Accept a scheduled task anyway, because the member may return or start serving before it is
+            // due.
             Some(TaskRefusal::Dead | TaskRefusal::NotServed) if is_scheduled => None,
             refusal => refusal,
         };

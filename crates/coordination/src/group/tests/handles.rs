@@ -1,4 +1,4 @@
-//! Several handles of a group in one client, cancelled calls, and clients that do not follow the members.
+//! Tests multiple handles to a group in one client, canceled calls, and clients that don't watch the members.
 
 use super::*;
 

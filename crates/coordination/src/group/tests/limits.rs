@@ -1,4 +1,4 @@
-//! Both sides of each limit of a group.
+//! Tests each of a group's limits with values just within it and just beyond it.
 
 use atomix_resource::{Caller, Content, Measure, Operation, SizeChange, limits, memory};
 use test_histories::{Client, NO_REQUEST, PATH, State};

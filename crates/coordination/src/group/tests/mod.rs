@@ -1,4 +1,5 @@
-//! What a group promises, step by step and against a naive model, and the bytes of its operations and events.
+//! Checks a group's guarantees in individual scenarios and against a simple model, and pins the encoding of
+//! its operations and events.
 
 use std::collections::BTreeMap;
 use std::pin::{Pin, pin};

@@ -1,4 +1,4 @@
-//! All operations of a group against a reference model of its members and their tasks.
+//! Checks a group's operations against a reference model of its members and their tasks.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Handlers that panic or hang, tasks that no caller waits for, and slow callers.
+//! Tests serving with handlers that panic or hang, abandoned tasks and slow callers.
 
 use std::future::pending;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};

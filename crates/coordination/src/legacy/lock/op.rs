@@ -4,7 +4,7 @@ pub use atomix_resource::grant::Wait;
 use atomix_resource::{Index, Sequence, operations};
 use serde::{Deserialize, Serialize};
 
-// Both kinds use it. Golden bytes keep its form.
+// The legacy and current lock types share this response. Golden-byte tests pin its encoding.
 pub use crate::lock::operations::Inspection;
 
 /// A query that returns the lock's holder and the number of waiting requests.

@@ -1,4 +1,4 @@
-//! The replicated state of a lock of the first release.
+//! The replicated state of a lock created by Atomix 0.1.0.
 
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
@@ -20,11 +20,13 @@ use super::op::{Acquire, Acquired, Cancel, Inspect, Inspection, LockEvent, LockO
 /// Each request is identified by the command that made it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct LockState {
-    /// The holder and its token. Invariant: without a holder only absent requests wait, and the lock is not
-    /// being deleted.
+    /// The request that holds the lock, and its fencing token.
+    ///
+    /// Invariant: if there is no holder, the lock isn't being deleted, and the only waiting requests are
+    /// those of HTTP callers that are currently between polls.
     holder: Option<(Caller, Index)>,
     queue: WaitQueue<()>,
-    /// Set by a forced deletion: the lock is deleted when its holder has given it back.
+    /// Whether a forced deletion is pending. The lock is deleted once its holder releases it.
     deleting: bool,
 }
 
@@ -35,7 +37,8 @@ impl LockState {
         token
     }
 
-    /// Takes the lock from its holder, if `holds` is true for it. The next request gets it in the same entry.
+    /// Releases the lock if `holds` returns `true` for the current holder, and grants it to the next waiter
+    /// in the same log entry. Returns whether the lock was released.
     fn hand_over(&mut self, cx: &mut Context<'_>, holds: impl FnOnce((Caller, Index)) -> bool) -> bool {
         if !self.holder.is_some_and(holds) {
             return false;
@@ -48,7 +51,7 @@ impl LockState {
         true
     }
 
-    /// Gives a free lock to the next request.
+    /// Grants the lock to the next waiter if the lock is free.
     fn serve(&mut self, cx: &mut Context<'_>) {
         if self.holder.is_none()
             && let Some((next, ())) = self.queue.next_holder(cx)
@@ -132,7 +135,7 @@ impl Resource for LockState {
     }
 }
 
-/// The hooks.
+/// Implementations of the hooks in `Resource::HOOKS`.
 impl LockState {
     fn standing(&self, request: Caller) -> Standing {
         match self.holder.filter(|(holder, _)| *holder == request) {

@@ -1,5 +1,5 @@
-//! A lock against its naive model, and the bytes that it promises. What its users see of it is tested in the
-//! crate's `tests/`.
+//! Checks the legacy lock against a simple model, and pins its encoding. The behavior that applications see
+//! is tested in the crate's `tests/` directory.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

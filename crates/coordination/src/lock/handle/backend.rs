@@ -1,4 +1,4 @@
-//! The open resource behind a lock: the current kind, or that of the first release.
+//! Lets `DistributedLock` work with both the current lock type and the legacy type from Atomix 0.1.0.
 
 use std::sync::Arc;
 
@@ -14,11 +14,11 @@ use crate::legacy::lock::{LockState, op};
 use crate::lock::operations::{Acquire, Inspect, Inspection};
 use crate::lock::state::Lock;
 
-/// The open resource behind a lock.
+/// The open resource that a `DistributedLock` sends its requests to.
 #[derive(Clone, Debug)]
 pub(super) enum LockBackend {
     Current(Arc<Contender<Lock>>),
-    /// A lock that the first release created.
+    /// A lock with the resource type of Atomix 0.1.0.
     Legacy(Arc<Contender<LockState>>),
 }
 
@@ -44,7 +44,7 @@ impl LockBackend {
         }
     }
 
-    /// Submits a request immediately.
+    /// Submits a request for the lock immediately.
     #[track_caller]
     pub(super) fn request(&self, WaitLimit { wait, until }: WaitLimit) -> PendingGuard {
         match self {
@@ -55,6 +55,9 @@ impl LockBackend {
 }
 
 impl ResourceHandle for DistributedLock {
+    // This type is frozen. It has been public since 0.1.0, and applications may name it or pass a
+    // `Handle<LockState>` to `from_handle`, so changing it to `Lock` would break their builds. It doesn't
+    // determine the type of new locks, because `open_at` supports both types and prefers the current one.
     type State = LockState;
 
     fn from_handle(handle: Handle<LockState>) -> Self {

@@ -1,4 +1,4 @@
-//! Runs on clients: the handle of a lock.
+//! The client-side handle to a lock.
 
 mod backend;
 
@@ -29,7 +29,7 @@ use crate::token::Holder;
 #[derive(Clone, Debug)]
 pub struct DistributedLock(LockBackend);
 
-/// `None` if another request has the lock.
+/// The result of trying to acquire the lock, which is `None` if the lock wasn't available in time.
 type Attempt = Result<Option<LockGuard>, LockError>;
 
 /// # Locking
@@ -169,7 +169,7 @@ impl DistributedLock {
 }
 
 impl DistributedLock {
-    /// Submits a request immediately.
+    /// Submits a request for the lock immediately. The future resolves to `None` if `wait_limit` runs out.
     #[track_caller]
     fn request(&self, wait_limit: WaitLimit) -> impl Future<Output = Attempt> + Send + use<> {
         let request = attempt(self.0.request(wait_limit));

@@ -1,4 +1,4 @@
-//! Runs on clients: the handle of a semaphore.
+//! The client-side handle to a semaphore.
 
 mod opening;
 
@@ -15,8 +15,10 @@ use crate::guard::Permit;
 use crate::guard::contender::{Contender, PendingGuard};
 use crate::guard::wait_limit::{WaitLimit, attempt};
 
-/// Marks the number of a handle that accepts any other. Such a handle recovers differently from one that
-/// compares the numbers.
+/// A flag that `open_as_is` adds to the configuration of its `Contender`.
+///
+/// Such a handle accepts any number of permits when it reopens the semaphore after a session recovery. It
+/// therefore can't share a `Contender` with handles that check the number.
 const AS_IS: u64 = 1 << 32;
 
 /// A handle to a distributed semaphore, which limits concurrency across the cluster to a number of permits.

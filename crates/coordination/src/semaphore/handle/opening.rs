@@ -1,4 +1,4 @@
-//! Compares the number of permits that a client names with that of the semaphore.
+//! Opens a semaphore, with or without checking that it has the number of permits that the caller expects.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use atomix_resource::{Consistency, Handle, ResourceError, ResourceHandle, Sessio
 use crate::semaphore::op::{Inspect, IsSet};
 use crate::semaphore::state::Semaphore;
 
-/// A semaphore that is opened without a comparison.
+/// A handle that opens a semaphore without checking its number of permits.
 pub(super) struct AsIs(pub(super) Handle<Semaphore>);
 
 impl ResourceHandle for AsIs {
@@ -18,8 +18,10 @@ impl ResourceHandle for AsIs {
     }
 }
 
-/// As [`open_configured`](atomix_resource::open_configured), but accepts each number that was set, also after
-/// a recovery.
+/// Opens a semaphore and checks its number of permits, repeating the check after a session recovery.
+///
+/// Unlike [`open_configured`](atomix_resource::open_configured), this function accepts a mismatch if the
+/// number was set with `SetPermits`.
 pub(super) fn open_compared(
     session: &Arc<dyn Session>,
     path: &str,
@@ -34,7 +36,7 @@ pub(super) fn open_compared(
     })
 }
 
-/// Returns the number of the semaphore, if it differs from `wanted` and was never set.
+/// Returns the semaphore's number of permits if it differs from `wanted` and was never set with `SetPermits`.
 async fn conflicting_number(handle: &Handle<Semaphore>, wanted: u32) -> Result<Option<u32>, ResourceError> {
     let (_, found) = handle.query(&Inspect {}, Consistency::Linearizable).await?;
     if found.permits == wanted {
@@ -42,7 +44,7 @@ async fn conflicting_number(handle: &Handle<Semaphore>, wanted: u32) -> Result<O
     }
     match handle.query(&IsSet {}, Consistency::Linearizable).await {
         Ok((_, true)) => Ok(None),
-        // Servers up to 0.1.1 lack the query, and can't set the number either.
+        // Servers up to 0.1.1 don't support `IsSet`, but they don't support `SetPermits` either.
         Ok((_, false)) | Err(ResourceError::NotUnderstood { .. }) => Ok(Some(found.permits)),
         Err(error) => Err(error),
     }

@@ -1,19 +1,21 @@
-//! The number of permits, which can fall below the number that is held.
+//! Permit accounting for a semaphore, whose total can be lowered below the number of permits that are held.
 
 use atomix_resource::grant::Capacity;
 use serde::{Deserialize, Serialize};
 
-/// Added to the stored number of free permits once the total was set. The sum is always above `u32::MAX`.
+/// The offset that a snapshot adds to the number of free permits once the total has been set. The sum always
+/// exceeds `u32::MAX`, which distinguishes it from a value without the offset.
 const SET_BIAS: i64 = 1 << 33;
 
-/// The capacity of a semaphore.
+/// A semaphore's total and free permits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(into = "SnapshotForm", try_from = "SnapshotForm")]
 pub(in crate::semaphore) struct Limit {
     total: u32,
-    /// The total less the permits that are held. Negative while more are held than a lowered total allows.
+    /// The total minus the number of held permits. This is negative if the total was lowered below that
+    /// number.
     free: i64,
-    /// Whether a command has set the total.
+    /// Whether `SetPermits` has ever been applied.
     is_set: bool,
 }
 
@@ -34,7 +36,7 @@ impl Limit {
         self.is_set
     }
 
-    /// Sets the total, and returns the former one. GuardInner permits stay held.
+    /// Sets the total and returns the previous total. Current holders keep their permits (L6).
     pub(in crate::semaphore) fn set(&mut self, total: u32) -> u32 {
         self.free += i64::from(total) - i64::from(self.total);
         self.is_set = true;
@@ -62,9 +64,11 @@ impl Capacity for Limit {
     }
 }
 
-/// The form in a snapshot. Until the total is set, it has the bytes of two `u32`, as in released snapshots.
-/// After that, `free` has [`SET_BIAS`] added, so a released server refuses the snapshot instead of misreading
-/// it.
+/// The encoding of a `Limit` in a snapshot.
+///
+/// Until the total is set, this encodes like the two `u32` values that older releases wrote. After that,
+/// `free` includes [`SET_BIAS`] and no longer fits in a `u32`, so a server that predates `SetPermits` rejects
+/// the snapshot instead of misreading it.
 #[derive(Serialize, Deserialize)]
 struct SnapshotForm {
     total: u32,

@@ -1,4 +1,4 @@
-//! Runs on servers: the replicated state of a semaphore.
+//! The replicated state of a semaphore.
 
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use self::limit::Limit;
 use super::op::{Acquire, Inspect, Inspection, IsSet, Leave, SemaphoreOperations, SetPermits};
 
-/// Maximum number of grants that an inspection returns.
+/// The maximum number of holders that an `Inspection` lists.
 const MAX_HOLDERS: usize = 100;
 
 /// The server-side state of a semaphore: its permits, their holders and the waiting requests.
@@ -50,7 +50,7 @@ impl Resource for Semaphore {
     }
 }
 
-/// The hooks.
+/// Export support, and implementations of the hooks in `Resource::HOOKS`.
 impl Semaphore {
     /// Returns the total number of permits, for use in an export.
     ///

@@ -1,4 +1,4 @@
-//! A naive model of everything that grants permits, and random steps against it.
+//! A simple model of resources that grant permits, and random operations to check a real resource against it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
