@@ -141,14 +141,15 @@
 //! | Store an application's values | [`Opaque`], [`ordered`] | [`encoding`] |
 //! | Manage resources and permissions | | [`management`], [`permissions`], [`revocation`] |
 
-// `client` runs on clients, and `server` runs on servers. Neither imports the other, which `cargo xtask layers`
-// checks. Both use `state`, `wire` and `encoding`. A feature such as `fencing` has the same name in each folder
-// that has a part of it. The files beside this one only describe a feature, and re-export its public items.
+// `client` runs on clients, and `server` runs on servers. Neither may import the other, which
+// `cargo xtask layers` checks. Both use `state`, `wire` and `encoding`. A feature such as `fencing` uses the
+// same module name in each directory that implements part of it. The other files in this directory only
+// document a feature and re-export its public items.
 
 #![forbid(unsafe_code)]
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
-// The code that `#[resource]` writes in the tests of this crate names it so.
+// `#[resource]` generates code that refers to this crate by name, and this crate's own tests use the macro.
 extern crate self as atomix_resource;
 
 mod client;

@@ -29,7 +29,7 @@
 //! # let open = |path| atomix_resource::Handle::<Account>::open(&session, path, &(), atomix_resource::Sharing::Shared);
 //! # let (ada, bob) = (open("/ada").await?, open("/bob").await?);
 //!
-//! // Building a transaction takes one round trip. With untyped handles, you label each part for errors.
+//! // Without reads, a transaction takes one round trip. Untyped handles need a label for each part's errors.
 //! let txn = Transaction::new();
 //! ada.within(&txn).require("is_empty", &Balance, &0);
 //! ada.within(&txn).effect("deposit", &Add(100));

@@ -1,4 +1,4 @@
-//! The error of a call that a resource can refuse.
+//! The error type for calls that a resource can reject.
 
 use std::any::type_name;
 use std::fmt::{self, Display};

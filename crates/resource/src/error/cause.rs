@@ -56,7 +56,7 @@ impl Cause {
             .find(|cause| cause.shortage().is_some_and(|error| error.to_string() == reason))
     }
 
-    /// Returns the error for `Error::source` if something is full.
+    /// Returns the error that `Error::source` should report if this cause is a full queue, disk or quota.
     pub(crate) fn shortage(self) -> Option<&'static (dyn Error + 'static)> {
         match self {
             Cause::FullQueue => Some(&FullQueue),

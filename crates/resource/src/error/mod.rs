@@ -1,4 +1,4 @@
-//! Errors that users of resources get.
+//! The errors that operations on resources return to applications.
 
 pub(crate) mod call;
 pub(crate) mod cause;
@@ -21,7 +21,7 @@ use crate::wire::grant::Refusal;
 use crate::wire::path::why_invalid;
 use crate::wire::permissions::PermissionRefusal;
 
-// The parts of messages that `cause` reads back.
+// The message fragments that the `cause` module parses.
 const NOT_DONE: &str = "not done: ";
 const PARTLY_DONE: &str = "partly done: ";
 const REFUSED: &str = "refused: ";
@@ -221,7 +221,8 @@ impl ResourceError {
         matches!(self, Self::Fenced(_)) || self.cause_in_text() == Some(Cause::Fenced)
     }
 
-    /// Replaces the kinds by the names that users see, unless both kinds would then have the same name.
+    /// Replaces the type names in a `WrongKind` error with the names that users see, unless that would make
+    /// the two names identical.
     pub(crate) fn for_users(self) -> Self {
         match self {
             ResourceError::WrongKind { path, wanted, found } if kind_name(wanted) != kind_name(&found) => {
@@ -231,8 +232,8 @@ impl ResourceError {
         }
     }
 
-    /// Converts the error of a command that the client sends again by itself. After a passing refusal, it may
-    /// still take effect.
+    /// Adjusts the error of a command that the client resends automatically. If the rejection was temporary,
+    /// the command may still take effect, so its outcome becomes unknown.
     pub(crate) fn sent_again(self) -> Self {
         use NotDone::{Busy, Full, OverQuota, TooFast, TooManyBytes};
         match self {
@@ -433,7 +434,8 @@ impl HasEffect for BadConfiguration {
     }
 }
 
-/// Gives errors the two questions of [`HasEffect`] as their own methods, which need no import.
+/// Adds `is_not_done` and `is_unknown` as inherent methods, so that callers don't have to import
+/// [`HasEffect`].
 macro_rules! effect_methods {
     ($($error:ty),*) => {$(
         impl $error {
@@ -455,7 +457,7 @@ macro_rules! effect_methods {
 
 effect_methods!(EncodingError, FenceRefusal, Lost);
 
-/// A kind with its article.
+/// Returns the name of a resource type with its indefinite article, such as "a map" or "an election".
 fn one(kind: &str) -> String {
     let article = if kind.starts_with(['a', 'e', 'i', 'o']) { "an" } else { "a" };
     format!("{article} {kind}")

@@ -18,7 +18,7 @@ pub struct FullQueue;
 /// Workers use this function to classify the errors that handlers return.
 #[must_use]
 pub fn is_shortage(error: &(dyn Error + 'static)) -> bool {
-    // A faulty error could be its own source.
+    // Limit the depth, because a faulty error could be its own source.
     successors(Some(error), |error| (*error).source()).take(16).any(|error| {
         error.is::<FullQueue>()
             || matches!(error.downcast_ref::<NotDone>(), Some(NotDone::Full | NotDone::OverQuota))

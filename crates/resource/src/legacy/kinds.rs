@@ -1,7 +1,7 @@
-//! Opens a resource whose path may hold the current kind, or the legacy kind that it replaces.
+//! Opens a resource that may have either the current resource type or the legacy type that it replaces.
 //!
-//! 0.1.0 is the last release that knows only Atomix's legacy kinds. Its resources keep their kind after an
-//! upgrade.
+//! 0.1.0 is the last release that has only the legacy built-in types. Resources that it created keep their
+//! type after an upgrade.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::client::opening::Opening;
 use crate::error::ResourceError;
 use crate::state::resource::Resource;
 
-/// How often a resource is opened again that another client deletes meanwhile, and creates as the other kind.
+/// How many times to retry if other clients keep deleting the resource and recreating it with the other type.
 const ATTEMPTS: usize = 5;
 
 /// A handle to a resource that has either the current resource type `C` or the legacy type `L` that `C`
@@ -47,8 +47,8 @@ where
         path: &str,
         sharing: Sharing,
     ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<C, L> {
-        // The first attempt does not wait for the level of the current kind: the path may have a resource
-        // already.
+        // Don't wait for the current type to be enabled on the first attempt, because the path may already
+        // hold a legacy resource.
         let opening = Opening::<C>::new(session, path, &(), sharing, Duration::ZERO);
         let session = session.clone();
         let path = Arc::<str>::from(path);
@@ -58,12 +58,12 @@ where
                 if let Err(ResourceError::UnknownKind(_)) = current
                     && management::exists(&session, &path).await?.is_none()
                 {
-                    // The servers of a cluster that has just formed take a moment to find out what all of
-                    // them know.
+                    // A newly formed cluster takes a moment to enable its resource types, so try again and
+                    // wait.
                     current = Handle::open(&session, &path, &(), sharing).await;
                     if let Err(ResourceError::UnknownKind(_)) = current {
-                        // If one of them is away, both kinds get their levels at once when it returns. Then
-                        // the current one must win.
+                        // If a server is down, both types are enabled together when it returns. Wait for the
+                        // legacy type, and then try the current type once more so that it takes precedence.
                         wait_for_level::<L>(&session).await?;
                         current = Opening::new(&session, &path, &(), sharing, Duration::ZERO).await;
                     }
@@ -84,8 +84,10 @@ where
     }
 }
 
-/// Waits until the cluster has a level for a kind, and creates nothing: servers check the level first, and
-/// then refuse the empty path.
+/// Waits until the cluster enables the resource type `R`, without creating anything.
+///
+/// This works by opening the empty path. The leader checks the type before it logs the request, and the path
+/// is rejected only when the request is applied.
 async fn wait_for_level<R: Resource<Configuration = ()>>(
     session: &Arc<dyn Session>,
 ) -> Result<(), ResourceError> {

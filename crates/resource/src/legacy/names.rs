@@ -1,4 +1,5 @@
-//! Names of earlier releases. They stay so that programs keep compiling. Current code uses none of them.
+//! Deprecated names from older releases, which are kept so that applications still compile. Current code
+//! doesn't use them.
 //!
 //! 0.1.1 is the last release in which any of them was current.
 
@@ -11,7 +12,7 @@ use atomix_session::Session;
 
 use crate::{CommandContext, CurrentOrLegacy, Handle, PerSession, Resource, ResourceError, ValueWatch};
 
-// An alias would warn, but `use News::Value` works only through a re-export.
+// A type alias would trigger the deprecation warning, but `use News::Value` works only with a re-export.
 #[doc(hidden)]
 #[deprecated(note = "use `WatchEvent`")]
 pub use crate::WatchEvent as News;

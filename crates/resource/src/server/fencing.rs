@@ -1,5 +1,8 @@
-//! Runs on servers: the registry asks the lock, and applies a fenced command in the same log
-//! entry.
+//! The server side of fencing. The registry checks a fenced command's token with its lock, and applies the
+//! command in the same log entry.
+//!
+//! These checks start only after a client logs an *announcement*. Older servers stop at that entry, which
+//! keeps them from silently diverging.
 
 use atomix_protocol::envelope::{Operation, OperationStatus};
 use atomix_protocol::feature::Feature;
@@ -17,14 +20,16 @@ use crate::state::operation::Reply;
 use crate::state::resource::is_user_defined;
 use crate::wire::fencing::{self as wire, FenceRefusal, FencingToken};
 
-/// What the registry keeps to check tokens. It stays empty until the first announcement, at which an earlier
-/// server stops. Until then such a server has the same state, and can read the snapshots.
+/// The replicated state for checking fencing tokens.
+///
+/// Apart from the exception in `record_token`, this is empty until the first announcement. Until then, older
+/// servers have the same state and can read the snapshots.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Tokens {
-    /// Whether a client has announced commands that ask locks.
+    /// Whether a client has announced that it will send commands whose tokens are checked with their locks.
     is_announced: bool,
-    /// The latest token of each resource that has granted one. The lock itself forgets a token when its
-    /// holder gives it back.
+    /// The latest token that each resource granted. The registry tracks this because a lock forgets a token
+    /// when its holder releases it.
     #[serde(with = "crate::state::ordered")]
     latest: OrdMap<ResourceId, Index>,
 }
@@ -37,8 +42,8 @@ impl Tokens {
 }
 
 impl State {
-    /// Returns whether a token is held now. Of a program's own lock that does not list its tokens, the latest
-    /// one counts as held.
+    /// Returns whether a token is currently held. If a custom lock doesn't list its tokens, its latest one
+    /// counts as held.
     pub(crate) fn is_held(&self, token: FencingToken) -> bool {
         let Some(slot) = self.resources.get(&token.lock) else { return false };
         let ask = || match slot.machine.judge_token(token.token) {
@@ -49,10 +54,11 @@ impl State {
         guarded(ask).is_ok_and(|answer| answer.unwrap_or_else(is_latest))
     }
 
-    /// Records that a resource has granted the index of this entry as a token.
+    /// Records that a resource granted the current log index as a token.
     pub(crate) fn record_token(&mut self, cx: &EntryContext<'_>, resource: ResourceId) {
-        // The announcement can't ask such a resource for its tokens. No program of an earlier version has
-        // one, so none can differ.
+        // The announcement can't recover the tokens of a custom lock that doesn't list them, so record those
+        // even before it. Applications built on releases without this feature have no such lock, so they
+        // can't diverge.
         let forgets_tokens = || {
             let slot = self.resources.get(&resource).filter(|slot| is_user_defined(slot.kind));
             slot.is_some_and(|slot| guarded(|| slot.machine.held_tokens()).is_ok_and(|held| held.is_none()))
@@ -62,7 +68,8 @@ impl State {
         }
     }
 
-    /// Begins to record tokens, with those that are held now. Returns the reply.
+    /// Applies an announcement and returns the response. The first one starts recording tokens, from those
+    /// held now.
     pub(crate) fn announce_fencing(&mut self) -> Bytes {
         if std::mem::replace(&mut self.tokens.is_announced, true) {
             return wire::accepted();
@@ -76,8 +83,8 @@ impl State {
         wire::accepted()
     }
 
-    /// Asks a lock about a token. `None` if it is a program's own resource that does not tell what it has
-    /// granted (L16).
+    /// Checks a token with its lock (L16). Returns `None` if the lock is a custom resource that doesn't
+    /// report its tokens.
     fn ask_lock(&self, FencingToken { lock, token }: FencingToken) -> Option<Result<(), FenceRefusal>> {
         let Some(slot) = self.resources.get(&lock) else { return Some(Err(FenceRefusal::NoSuchLock)) };
         if let Some(answer) = slot.machine.judge_token(token) {
@@ -87,7 +94,7 @@ impl State {
         if recorded == Some(token) {
             return Some(Ok(()));
         }
-        // If the program's code panics here, no token counts as held.
+        // If a custom lock panics here, treat it as holding no tokens.
         let held = guarded(|| slot.machine.held_tokens()).unwrap_or(Some(Vec::new()));
         let does_not_tell = held.is_none() && recorded.is_none() && is_user_defined(slot.kind);
         if does_not_tell {
@@ -97,7 +104,7 @@ impl State {
         if held.contains(&token) {
             return Some(Ok(()));
         }
-        // A token that was given back before the first announcement is not recorded.
+        // A token that was released before the first announcement was never recorded, so it is rejected too.
         Some(Err(match held.into_iter().chain(recorded).max() {
             Some(greatest) if lock.0 < token.0 && token < greatest => {
                 FenceRefusal::OutOfDate { token, greatest }
@@ -108,7 +115,8 @@ impl State {
 }
 
 impl Registry {
-    /// Applies an operation. After the announcement, a wrapped or a marked one asks its lock first.
+    /// Applies an operation. After the announcement, the token of a wrapped or marked operation is checked
+    /// with its lock first.
     pub(crate) fn apply_operation(
         &mut self,
         cx: &mut EntryContext<'_>,
@@ -121,13 +129,13 @@ impl Registry {
         if asks_locks && operation.number == wire::WRAPPER {
             return self.apply_wrapped(cx, session, operation, body);
         }
-        // The resource's `Fences` get the answer, because they must record the token for clients of earlier
-        // versions.
+        // Pass the result to the resource instead of rejecting the command here, because the resource's
+        // `Fences` must still record the token for older clients.
         let checked = if asks_locks && is_marked { self.check_token(session, operation, body) } else { None };
         self.command(cx, session, operation, body, checked).into_bytes()
     }
 
-    /// Asks the lock about the token in the body of a marked operation.
+    /// Extracts the token from the body of a marked operation and checks it with its lock.
     fn check_token(&self, session: SessionId, operation: Operation, body: &Bytes) -> Option<TokenCheck> {
         let resource = self.state.instance_of(session, operation.instance)?;
         let token = wire::token_in(self.state.resources.get(&resource)?.machine.encoding(), body)?;

@@ -1,6 +1,7 @@
-//! Runs on servers: the [registry] that hosts all resources, and its side of each feature that spans resources.
+//! The code that runs on servers: the [registry] that hosts all resources, and the server side of each
+//! feature that spans resources.
 //!
-//! The module of a feature has the feature's replicated state, and adds methods to the registry.
+//! Each feature's module defines that feature's state and adds methods to the registry.
 
 pub(crate) mod delegation;
 pub(crate) mod fencing;

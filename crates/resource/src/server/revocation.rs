@@ -1,4 +1,8 @@
-//! Runs on servers: the registry revokes grants, and expels the sessions that keep them.
+//! The server side of revocation. The registry revokes grants, and expels any session that still holds them
+//! after a grace period.
+//!
+//! An *order* is an operator's command to revoke grants or to end a session. A revocation covers all of a
+//! session's grants on one resource, up to and including the token `through`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,30 +23,33 @@ use crate::state::{audit_log, permissions};
 use crate::wire::millis;
 use crate::wire::revocation::{Holding, Order, OrderReply, Progress, Selection, notice_address};
 
-/// Maximum number of ended sessions whose expulsion is kept. A client that was out of reach learns the reason from it.
+/// How many expulsions are remembered after their sessions end, so that a client that was unreachable can
+/// still learn the reason.
 const REMEMBERED: usize = 1_024;
-/// Maximum number of holders whose clients a reply describes, so that it fits a frame.
+/// The maximum number of holders whose clients are described in a response, so that it fits in a frame.
 const DESCRIBED: usize = 100;
-/// Maximum grace period. Its timer stays until the end, also after a release.
+/// The maximum grace period. Its timer remains for the whole period, even if the holder releases its grants.
 const MAX_GRACE: Duration = limits::SESSION_TIMEOUT_MAX;
 
-/// The revocations and expulsions that are in progress. It stays empty until the first order, at which an
-/// earlier server stops.
+/// The revocations and expulsions in progress.
+///
+/// This is empty until the first order or the first revocation that a resource starts itself. Older servers
+/// stop at the first order.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Revocations {
-    /// The revocations whose grace period runs, by the timer that ends it. An entry stays after the holder
-    /// has given its grants back, so that a release costs nothing more.
+    /// The revocations whose grace period is running, keyed by the timer that ends the period. An entry
+    /// remains after the holder releases its grants, so that a release needs no extra work.
     #[serde(with = "crate::state::ordered")]
     graces: OrdMap<TimerId, Grace>,
     /// Expelled sessions that are still open.
     #[serde(with = "crate::state::ordered")]
     expelled: OrdMap<SessionId, Expulsion>,
-    /// The latest expelled sessions that have ended, by the index of their end.
+    /// The most recent expelled sessions that ended, ordered by the log index at which they ended.
     #[serde(with = "crate::state::ordered")]
     ended: OrdMap<(Index, SessionId), Expulsion>,
 }
 
-/// The grants that a session must give back in time.
+/// The grants that a session must release before its grace period ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Grace {
     resource: ResourceId,
@@ -56,13 +63,13 @@ impl Revocations {
         self.expelled.contains_key(&session)
     }
 
-    /// Returns why a session was expelled, also for some time after its end.
+    /// Returns why a session was expelled. The reason remains available for a while after the session ends.
     pub(crate) fn expulsion(&self, session: SessionId) -> Option<Expulsion> {
         let ended = || self.ended.iter().find(|((_, ended), _)| *ended == session).map(|(_, reason)| reason);
         self.expelled.get(&session).or_else(ended).copied()
     }
 
-    /// Returns the greatest revoked token of each holder whose grace period runs.
+    /// Returns the highest revoked token of each holder whose grace period is running.
     pub(crate) fn revoked_tokens(&self) -> BTreeMap<(ResourceId, SessionId), Index> {
         let mut tokens = BTreeMap::new();
         for Grace { resource, session, through } in self.graces.values().copied() {
@@ -72,7 +79,7 @@ impl Revocations {
         tokens
     }
 
-    /// Notes that a session has ended at this index.
+    /// Records that a session ended at the log entry `index`, if the session was expelled.
     pub(crate) fn session_ended(&mut self, index: Index, session: SessionId) {
         if !self.is_expelled(session) {
             return;
@@ -87,7 +94,7 @@ impl Revocations {
 }
 
 impl State {
-    /// Applies an operator's order, and returns the reply.
+    /// Applies an operator's order and returns the response.
     pub(crate) fn apply_order(
         &mut self,
         cx: &mut EntryContext<'_>,
@@ -98,7 +105,8 @@ impl State {
             Ok(Order::Revoke(selection)) => {
                 ("revoke", open.path.clone(), self.revoke(cx, operator, &open.path, selection))
             }
-            // The leader has checked the operator's right at the path.
+            // The leader checked the operator's permission at `open.path`. For this path, that is `manage` on
+            // `/`.
             Ok(Order::End(session)) if open.path == permissions::PATH => {
                 ("session-end", format!("session {session}"), self.end(cx, operator, session))
             }
@@ -109,7 +117,7 @@ impl State {
     }
 
     fn end(&mut self, cx: &mut EntryContext<'_>, operator: SessionId, session: SessionId) -> OrderReply {
-        // An expelled session gets no replies.
+        // An operator can't expel its own session, because it would never get the response.
         if session == operator {
             return OrderReply::OwnSession;
         }
@@ -142,7 +150,7 @@ impl State {
         if holders.len() > 1 && !selection.all {
             return OrderReply::SeveralHolders;
         }
-        // The notices come first, so that a holder knows the reason when it learns of the loss.
+        // Publish the notices first, so that a holder already knows the reason when it learns of the loss.
         publish_notices(cx, &grants, &holders);
         let outcome = self.change(cx, resource, |machine, mut context| {
             for (session, through) in &holders {
@@ -154,7 +162,7 @@ impl State {
         }
         let mut holdings = Vec::new();
         for (session, through) in holders {
-            // The clean-up of an ended session takes its grants soon.
+            // A session that already ended has no timeout. Its cleanup will release its grants soon.
             let timeout = cx.timeout_of(session).unwrap_or_default();
             let grace = selection.grace_ms.map_or(timeout / 2, Duration::from_millis).min(MAX_GRACE);
             let deadline = cx.time().plus(grace);
@@ -178,7 +186,7 @@ impl State {
         OrderReply::Revoked { operator: Box::new(cx.client_of(operator).unwrap_or_default()), holdings }
     }
 
-    /// Begins the grace period of grants that their resource has revoked by itself (L29).
+    /// Starts the grace period for grants that a resource revoked without an operator's order (L29).
     pub(crate) fn enforce_revocation(
         &mut self,
         cx: &mut EntryContext<'_>,
@@ -194,7 +202,7 @@ impl State {
         cx.intervene(Intervention::Overdue { session, path: slot.path.to_string(), token: through });
     }
 
-    /// Expels a holder that still has its revoked grants, if this timer ends its grace period (L19).
+    /// If `timer` ends a grace period and the holder still has its revoked grants, expels the holder (L19).
     pub(crate) fn end_grace(&mut self, cx: &mut EntryContext<'_>, timer: TimerId) {
         let Some(grace) = self.revocations.graces.remove(&timer) else { return };
         let Grace { resource, session, through } = grace;
@@ -210,7 +218,7 @@ impl State {
         }
     }
 
-    /// Answers whether an order is complete.
+    /// Responds to a query that asks whether an order has completed.
     pub(crate) fn progress(&self, progress: &Progress) -> Bytes {
         Progress::answer(match *progress {
             Progress::Handover { ref path, session, through } => {
@@ -221,14 +229,14 @@ impl State {
         })
     }
 
-    /// Returns whether a session has one of these grants. It can't give back those of a stopped resource, so
-    /// they don't count.
+    /// Returns whether a session still holds any of the revoked grants. Grants on a stopped resource don't
+    /// count, because the session can't release them.
     fn keeps(&self, Grace { resource, session, through }: Grace) -> bool {
         let grants = self.grants_at(resource, Some(session)).unwrap_or_default();
         grants.iter().any(|(holder, token)| holder.session == session && *token <= through)
     }
 
-    /// Returns the grants at a resource, or the reply if none can be revoked there.
+    /// Returns a resource's revocable grants, or the response that explains why nothing can be revoked.
     fn grants_at(
         &self,
         resource: ResourceId,
@@ -244,7 +252,7 @@ impl State {
 }
 
 impl Selection {
-    /// Returns the sessions with a selected grant, each with the greatest token of those.
+    /// Returns the sessions that hold a selected grant, each with its highest selected token.
     fn holders_among(&self, grants: &[(Caller, Index)]) -> BTreeMap<SessionId, Index> {
         let mut holders = BTreeMap::new();
         for (holder, token) in grants {
@@ -259,7 +267,7 @@ impl Selection {
     }
 }
 
-/// Tells each instance with a revoked grant that an operator has revoked it.
+/// Notifies each instance that holds a revoked grant that an operator revoked it.
 fn publish_notices(
     cx: &mut EntryContext<'_>,
     grants: &[(Caller, Index)],

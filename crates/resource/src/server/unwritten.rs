@@ -1,4 +1,8 @@
-//! Runs on servers: records which resources are unwritten, and removes them.
+//! Tracks which resources are *unwritten*, and removes them when their last instance is closed.
+//!
+//! A resource is unwritten if a marked open request created it, and it hasn't been written to or opened
+//! without the mark since. Removals start only after a client logs an *announcement*. See `wire::unwritten`
+//! for the protocol.
 
 use std::collections::VecDeque;
 
@@ -14,23 +18,24 @@ use crate::server::registry::Registry;
 use crate::state::operation::Reply;
 use crate::wire::unwritten::Note;
 
-/// Maximum number of deletions that the registry remembers. After that many later ones, a handle that recovers creates its
-/// resource again.
+/// How many deletions the registry remembers. Once a deletion is forgotten, a handle that recovers its
+/// session creates the deleted resource again.
 const MAX_DELETED: usize = 4_096;
 
-/// What the registry keeps to remove unwritten resources.
+/// The replicated state for removing unwritten resources.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Unwritten {
     is_announced: bool,
-    /// Invariant: each of these resources exists.
+    /// The unwritten resources. Invariant: each of them exists.
     #[serde(with = "crate::state::ordered")]
     resources: OrdMap<ResourceId, ()>,
-    /// The latest resources of such kinds that clients have deleted since the announcement, oldest first.
+    /// The resources that clients deleted most recently, oldest first. Includes only deletions after the
+    /// announcement, and only types that can be unwritten.
     deleted: VecDeque<ResourceId>,
 }
 
 impl Unwritten {
-    /// Returns whether the log has the announcement, at which servers of earlier versions stop.
+    /// Returns whether the announcement was applied. Older servers stop at that log entry.
     pub(crate) fn is_announced(&self) -> bool {
         self.is_announced
     }
@@ -39,22 +44,22 @@ impl Unwritten {
         self.resources.contains_key(&resource)
     }
 
-    /// Returns whether a resource goes with its last instance.
+    /// Returns whether a resource should be removed along with its last instance.
     pub(crate) fn may_remove(&self, resource: ResourceId) -> bool {
         self.is_announced && self.contains(resource)
     }
 
-    /// Ends the time in which a resource counts as unwritten.
+    /// Stops treating a resource as unwritten.
     pub(crate) fn forget(&mut self, resource: ResourceId) {
         self.resources.remove(&resource);
     }
 
-    /// Lets a resource count as unwritten again, because its first write was undone.
+    /// Treats a resource as unwritten again, because its first write was undone.
     pub(crate) fn restore(&mut self, resource: ResourceId) {
         self.resources.insert(resource, ());
     }
 
-    /// Notes that a client has deleted a resource, so that its handles do not create it again.
+    /// Records that a client deleted a resource, so that recovering handles don't create it again.
     pub(crate) fn note_deletion(&mut self, resource: ResourceId) {
         if self.is_announced {
             self.deleted.push_back(resource);
@@ -64,14 +69,14 @@ impl Unwritten {
         }
     }
 
-    /// Returns whether a resource that does not exist any more has gone because it was unused.
+    /// Returns whether a resource that no longer exists was removed for being unused, rather than deleted.
     fn was_removed(&self, resource: ResourceId) -> bool {
         self.is_announced && !self.deleted.contains(&resource)
     }
 }
 
 impl Registry {
-    /// Applies an opening.
+    /// Applies an open request, and updates whether its resource counts as unwritten.
     pub(crate) fn apply_open(
         &mut self,
         cx: &EntryContext<'_>,
@@ -81,7 +86,7 @@ impl Registry {
     ) -> Bytes {
         let is_marked =
             has_mark && self.is_removed_unwritten(&open.kind) && self.is_on(cx, Feature::Unwritten);
-        // A client that recovers names its former resource in place of a configuration.
+        // A recovering client sends the ID of the resource that it had open, in place of a configuration.
         if is_marked && let Ok(earlier) = codec::from_bytes::<ResourceId>(&open.configuration) {
             let was_deleted =
                 !self.state.alive.contains(&earlier) && !self.state.unwritten.was_removed(earlier);
@@ -95,8 +100,10 @@ impl Registry {
         }
         let reply = self.open(cx, session, &open);
         let OpenReply::Opened { resource, .. } = reply else { return codec::to_bytes(&reply) };
-        // The id of a resource is the index of the entry that created it.
+        // A resource's ID is the index of the log entry that created it.
         let is_new = resource.0 == cx.index().0;
+        // A read-only client couldn't create the resource again, so keep it if such a client can access the
+        // path.
         let is_for_readers =
             is_new && is_marked && self.permissions().is_some_and(|rules| rules.has_reader_of(&open.path));
         let unwritten = &mut self.state.unwritten;
@@ -116,7 +123,8 @@ impl Registry {
         self.kinds.get(kind).is_some_and(|kind| kind.is_removed_unwritten)
     }
 
-    /// Begins the removals, with the resources that are unused by now.
+    /// Applies an announcement. The first one enables removals, starting with the unwritten resources that
+    /// are unused now.
     pub(crate) fn announce_removals(&mut self) -> Bytes {
         if !std::mem::replace(&mut self.state.unwritten.is_announced, true) {
             for (resource, ()) in self.state.unwritten.resources.clone() {

@@ -1,4 +1,5 @@
-//! What a leader asks before it logs a command of a delegated session: its rights, its levels, and its cost.
+//! The checks that the leader makes before it logs a delegated session's command: the permissions and levels
+//! that the command needs, and how much it could grow the state.
 
 use atomix_protocol::access::Right;
 use atomix_protocol::envelope::OpenResource;
@@ -14,12 +15,13 @@ use crate::state::size::Measure;
 use crate::wire::delegation::{Action, Ask, Call, Command, Name};
 
 impl Registry {
-    /// Decides about a command. `may` returns whether the gateway's client has a right at a path. That client has
-    /// the caller's credentials.
+    /// Returns whether a command is allowed. `may` reports whether the gateway's client, which uses the
+    /// caller's credentials, has a permission at a path.
     pub(crate) fn allows_delegation(&self, may: &impl Fn(Right, &str) -> bool, command: &Command) -> bool {
         let Command::Act(key, action) = command else { return true };
-        // As for any client, the session goes on only while it may read all that it has open. The refusal names the
-        // path, so it is only for a sender with the secret.
+        // Like any other session, a delegated one may continue only while it can read everything that it has
+        // open. A rejection would reveal the path, so check this only if the sender knows the session's
+        // secret.
         let is_own =
             self.state.delegations.get(key.session).is_some_and(|session| session.secret == key.secret);
         let may_go_on = || !is_own || self.opened_by(key.session).all(|slot| may(Right::Read, &slot.path));
@@ -43,7 +45,8 @@ impl Registry {
         }
     }
 
-    /// Returns the feature, and the operations that a command makes the session apply now or later.
+    /// Returns the levels that a command needs: the delegation feature, and each operation that the command
+    /// makes the session apply, now or later.
     pub(crate) fn levels_of_delegation(&self, command: &Command) -> Vec<KindLevel> {
         let mut levels = vec![KindLevel { kind: Feature::Delegation.name().into(), level: 1 }];
         let level = |kind: &str, call: &Call| KindLevel { kind: kind.into(), level: call.number };
@@ -60,7 +63,8 @@ impl Registry {
         levels
     }
 
-    /// Returns what a command can do to the size of the state. A holder must be able to renew at the quota.
+    /// Predicts how a command could affect the size of the state. A plain renewal never counts as adding
+    /// data, because a holder must be able to renew at the quota.
     pub(crate) fn growth_by_delegation(&self, measure: Measure, command: &Command) -> Growth {
         let growth =
             |kind: Option<&Kind>, call: &Call| kind.map(|kind| (kind.growth)(call.number, &call.body));
@@ -85,11 +89,12 @@ impl Registry {
         }
     }
 
-    /// Returns whether a new request leaves something that outlasts its session.
+    /// Returns whether a new request for a grant would add data that outlives its session.
     fn adds_memory(&self, session: SessionId, ask: &Ask) -> bool {
         let resource = self.state.paths.get(ask.name.path.as_str());
         let existing = resource.and_then(|id| self.state.resources.get(id)).map(|slot| slot.machine.clone());
-        // The kinds that delegated sessions can hold are cheap to create.
+        // If the resource doesn't exist yet, ask a temporary one. Types that support delegation are cheap to
+        // create.
         let kind = self.kinds.get(ask.resource_kind.as_str()).filter(|kind| kind.delegated.is_some());
         let machine = existing.or_else(|| (kind?.create)(&Bytes::new()).ok());
         let caller = Caller { session, instance: InstanceId(0), sequence: Sequence::ZERO };
@@ -98,7 +103,8 @@ impl Registry {
         change.is_some_and(|change| change.after > change.before)
     }
 
-    /// Returns the opening that a command makes, with its session. The limits of the caller apply to it.
+    /// Returns the open request that a command would make, and the session that it is made for, so that the
+    /// caller's limits can be applied to it.
     pub(crate) fn opening_by_delegation(&self, command: &Command) -> Option<(SessionId, OpenResource)> {
         let Command::Act(key, Action::Ask(ask, _)) = command else { return None };
         let is_repeated =

@@ -1,12 +1,13 @@
-//! Rules for entries before the level `(0.1.4 absent callers)`. They are frozen, so that logs replay as before.
+//! The rules for log entries that precede the `(0.1.4 absent callers)` feature. They must never change, so
+//! that old logs replay the same way.
 //!
-//! 0.1.3 is the last release without that level.
+//! 0.1.3 is the last release without that feature.
 
 use atomix_protocol::ClusterTime;
 
 use super::session::{Delegate, LEADER_CHANGE_GRACE, Stage};
 
-/// As [`Delegate::postpone`], but each new leader gives the whole grace period again.
+/// Like [`Delegate::postpone`], except that every new leader restarts the full grace period.
 pub(super) fn postpone(delegate: &mut Delegate, now: ClusterTime) {
     let until = now.plus(LEADER_CHANGE_GRACE);
     if now < delegate.end() {

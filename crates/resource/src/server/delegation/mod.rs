@@ -1,11 +1,20 @@
-//! Runs on servers: applies the commands of delegated sessions, their events, their timer, and their end.
+//! The server side of delegated sessions: applies their commands, and handles their events, deadlines and
+//! cleanup.
 //!
-//! | module | job |
+//! A *caller* is a process that uses Atomix through a gateway, for example over HTTP. These terms describe
+//! its session:
+//!
+//! - A *holding* is a grant, such as a lock or a task, or a request for one.
+//! - A *take* is a holding for a task or queue item. Its name includes a key that can be used only once.
+//! - A *poll* is a gateway's wait for a grant on the caller's behalf. A request with no poll is *absent*.
+//! - A *promise* tells the caller how long it may rely on a grant.
+//!
+//! | Module | Purpose |
 //! |---|---|
-//! | `session`, `table` | the replicated state |
-//! | `agent` | acts for one session at its resources |
-//! | `admission` | what a leader asks before it logs a command |
-//! | `legacy` | frozen rules for the entries of earlier releases |
+//! | `session`, `table` | Hold the replicated state. |
+//! | `agent` | Calls resources on behalf of one session. |
+//! | `admission` | Checks a command before the leader logs it. |
+//! | `legacy` | Preserves the rules for log entries from older releases. |
 
 mod admission;
 mod agent;
@@ -28,7 +37,7 @@ use crate::wire::delegation::{Action, Answer, Command, DONE, Key, Shortage, Term
 use crate::wire::millis;
 use crate::wire::revocation::noticed_instance;
 
-/// Maximum number of sessions whose deadlines one entry handles.
+/// The maximum number of sessions whose deadlines are handled in one log entry.
 const SWEEPS_PER_ENTRY: usize = 128;
 
 impl Registry {
@@ -53,6 +62,7 @@ impl Registry {
         answer.unwrap_or(Answer::Ended)
     }
 
+    /// Turns the session `id` into a delegated session.
     fn delegate(&mut self, cx: &EntryContext<'_>, id: SessionId, terms: Terms) -> Result<(), Answer> {
         let Terms { secret, caller, ttl_ms, origin, gateway_sessions, caller_sessions } = terms;
         let is_fit = self.state.delegations.get(id).is_none() && !self.state.revocations.is_expelled(id);
@@ -70,7 +80,8 @@ impl Registry {
             caller,
             origin,
             ttl_ms,
-            // After a restore, servers wait for the longest session timeout before a grant counts (S13).
+            // Cap promises at the session timeout, because after a restore, new grants are only held back for
+            // the longest session timeout (S13).
             promise_ms: ttl_ms.min(millis(timeout)),
             last_request: cx.time(),
             kept_until: ClusterTime::ZERO,
@@ -84,7 +95,8 @@ impl Registry {
         Ok(())
     }
 
-    /// Refuses a request that is not from the session's caller, or that comes too late (L31).
+    /// Rejects a request that doesn't come from the session's caller, or that arrives after the session ended
+    /// (L31).
     fn check_key(
         &self,
         cx: &EntryContext<'_>,
@@ -95,21 +107,22 @@ impl Registry {
         let found = self.state.delegations.get(key.session);
         let session =
             found.filter(|it| it.secret == key.secret && key.session != sender).ok_or(Answer::Ended)?;
-        // The gateway derives the key, but only the cluster knows which client has sent it.
+        // Compare client names too. The gateway computes the key, but only the cluster knows who sent it.
         let name = |session| cx.client_of(session).and_then(|client| client.name);
         let owner = name(key.session);
-        // A client's tokens change, and its name stays.
+        // A named client is identified by its name alone, because its access tokens can change.
         let is_name_enough = owner.is_some() && self.is_on(cx, Feature::AbsentCallers);
         let has_credentials = is_name_enough || session.caller == key.caller;
         if !has_credentials || owner != name(sender) {
             return Err(Answer::Foreign);
         }
         let has_ended = session.is_cut_off || session.end() <= cx.time();
-        // A caller that closes its session relies on no promise any more.
+        // Closing is always allowed, because a caller that closes its session no longer relies on any
+        // promise.
         if has_ended && *action != Action::Close { Err(Answer::Ended) } else { Ok(()) }
     }
 
-    /// Ends the holding of a take that a transaction has completed.
+    /// Removes the holding for a task that a transaction completed.
     pub(crate) fn retire_completed(&mut self, cx: &mut EntryContext<'_>, take: Caller) {
         self.state.remove_instance(take.instance);
         self.state
@@ -130,8 +143,10 @@ impl Registry {
         Some(result)
     }
 
-    /// Handles the deadlines that have passed, if the timer is that of the sessions. The timer fires again in the
-    /// next entry if some are left.
+    /// Handles expired deadlines if `timer` is the timer for delegated sessions.
+    ///
+    /// One log entry does a bounded amount of work and ends at most one session. If expired deadlines remain,
+    /// the timer fires again in the next entry.
     pub(crate) fn sweep_delegations(&mut self, cx: &mut EntryContext<'_>, timer: TimerId) {
         if !self.state.delegations.take_timer(timer) {
             return;
@@ -154,14 +169,15 @@ impl Registry {
         self.state.delegations.set_timer(cx);
     }
 
-    /// Handles the first entry of a leader.
+    /// Postpones deadlines at a new leader's first log entry, to give gateways time to reconnect.
     pub(crate) fn postpone_delegations(&mut self, cx: &mut EntryContext<'_>) {
         let postpone =
             if self.is_on(cx, Feature::AbsentCallers) { Delegate::postpone } else { legacy::postpone };
         self.state.delegations.postpone_deadlines(cx, postpone);
     }
 
-    /// Removes a session that has ended, if it was delegated. The ordinary clean-up follows.
+    /// Removes an ended session from the table if it was delegated. This runs before the ordinary session
+    /// cleanup.
     pub(crate) fn end_delegation(&mut self, cx: &mut EntryContext<'_>, id: SessionId) {
         if let Some(mut session) = self.state.delegations.take(id) {
             Agent { registry: self, cx, id, session: &mut session }.end_holdings_before_cleanup();
@@ -170,8 +186,8 @@ impl Registry {
         }
     }
 
-    /// Takes the events that the current call has published to delegated sessions. An event only tells that the
-    /// standing of a holding may have changed.
+    /// Intercepts and handles the events that the current call published to delegated sessions. An event's
+    /// contents are ignored: it only signals that a holding's status may have changed.
     #[inline]
     pub(crate) fn follow_events(&mut self, cx: &mut EntryContext<'_>) {
         if !self.state.delegations.is_empty() {
@@ -192,14 +208,16 @@ impl Registry {
 }
 
 impl Agent<'_, '_> {
-    /// Follows an event. An operator's notice comes before the event of the resource.
+    /// Handles an event that was sent to `address`. When an operator revokes a grant, the revocation notice
+    /// arrives before the resource's own event.
     fn follow(&mut self, address: InstanceId) {
         let (now, revoked) = (self.cx.time(), noticed_instance(address));
         let Some(holding) = self.session.holdings.get_mut(&revoked.unwrap_or(address)) else { return };
         if revoked.is_some() {
             holding.lose(now, true);
         } else if let Stage::Asked(asked) = &mut holding.stage {
-            // The gateway of a poll may have died, and must not keep the grant from other clients for long.
+            // The polling gateway may have died, so limit how long an uncollected grant can block other
+            // clients.
             asked.until = asked.until.min(now.plus(LINGER));
             holding.wake(self.cx);
         } else {

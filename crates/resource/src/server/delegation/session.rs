@@ -12,39 +12,45 @@ use crate::state::delegation::Absence;
 use crate::wire::delegation::{Call, Name, Origin, wake_address};
 use crate::wire::receipts::{Hash, hash};
 
-/// Maximum time for which a request keeps its place, or a grant waits, without a poll. Other clients may wait
-/// that long for a gateway that has died.
+/// The maximum time for which a request keeps its position, or a grant waits to be collected, without a poll.
+/// If a gateway dies, other clients may be blocked for this long.
 pub(super) const LINGER: Duration = Duration::from_secs(2);
-/// Time that a new leader gives sessions and waits. Within that time, a gateway has either reconnected or lost its
-/// own session.
+/// The extra time that sessions and waiting requests get after a leader change. This is the default session
+/// timeout, within which a gateway either reconnects or loses its own session.
 pub(super) const LEADER_CHANGE_GRACE: Duration = limits::SESSION_TIMEOUT;
-/// Number of ended takes for which a session recognises a repeated request. As many empty ones come on top.
+/// How many ended takes a session remembers, so that it can recognize retries. The session also remembers
+/// this many takes that got no task.
 const REMEMBERED: usize = 1_024;
-/// Maximum number of polls of one request. A poll that is displaced gets no event, and learns the result when it resumes.
+/// The maximum number of concurrent polls for one request. Beyond that, the oldest poll is dropped. It gets
+/// no wake-up event, and learns the result when its gateway resumes it.
 const MAX_POLLS: usize = 8;
 
-/// A delegated session. Snapshots contain the fields of this file's types in their order.
+/// A delegated session. Snapshots store the fields of this module's types in order, so don't reorder them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Delegate {
     pub(super) secret: Hash,
     pub(super) caller: Hash,
     pub(super) origin: Origin,
     pub(super) ttl_ms: u64,
-    /// Length of a promise: the time to live, but at most the session timeout that the leader has granted.
+    /// How long a promise lasts: the TTL, capped at the session timeout that the leader granted.
     pub(super) promise_ms: u64,
-    /// Invariant: no promise ends after this time plus `promise_ms`.
+    /// When the caller's last request was applied. Invariant: no promise extends beyond this time plus
+    /// `promise_ms`.
     pub(super) last_request: ClusterTime,
-    /// The session stays until then although no request shows it: a new leader gives gateways the time to
-    /// reconnect, and a poll still counts after its gateway has failed to resume it.
+    /// The session is kept until at least this time, even without requests. This covers the grace period
+    /// after a leader change, and polls that were dropped because their gateway didn't resume them.
     pub(super) kept_until: ClusterTime,
-    /// Whether the session answers no request any more, and only waits for the end of its promises.
+    /// Whether the session rejects all requests except `Close`, and is only waiting for its promises to
+    /// expire.
     pub(super) is_cut_off: bool,
+    /// The number that was most recently assigned to a grant.
     pub(super) last_number: u64,
-    /// By their instances.
+    /// The session's grants and requests, each keyed by the instance that was opened for it.
     pub(super) holdings: BTreeMap<InstanceId, Holding>,
+    /// The most recently ended takes, oldest first.
     pub(super) ended: VecDeque<EndedTake>,
-    /// The names of takes that have got nothing. They are apart from `ended`, so that idle polls don't displace
-    /// reports.
+    /// The hashed names of recent takes that got no task. They are separate from `ended` so that an idle
+    /// worker's polls don't evict the records of finished tasks.
     pub(super) empty: VecDeque<ShortHash>,
 }
 
@@ -62,12 +68,13 @@ pub(super) struct Holding {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "StoredStage", into = "StoredStage")]
 pub(super) enum Stage {
-    /// The caller has not been promised the grant, although the resource may have given it.
+    /// The grant wasn't promised to the caller yet, although the resource may already have granted it.
     Asked(Asked),
     Promised(Promised),
 }
 
-/// [`Stage`] in a snapshot. The released form of [`Asked`] has no room for a further field.
+/// The snapshot format of [`Stage`]. The released format of [`Asked`] can't gain a field, so `has_returned`
+/// is stored as a separate variant.
 #[derive(Serialize, Deserialize)]
 enum StoredStage {
     Asked(Asked),
@@ -97,25 +104,28 @@ impl From<StoredStage> for Stage {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Asked {
-    /// The polls in progress, each with the time by which its gateway resumes it.
+    /// The polls in progress, each with the time by which its gateway should resume it.
     pub(super) polls: Vec<(PollId, ClusterTime)>,
-    /// Time at which the request is cancelled.
+    /// When the request will be canceled unless it is polled again.
     pub(super) until: ClusterTime,
-    /// Whether a poll has ended an absence. Never set before the level `(0.1.4 absent callers)`.
+    /// Whether the request was absent and then polled again. Never set before the `(0.1.4 absent callers)`
+    /// feature.
     #[serde(skip)]
     pub(super) has_returned: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Promised {
+    /// The grant's current number. Only a release with this number takes effect.
     pub(super) number: u64,
-    /// The number in the first answer. Later answers have greater ones, unless the grant was taken.
+    /// The grant's number in the first response. Each later request or poll raises `number`, unless the grant
+    /// is a take.
     pub(super) first_number: u64,
-    /// Until then, only the caller can make the session give the grant back.
+    /// When the promise expires. Until then, only the caller can make the session release the grant.
     pub(super) until: ClusterTime,
-    /// The poll that got the grant, while no other answer has named the grant.
+    /// The poll that received the grant, as long as no other response has mentioned the grant.
     pub(super) only_poll: Option<PollId>,
-    /// Bytes that the grant adds to a renewal.
+    /// The bytes that the grant adds to the response to a renewal.
     pub(super) bytes: u64,
     pub(super) loss: Option<Lost>,
 }
@@ -127,17 +137,19 @@ pub(super) struct Lost {
     pub(super) is_given_back: bool,
 }
 
-/// A gateway's own session, and the number of a poll in it.
+/// Identifies a poll by the gateway's own session and the poll's number within that session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct PollId(pub(super) SessionId, pub(super) u64);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct EndedTake {
     pub(super) number: u64,
-    /// Hashes of the name with and without its key. The texts could take a megabyte.
+    /// The hash of the take's name. `place` is the hash of the name without its key. Storing the full strings
+    /// could take a megabyte per session.
     name: ShortHash,
     pub(super) place: ShortHash,
-    /// How the caller has ended it, and whether the session still had it then. `None` without a report.
+    /// The code with which the caller ended the take, and whether the session still held the task at that
+    /// point. `None` if the take was lost without such a report.
     pub(super) report: Option<(u8, bool)>,
 }
 
@@ -167,12 +179,12 @@ impl Delegate {
         Duration::from_millis(self.ttl_ms)
     }
 
-    /// Returns the end of the promises that the last request has made.
+    /// Returns the latest time at which a promise from the last request expires.
     pub(super) fn promised_until(&self) -> ClusterTime {
         self.last_request.plus(Duration::from_millis(self.promise_ms))
     }
 
-    /// Returns when the session ends without a further request. A poll counts as a request in progress.
+    /// Returns when the session will end if no more requests arrive. A poll counts as a request in progress.
     pub(super) fn end(&self) -> ClusterTime {
         if self.is_cut_off {
             return self.promised_until();
@@ -180,15 +192,17 @@ impl Delegate {
         self.idle_since().plus(self.ttl()).max(self.kept_until)
     }
 
-    /// Returns the time of the last request, or the end of the last poll.
+    /// Returns the time of the last request or the end of the last poll, whichever is later.
     fn idle_since(&self) -> ClusterTime {
         let polls = self.holdings.values().filter_map(|holding| holding.asked()?.polled_until());
         polls.fold(self.last_request, Ord::max)
     }
 
-    /// Gives gateways the time to find a new leader. All leaders together add at most one grace period to a
-    /// deadline, so a dead caller ends although leaders keep changing. A deadline that has passed stays, because
-    /// the caller may have learned of it.
+    /// Postpones the session's deadlines to give gateways time to find a new leader.
+    ///
+    /// All leader changes together add at most one grace period to a deadline, so a dead caller's session
+    /// ends even if the leader keeps changing. A deadline that has passed isn't extended, because the caller
+    /// may already know that it passed.
     pub(super) fn postpone(&mut self, now: ClusterTime) {
         let postponed = |own_deadline: ClusterTime| now.min(own_deadline).plus(LEADER_CHANGE_GRACE);
         let is_protected = now < self.kept_until;
@@ -201,7 +215,8 @@ impl Delegate {
             {
                 let until = match asked.polled_until() {
                     Some(polled_until) => postponed(polled_until.plus(LINGER)),
-                    // The time of the last poll is not kept, so only the first leader of a series counts.
+                    // The time of the last poll isn't stored, so extend only for the first of a series of
+                    // leader changes.
                     None if is_protected => continue,
                     None => postponed(now),
                 };
@@ -210,26 +225,27 @@ impl Delegate {
         }
     }
 
-    /// Returns the next time at which the session or one of its holdings needs the registry.
+    /// Returns the earliest deadline of the session and its holdings.
     pub(super) fn due(&self) -> ClusterTime {
         self.holdings.values().filter_map(|holding| holding.due(self.ttl())).fold(self.end(), Ord::min)
     }
 
-    /// Returns the holding with a name, unless it is lost.
+    /// Returns the holding with this name, unless it is lost.
     pub(super) fn find(&self, name: &Name) -> Option<InstanceId> {
         let found =
             self.holdings.iter().find(|(_, holding)| holding.name == *name && holding.loss().is_none());
         found.map(|(instance, _)| *instance)
     }
 
-    /// Returns the grants with their instances, lost ones too.
+    /// Returns the promised grants, including lost ones, with their instances and names.
     pub(super) fn grants(&self) -> impl Iterator<Item = (InstanceId, &Name, &Promised)> {
         self.holdings
             .iter()
             .filter_map(|(instance, holding)| Some((*instance, &holding.name, holding.promised()?)))
     }
 
-    /// Returns whether a take has used its key. A late repetition would take a task that no caller expects.
+    /// Returns whether a take already used the key in `name`. A delayed retry must be rejected, or it would
+    /// take a task that no caller is waiting for.
     pub(super) fn has_used(&self, name: &Name) -> bool {
         if name.key.is_none() {
             return false;
@@ -240,14 +256,14 @@ impl Delegate {
             || self.holdings.values().any(|holding| holding.name == *name)
     }
 
-    /// Notes that the caller is told that a take has got nothing.
+    /// Records that a take got no task, so that its key can't be used again.
     pub(super) fn note_empty(&mut self, name: &Name) {
         if name.key.is_some() && !self.has_used(name) {
             remember(&mut self.empty, ShortHash::of(name));
         }
     }
 
-    /// Removes a grant, and remembers how it has ended if it was taken.
+    /// Removes a holding. If it was a promised take, remembers how it ended.
     pub(super) fn retire(&mut self, instance: InstanceId, report: Option<(u8, bool)>) {
         if let Some(Holding { name, stage: Stage::Promised(Promised { number, .. }), .. }) =
             self.holdings.remove(&instance)
@@ -258,7 +274,7 @@ impl Delegate {
         }
     }
 
-    /// Returns whether the session may have forgotten how a take has ended.
+    /// Returns whether the session may have forgotten how some of its takes ended.
     pub(super) fn forgets_takes(&self) -> bool {
         self.ended.len() >= REMEMBERED
     }
@@ -269,7 +285,7 @@ impl Holding {
         if let Stage::Asked(asked) = &self.stage { Some(asked) } else { None }
     }
 
-    /// Returns the absence of a request for which no poll waits.
+    /// Returns the type of absence if this holding is a request with no poll in progress.
     pub(super) fn absence(&self) -> Option<Absence> {
         let asked = self.asked().filter(|asked| asked.polls.is_empty())?;
         Some(if asked.has_returned { Absence::Repeated } else { Absence::First })
@@ -283,18 +299,19 @@ impl Holding {
         self.promised()?.loss
     }
 
-    /// Returns when a request is cancelled, or a lost grant is given back or forgotten.
+    /// Returns when to cancel this request, or when to release or forget this grant if it is lost.
     pub(super) fn due(&self, ttl: Duration) -> Option<ClusterTime> {
         match &self.stage {
             Stage::Asked(asked) => Some(asked.until),
-            // A caller that renews in time hears of the loss more than once.
+            // Remember a loss for two TTLs, so that a caller that renews on time hears about it more than
+            // once.
             Stage::Promised(Promised { until, loss, .. }) => {
                 loss.map(|loss| if loss.is_given_back { loss.noticed.plus(2 * ttl) } else { *until })
             }
         }
     }
 
-    /// Notes that the grant must not be promised any more.
+    /// Marks a promised grant as lost, or makes an unpromised request expire immediately.
     pub(super) fn lose(&mut self, now: ClusterTime, is_revoked: bool) {
         match &mut self.stage {
             Stage::Asked(asked) => asked.until = now,
@@ -304,7 +321,7 @@ impl Holding {
         }
     }
 
-    /// Makes the gateways resume their polls.
+    /// Sends an event to each gateway that is polling for this holding, so that it resumes its poll.
     pub(super) fn wake(&self, cx: &mut EntryContext<'_>) {
         let polls = self.asked().into_iter().flat_map(|asked| &asked.polls);
         let to = Vec::from_iter(polls.map(|(PollId(gateway, number), _)| (*gateway, wake_address(*number))));
@@ -315,12 +332,13 @@ impl Holding {
 }
 
 impl Asked {
-    /// Returns the end of the last poll in progress.
+    /// Returns the latest deadline among the polls in progress.
     fn polled_until(&self) -> Option<ClusterTime> {
         self.polls.iter().map(|(_, until)| *until).max()
     }
 
-    /// Continues a poll until a time, or ends it. The request outlasts its last poll by `linger`.
+    /// Extends a poll to `until`, or ends it if `until` is `None`. The request is kept for `linger` after its
+    /// last poll.
     pub(super) fn set_poll(
         &mut self,
         poll: PollId,

@@ -1,4 +1,4 @@
-//! All delegated sessions, and the timer for the earliest of their deadlines.
+//! The table of all delegated sessions, with one timer for the earliest of their deadlines.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,16 +19,21 @@ use crate::wire::delegation::Origin;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Delegations {
     sessions: OrdMap<SessionId, Arc<Delegate>>,
-    /// Invariant: between entries, it is set unless there is no session.
+    /// The timer for the earliest deadline. Invariant: between log entries, it is set if there is any
+    /// session.
     timer: Option<(TimerId, ClusterTime)>,
-    /// Invariant: derived from `sessions`, one to one.
+    /// Each session's earliest deadline. Invariant: derived from `sessions`, one to one.
     deadlines: OrdSet<(ClusterTime, SessionId)>,
-    /// The sessions that count for the limits of gateways. Invariant: derived from `sessions`.
+    /// The sessions that count toward the limits of their gateway and caller, which excludes those that were
+    /// cut off. Invariant: derived from `sessions`.
     origins: OrdSet<(Origin, SessionId)>,
-    /// The absent requests of each session that has any. They stay while their session is taken out,
-    /// because resources ask for them then. Invariant: between entries, derived from `sessions`.
+    /// The absent requests of each session that has any. Invariant: between log entries, derived from
+    /// `sessions`.
+    ///
+    /// These remain here while their session is taken out of the table, because that is when resources look
+    /// them up.
     absent: OrdMap<SessionId, BTreeMap<InstanceId, Absence>>,
-    /// The session that the current entry ends. `None` between entries.
+    /// The session that the current log entry ends. `None` between entries.
     ending: Option<(SessionId, EndReason)>,
 }
 
@@ -50,26 +55,26 @@ impl Delegations {
         self.get(session).map(|delegate| delegate.last_request)
     }
 
-    /// Returns whether a session that still answers has told its caller of a grant.
+    /// Returns whether a request's grant was promised to its caller, and its session hasn't been cut off.
     pub(crate) fn has_promised(&self, request: Caller) -> bool {
         let session = self.get(request.session).filter(|session| !session.is_cut_off);
         session.and_then(|session| session.holdings.get(&request.instance)?.promised()).is_some()
     }
 
-    /// Counts the sessions of a gateway, and those of one caller among them.
+    /// Returns how many sessions the gateway in `origin` has, and how many of those belong to the caller.
     pub(super) fn count(&self, origin: Origin) -> (u64, u64) {
         let first = (Origin { caller: 0, ..origin }, SessionId(0));
         let of_gateway = self.origins.range(first..).take_while(|(other, _)| other.gateway == origin.gateway);
         of_gateway.fold((0, 0), |(all, own), (other, _)| (all + 1, own + u64::from(*other == origin)))
     }
 
-    /// Returns the absence of a request for which no poll waits.
+    /// Returns the type of absence if a request has no poll in progress.
     #[inline]
     pub(crate) fn absence(&self, session: SessionId, instance: InstanceId) -> Option<Absence> {
         self.absent.get(&session)?.get(&instance).copied()
     }
 
-    /// Updates the absent requests of a session.
+    /// Updates the index of absent requests for one session.
     pub(super) fn note_absences(&mut self, session: SessionId, delegate: &Delegate) {
         let absent = delegate.holdings.iter().filter_map(|(instance, it)| Some((*instance, it.absence()?)));
         let absent = BTreeMap::from_iter(absent);
@@ -80,7 +85,7 @@ impl Delegations {
         }
     }
 
-    /// Takes a session out for a change.
+    /// Takes a session out of the table so that it can be changed. Use `put` to return it.
     pub(super) fn take(&mut self, session: SessionId) -> Option<Delegate> {
         let delegate = self.sessions.remove(&session)?;
         self.deadlines.remove(&(delegate.due(), session));
@@ -88,7 +93,7 @@ impl Delegations {
         Some(Arc::unwrap_or_clone(delegate))
     }
 
-    /// Adds a session. [`Delegations::set_timer`] must follow.
+    /// Adds a session to the table. The caller must then call [`Delegations::set_timer`].
     pub(super) fn put(&mut self, session: SessionId, delegate: Delegate) {
         self.note_absences(session, &delegate);
         self.deadlines.insert((delegate.due(), session));
@@ -111,7 +116,7 @@ impl Delegations {
         }
     }
 
-    /// Makes the timer follow the earliest deadline.
+    /// Sets the timer to the earliest deadline, or cancels it if there is none.
     pub(super) fn set_timer(&mut self, cx: &mut EntryContext<'_>) {
         let due = self.deadlines.get_min().map(|(due, _)| *due);
         if due != self.timer.map(|(_, deadline)| deadline) {
@@ -122,17 +127,18 @@ impl Delegations {
         }
     }
 
-    /// Returns whether a timer that has fired is that of the sessions.
+    /// Returns whether `fired` is this table's timer, and clears the timer if so.
     pub(super) fn take_timer(&mut self, fired: TimerId) -> bool {
         self.timer.take_if(|(timer, _)| *timer == fired).is_some()
     }
 
-    /// Returns the session with the earliest deadline, if that has passed.
+    /// Returns the session with the earliest deadline, if that deadline has passed.
     pub(super) fn first_due(&self, now: ClusterTime) -> Option<SessionId> {
         self.deadlines.get_min().filter(|(due, _)| *due <= now).map(|(_, session)| *session)
     }
 
-    /// Asks the session table to end a session in this entry, in place of any other one.
+    /// Asks the session table to end a session in the current log entry. An entry can end only one, so this
+    /// replaces any earlier request.
     pub(super) fn end(&mut self, session: SessionId, reason: EndReason) {
         self.ending = Some((session, reason));
     }
@@ -142,7 +148,7 @@ impl Delegations {
         self.ending.take()
     }
 
-    /// Stops serving a session that is expelled. It ends with its promises (L19).
+    /// Stops serving an expelled session. The session ends when its promises expire (L19).
     pub(crate) fn cut_off(&mut self, cx: &mut EntryContext<'_>, session: SessionId) {
         self.change(session, |delegate| {
             delegate.is_cut_off = true;
@@ -151,13 +157,13 @@ impl Delegations {
         self.set_timer(cx);
     }
 
-    /// Stops serving all sessions, because a new cluster begins with this state. It does not continue what their
-    /// callers have seen.
+    /// Stops serving all sessions, because a new cluster is being restored from this state. The state may be
+    /// older than what their callers have already seen.
     pub(crate) fn cut_off_all(&mut self) {
         self.change_all(|delegate| delegate.is_cut_off = true);
     }
 
-    /// Gives gateways the time to find a new leader.
+    /// Applies `postpone` to every session, to give gateways time to find a new leader.
     pub(super) fn postpone_deadlines(
         &mut self,
         cx: &mut EntryContext<'_>,

@@ -1,4 +1,8 @@
-//! Runs on servers: applies a command with a key, or answers it from its receipt (M11).
+//! Applies a command that has an idempotency key, or responds to its retry from the stored record (M11).
+//!
+//! The code calls an idempotency record a *receipt*. A receipt can include a *note*, which is data that the
+//! gateway wants back on a retry. A request can also store just a note without a command, which keeps any
+//! later command with that key from being applied.
 
 pub(crate) mod table;
 
@@ -22,20 +26,21 @@ use crate::wire::receipts::{Hash, Keyed, LEVEL, Verdict, hash};
 use crate::wire::request::Request;
 use crate::wire::transaction::{EncodedOperation, decode_decision};
 
-/// Maximum size of a note that counts as no data, for the quota and for full disks.
+/// The maximum size of a note that doesn't count as adding data when the quota is reached or the disk is
+/// full.
 const SHORT_NOTE: usize = 4 << 10;
 
-/// The resources and operations of a request. They decide which rights it needs.
+/// The resources and operations that a request uses, which determine the permissions that it needs.
 #[derive(Default)]
 struct Subject {
-    /// Path and kind of each resource, with the numbers of its commands. Queries have none, because a repeat
-    /// may read other pages.
+    /// The path and type of each resource, with the number of each command for it. Queries have no number,
+    /// because a retry may read different pages.
     parts: BTreeSet<(Arc<str>, &'static str, Option<u16>)>,
-    /// The paths at which the request needs the right to write.
+    /// The paths at which the request needs write permission.
     written: Vec<Arc<str>>,
-    /// Whether a command needs more than the right to read.
+    /// Whether any of the commands needs more than read permission.
     has_write: bool,
-    /// The kind and the number of the operation, unless the command is a transaction.
+    /// The resource type and operation number. `None` for a transaction, or for a note without a command.
     operation: Option<(Kind, u16)>,
 }
 
@@ -50,8 +55,10 @@ impl Subject {
         hash(self.parts.iter().map(|(path, kind, number)| codec::to_bytes(&(&**path, kind, number))))
     }
 
-    /// Returns the reply as its receipt keeps it. `None` if the command has not reached its resource, or if
-    /// it is a transaction that has failed. Its client may repeat that with other conditions.
+    /// Returns the form of a response to store in the receipt, or `None` if no receipt should be stored.
+    ///
+    /// A command gets a receipt if its resource ran it or its fencing token was rejected. A failed
+    /// transaction gets none, because the client may retry it with different conditions.
     fn kept(&self, reply: &[u8]) -> Option<Bytes> {
         let Some((kind, number)) = &self.operation else {
             return matches!(decode_decision(reply), Some(Ok(_))).then(|| Bytes::copy_from_slice(reply));
@@ -66,7 +73,7 @@ impl Subject {
         }
     }
 
-    /// Answers a request whose key has a receipt.
+    /// Responds to a request whose key already has a receipt.
     fn replay(&self, keyed: &Keyed, receipt: &Receipt) -> Bytes {
         let is_of_note = |path: &Arc<str>| Subject::of_note(path).hash() == receipt.subject;
         match (&receipt.reply, &keyed.command) {
@@ -98,7 +105,7 @@ impl Registry {
             None => Some(Subject::of_note(&open.path)),
         };
         let Some(subject) = subject else { return Verdict::Deleted.encode(&[]) };
-        // Otherwise a client that may only read could use up the room for receipts.
+        // Require a write, or a read-only client could use up the space for receipts.
         if !subject.has_write {
             return malformed();
         }
@@ -122,8 +129,8 @@ impl Registry {
         Verdict::Recorded.encode(&reply.unwrap_or_default())
     }
 
-    /// Returns whose share a receipt uses. The name is in the entry that has opened the session, so all replicas
-    /// agree on it.
+    /// Returns the owner whose share of the space a new receipt counts toward. All servers agree on the
+    /// client's name, because it is in the log entry that opened the session.
     fn owner_of(&self, cx: &EntryContext<'_>, session: SessionId) -> Owner {
         let client = cx.client_of(session).filter(|_| self.is_on(cx, Feature::ReceiptShares));
         let Some(name) = client.and_then(|client| client.name) else { return 0 };
@@ -133,39 +140,42 @@ impl Registry {
             .fold(0, |owner, byte| owner << 8 | Owner::from(byte))
     }
 
-    /// Returns whether a leader may log an encoded [`Keyed`].
+    /// Returns whether the leader may log an encoded [`Keyed`].
     pub(crate) fn admits_keyed(&self, session: SessionId, keyed: &[u8]) -> bool {
         Keyed::decode(keyed)
             .is_some_and(|keyed| keyed.command.is_none_or(|inner| self.admits(session, &inner)))
     }
 
-    /// Returns what an encoded [`Keyed`] can do to the size of the state. Receipts count only as memory.
+    /// Predicts how an encoded [`Keyed`] could affect the size of the state. Receipts count toward the memory
+    /// quota, but not toward the byte quota.
     pub(crate) fn growth_by_keyed(&self, measure: Measure, session: SessionId, keyed: &[u8]) -> Growth {
         let Some(keyed) = Keyed::decode(keyed) else { return Growth::Stores };
         let is_repeat = self.state.receipts.get(&keyed.key).is_some();
         let adds_receipt = measure == Measure::Memory && !is_repeat;
         let is_short = keyed.note.len() <= SHORT_NOTE;
         let growth = match keyed.command.as_ref().map(|command| (command, Request::decode(command))) {
-            // The opening of its instance may not be applied yet.
+            // Assume the worst for an unknown instance, because its open request may not be applied yet.
             Some((_, Request::Operation { operation, body, .. })) => {
                 self.growth_by_operation(measure, session, operation, body).unwrap_or(Growth::Stores)
             }
             Some((_, Request::Commit(open))) if adds_receipt => {
                 let receipt = RECEIPT_MEMORY + keyed.note.len();
                 match self.growth_by_transaction(measure, session, &open.configuration, receipt) {
-                    // The transaction removes enough for its receipt too.
+                    // The transaction frees enough space to cover its receipt too.
                     growth @ (Growth::Replaces | Growth::Exchanges) => return growth,
                     growth => growth,
                 }
             }
             Some((command, _)) => self.growth_by(measure, session, command),
-            // A note records that a request, such as a removal, has found nothing to do. If the leader refused it,
-            // the outcome would stay unknown, and the caller would retry for as long as the quota is reached.
+            // A note records that a request, such as a removal, found nothing to do. If the leader rejected
+            // the note, the outcome would remain unknown and the caller would retry for as long as the quota
+            // was full.
             None if is_short => return Growth::Passing,
             None => Growth::Passing,
         };
         match growth {
-            // The first request may have reached the quota, and its repeat must still get the reply.
+            // The original request may have filled the quota, but its retry must still get the stored
+            // response.
             Growth::Stores | Growth::Replaces | Growth::Exchanges if is_repeat => Growth::Passing,
             Growth::Replaces | Growth::Exchanges | Growth::Passing if adds_receipt => Growth::Stores,
             Growth::Frees | Growth::Reads if !is_short => Growth::Passing,
@@ -173,7 +183,8 @@ impl Registry {
         }
     }
 
-    /// Returns `None` if an instance of the command has no resource.
+    /// Returns the resources and operations that a command uses, or `None` if one of the resources doesn't
+    /// exist.
     fn subject_of(&self, cx: &EntryContext<'_>, session: SessionId, command: &Bytes) -> Option<Subject> {
         let find = |instance: InstanceId| {
             let slot = self.state.resources.get(&self.state.instance_of(session, instance)?)?;

@@ -1,4 +1,7 @@
-//! Runs on servers: the receipts, and their limits. All replicas must decide alike, so no limit changes.
+//! The table of idempotency records (*receipts*).
+//!
+//! The limits in this table affect how log entries are applied. They must never change, or servers would
+//! diverge.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -12,30 +15,33 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::wire::receipts::{Hash, KEPT_FOR, MOST_BYTES};
 
-/// Bytes that a receipt counts beside its note and its reply. That is about its share of the memory.
+/// The bytes that a receipt counts for in addition to its note and response. This approximates its memory
+/// use.
 const RECEIPT_BYTES: usize = 224;
-/// Memory of a receipt beyond [`Receipt::bytes`], which can't change because replicas decide by it.
+/// The memory that a receipt uses beyond [`Receipt::bytes`]. This is a separate amount because changing that
+/// method's result would make servers diverge.
 const OVERHEAD_MEMORY: usize = 128;
-/// Memory of a receipt without its note and its reply.
+/// The memory that a receipt uses, not counting its note and response.
 pub(super) const RECEIPT_MEMORY: usize = RECEIPT_BYTES + OVERHEAD_MEMORY;
-/// Maximum number of receipts that one command removes.
+/// The maximum number of expired receipts that one command removes.
 const EXPIRED_PER_COMMAND: usize = 64;
 
-/// Hash of the name of a receipt's client. Zero for clients without a name, and before the feature
-/// `ReceiptShares`.
+/// The hash of the name of the client that a receipt belongs to. Zero for unnamed clients, and for all
+/// clients until the `ReceiptShares` feature is enabled.
 pub(crate) type Owner = u64;
 
-/// What the servers keep of the first request with a key.
+/// The stored outcome of the first request that used an idempotency key.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Receipt {
     pub(super) key: Hash,
     pub(super) fingerprint: Hash,
-    /// Hash of the paths and operations. So a replay needs the same rights as the first request.
+    /// The hash of the request's paths and operations. A retry must match it, and therefore needs the same
+    /// permissions as the original request.
     pub(super) subject: Hash,
     pub(super) index: Index,
     pub(super) time: ClusterTime,
     pub(super) note: Bytes,
-    /// `None` if the request had no command.
+    /// The stored response, or `None` if the request had no command.
     pub(super) reply: Option<Bytes>,
 }
 
@@ -49,18 +55,20 @@ impl Receipt {
     }
 }
 
-/// All receipts. A snapshot has them as one list, oldest first.
+/// All receipts. A snapshot stores them as one list, oldest first.
 #[derive(Clone, Default)]
 pub(crate) struct Receipts {
-    /// Each receipt has the value of `added_memory` from before it was added.
+    /// The receipts, oldest first, each with its owner and the value of `added_memory` just before it was
+    /// added.
     by_age: Vector<(Arc<Receipt>, Owner, u64)>,
-    /// Memory of all receipts that were ever added. Only its differences have a meaning.
+    /// The running total of the memory of all receipts ever added. Only differences between its values are
+    /// meaningful.
     added_memory: u64,
     /// Invariant: derived from `by_age`, one to one.
     by_key: OrdMap<Hash, Arc<Receipt>>,
     /// Invariant: the sum of [`Receipt::bytes`].
     bytes: usize,
-    /// Invariant: the same sum for each owner that has receipts.
+    /// Invariant: the part of `bytes` that belongs to each owner that has receipts.
     by_owner: OrdMap<Owner, usize>,
 }
 
@@ -69,8 +77,8 @@ impl Receipts {
         self.bytes == 0
     }
 
-    /// Returns the memory of the receipts whose time has not passed. Only commands remove the others, so those
-    /// must not keep commands out.
+    /// Returns the memory that the unexpired receipts use. Only commands remove expired receipts, so counting
+    /// those toward the quota could block the very commands that would free them.
     pub(crate) fn memory(&self, now: ClusterTime) -> u64 {
         if self.is_empty() {
             return 0;
@@ -83,17 +91,20 @@ impl Receipts {
         first.map_or(0, |(.., added_before)| self.added_memory - added_before)
     }
 
+    /// Returns whether `owner`'s receipts take up at least as much space as remains free.
     pub(super) fn is_full_for(&self, owner: Owner) -> bool {
         self.bytes + self.by_owner.get(&owner).unwrap_or(&0) >= 2 * MOST_BYTES
     }
 
-    /// Returns the owners of all receipts, oldest first, if any has one. A snapshot has them in a part of their own.
+    /// Returns the owner of every receipt, oldest first, or `None` if all owners are zero. A snapshot stores
+    /// this list as a separate part.
     pub(crate) fn owners(&self) -> Option<Vec<Owner>> {
         let has_owners = self.by_owner.get_max().is_some_and(|(owner, _)| *owner > 0);
         has_owners.then(|| self.by_age.iter().map(|(_, owner, _)| *owner).collect())
     }
 
-    /// Returns the same receipts with these owners. `None` if their numbers differ.
+    /// Assigns owners to the receipts, oldest first. Returns `None` unless there is exactly one owner for
+    /// each.
     pub(crate) fn with_owners(self, owners: Vec<Owner>) -> Option<Self> {
         let mut owned = Receipts::default();
         let is_complete = owners.len() == self.by_age.len();
@@ -107,7 +118,7 @@ impl Receipts {
         self.by_key.get(key).map(|receipt| &**receipt)
     }
 
-    /// Adds the receipt of a new key.
+    /// Adds a receipt. Its key must not have one yet.
     pub(super) fn add(&mut self, receipt: Arc<Receipt>, owner: Owner) {
         *self.by_owner.entry(owner).or_default() += receipt.bytes();
         self.bytes += receipt.bytes();
@@ -117,7 +128,8 @@ impl Receipts {
         self.by_age.push_back((receipt, owner, added_before));
     }
 
-    /// Removes some receipts whose time has passed. The others stay valid until a later command removes them (M11).
+    /// Removes a bounded number of expired receipts. Any other expired receipts remain valid until a later
+    /// command removes them (M11).
     pub(crate) fn expire(&mut self, now: ClusterTime) {
         for _ in 0..EXPIRED_PER_COMMAND {
             if self.is_empty() || !self.by_age.front().is_some_and(|(oldest, ..)| oldest.has_expired(now)) {

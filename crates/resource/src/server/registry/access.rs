@@ -1,4 +1,4 @@
-//! Which right each command and query needs, and at which path.
+//! Determines which permission each command and query needs, and at which path.
 
 use std::any::Any;
 use std::cell::Cell;
@@ -22,11 +22,15 @@ use crate::wire::request::{Query, Request};
 use crate::wire::transaction::support::SupportQuery;
 use crate::wire::transaction::{Commit, EncodedOperation};
 
-/// A configuration that does not decode. An opening with it finds a resource that exists, and creates none.
-/// Servers of all releases apply it alike, because they read a configuration only to create a resource.
+/// A configuration that can't be decoded. An open request that carries it can open an existing resource, but
+/// can't create one.
+///
+/// Servers of all releases apply such a request the same way, because they ignore an invalid configuration
+/// unless they are creating a resource.
 const NO_CONFIGURATION: Bytes = Bytes::from_static(&[0xff; 61]);
 
-/// Returns the right and the path that a rule must cover. The rules themselves are for managers alone.
+/// Returns the permission and path that an ACL rule must cover. Any access to the rules themselves requires
+/// `manage` permission on `/`.
 fn needed(right: Right, path: &str) -> (Right, &str) {
     if path == PATH { (Right::Manage, "/") } else { (right, path) }
 }
@@ -37,8 +41,8 @@ impl Registry {
         machine.downcast_ref()
     }
 
-    /// Returns the resource that a command will find. One of another kind does not count if it can go before
-    /// the command is applied.
+    /// Returns the resource that an open request is expected to find. Ignores a resource of a different type
+    /// if it could be removed automatically before the request is applied.
     fn existing(&self, open: &OpenResource) -> Option<ResourceId> {
         let resource = *self.state.paths.get(open.path.as_str())?;
         let kind = self.kinds.get(self.state.resources.get(&resource)?.kind)?;
@@ -46,11 +50,11 @@ impl Registry {
         (kind.name == open.kind || !may_go).then_some(resource)
     }
 
-    /// Returns the right that creates a resource.
+    /// Returns the permission that is needed to create the resource in an open request.
     fn right_to_create(&self, open: &OpenResource) -> Right {
         match self.kinds.get(open.kind.as_str()) {
-            // A subscriber may come before the first publisher. It chooses no settings, and the resource goes
-            // with it.
+            // A subscriber may arrive before the first publisher. Read permission is enough, because the
+            // subscriber chooses no settings and the resource is removed once it is unused.
             Some(kind) if kind.is_removed_unused && !kind.has_settings && open.configuration.is_empty() => {
                 Right::Read
             }
@@ -59,14 +63,14 @@ impl Registry {
         }
     }
 
-    /// Returns whether the resource exists, and an opening with [`NO_CONFIGURATION`] can't create it again if
-    /// it goes meanwhile.
+    /// Returns whether the resource exists, and an open request with [`NO_CONFIGURATION`] couldn't recreate
+    /// it if it were removed in the meantime.
     fn can_only_find(&self, open: &OpenResource) -> bool {
         let creates = |kind: &Kind| matches!(guarded(|| (kind.create)(&NO_CONFIGURATION)), Ok(Ok(_)));
         self.existing(open).is_some() && !self.kinds.get(open.kind.as_str()).is_some_and(creates)
     }
 
-    /// Returns whether a client has a right at a path.
+    /// Returns whether a client has a permission at a path.
     fn may(&self, client: &str, right: Right, path: &str) -> bool {
         let (right, path) = needed(right, path);
         self.permissions().is_some_and(|permissions| permissions.prefix_for(client, right, path).is_some())
@@ -79,13 +83,14 @@ impl Registry {
         opened.filter_map(|(_, resource, _)| self.state.resources.get(resource))
     }
 
-    /// Returns whether the writers of a resource may wait for a client that can't change it.
+    /// Returns whether a client isn't allowed to change a resource, but could delay its writers by not
+    /// acknowledging events.
     fn is_awaited_reader(&self, client: &str, kind: &str, path: &str) -> bool {
         self.kinds.get(kind).is_some_and(|kind| kind.confirms_delivery && !self.may(client, kind.right, path))
     }
 
-    /// Counts the resources below the prefix of the rule that covers a client's opening. Without such a rule,
-    /// it counts all resources.
+    /// Counts the resources below the prefix of the ACL rule that allows a client's open request. Counts all
+    /// resources if there is no such rule.
     fn resources_under_rule(&self, client: &str, open: &OpenResource) -> u64 {
         let right_of_kind = self.kinds.get(open.kind.as_str()).map_or(Right::Write, |kind| kind.right);
         let prefix_for = |right| self.permissions()?.prefix_for(client, right, &open.path);
@@ -98,19 +103,19 @@ impl Registry {
         counted.and_then(|prefix| self.state.below.get(prefix)).copied().unwrap_or(0)
     }
 
-    /// Decides about an action. `may` returns whether the client has a right at a path.
+    /// Returns whether an action is allowed. `may` reports whether the client has a permission at a path.
     fn allows_action(&self, may: impl Fn(Right, &str) -> bool, action: Action<'_>) -> bool {
         match action {
             Action::Connect => true,
             Action::Command(session, body) => self.allows_body(may, session, body, false),
             Action::Query(session, body) => self.allows_body(may, session, body, true),
             Action::Events(session) => self.opened_by(session).all(|slot| may(Right::Read, &slot.path)),
-            // `Manage`, and each action of a later version.
+            // This covers `Manage` and any action that is added in the future.
             _ => may(Right::Manage, "/"),
         }
     }
 
-    /// Decides about an operation of an open resource.
+    /// Returns whether an operation on an open resource is allowed.
     fn allows_operation(
         &self,
         may: &impl Fn(Right, &str) -> bool,
@@ -118,17 +123,18 @@ impl Registry {
         operation: Operation,
         is_query: bool,
     ) -> bool {
-        // A client can guess the id of an instance whose opening is not applied yet. Its path is still
-        // unknown.
+        // Reject unknown instances. A client could guess the ID of an instance whose open request isn't
+        // applied yet, and there is no path to check in that case.
         let Some(resource) = self.state.instance_of(session, operation.instance) else { return false };
-        // The reply only reports the deletion.
+        // An operation on a deleted resource is harmless, because its response only reports the deletion.
         let Some(slot) = self.state.resources.get(&resource) else { return true };
         let Some(kind) = self.kinds.get(slot.kind) else { return false };
         let reads = is_query || kind.is_for_readers(operation.number);
         may(if reads { Right::Read } else { kind.right }, &slot.path)
     }
 
-    /// Decides about the body of a command or query. `may` returns whether the client has a right at a path.
+    /// Returns whether an encoded command or query is allowed. `may` reports whether the client has a
+    /// permission at a path.
     fn allows_body(
         &self,
         may: impl Fn(Right, &str) -> bool,
@@ -139,7 +145,7 @@ impl Registry {
         match Request::decode(body) {
             Request::Operation { operation, .. } => self.allows_operation(&may, session, operation, is_query),
             Request::Open { open, .. } if open.kind == Permissions::KIND => may(Right::Manage, PATH),
-            // An announcement names a path that its client has open.
+            // An announcement carries a path that its client has open, so it is checked like an open request.
             Request::Open { open, .. } | Request::AnnounceFencing(open) | Request::AnnounceRemovals(open) => {
                 may(self.right_to_create(&open), &open.path)
                     || (may(Right::Read, &open.path) && self.can_only_find(&open))
@@ -175,7 +181,7 @@ impl Registry {
                     reading.queries().all(|query| self.allows_operation(&may, session, query.operation, true))
                 }
                 Query::Support(query) => {
-                    // A turn delays writers, so only a writer may take one.
+                    // A reservation delays writers, so only snapshot queries get by with read permission.
                     let reads =
                         matches!(query, SupportQuery::TakeSnapshot(_) | SupportQuery::ReadSnapshot { .. });
                     is_query
@@ -188,7 +194,7 @@ impl Registry {
                 Query::Participants(list) => {
                     is_query && list.selection.path().is_none_or(|path| may(Right::Read, path))
                 }
-                // The leader leaves out the sessions that the client may not see.
+                // The leader filters the session list down to the sessions that the client may see.
                 Query::Sessions | Query::Delivered | Query::Kind => is_query,
             },
             Request::Malformed => false,
@@ -217,7 +223,7 @@ impl Access for Registry {
     }
 
     fn missing_right(&self, client: &str, action: Action<'_>) -> Option<MissingRight> {
-        // The decision tries the least right last.
+        // The checks try the weakest sufficient permission last, so report the last one that was missing.
         let last = Cell::new(None);
         let may = |right, path: &str| {
             let has = self.may(client, right, path);
@@ -231,13 +237,14 @@ impl Access for Registry {
             return None;
         }
         let missing = last.into_inner()?;
-        // No resource has the path `/`. Only a backup asks for it, to learn the latest index.
+        // No resource can have the path `/`. Only a backup queries it, to get the latest log index, so report
+        // the permission that a backup needs.
         if let Action::Query(_, body) = action
             && matches!(Request::decode(body), Request::Query(Query::Exists(path)) if path == "/")
         {
             return Some(MissingRight::new(client, Right::Manage, "/"));
         }
-        // The kind is the one in the request, so the answer does not reveal what is at the path.
+        // Use the resource type from the request, so that the response doesn't reveal what is at the path.
         if missing.right() == Right::Read
             && let Action::Command(_, body) = action
             && let Request::Open { open, .. } = Request::decode(body)
@@ -270,7 +277,8 @@ impl Access for Registry {
             && found.is_some_and(|found| self.state.shared.contains_key(&(session, found)));
         let handles =
             if is_open { None } else { Some(self.state.handles.get(&session).copied().unwrap_or(0)) };
-        // An operator must be able to add rules to a cluster that a client has filled.
+        // Exempt the ACL resource, so that an operator can add rules even after a client has used up the
+        // limit.
         let adds_resource = found.is_none() && open.path != PATH;
         let resources = if adds_resource { Some(self.resources_under_rule(client, &open)) } else { None };
         Some(Usage { handles, resources })

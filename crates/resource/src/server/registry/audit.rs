@@ -1,4 +1,5 @@
-//! Describes what a snapshot does not contain, for the audit of states in `atomix-testkit`.
+//! Describes the registry's internal state, including what snapshots omit, for `atomix-testkit`'s state
+//! audit.
 
 use std::any::Any;
 

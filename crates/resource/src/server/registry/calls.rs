@@ -1,4 +1,5 @@
-//! Calls that can change a resource. A panic in a program's own resource changes nothing (M5).
+//! Makes the calls that can change a resource. If a custom resource panics, the call is undone and the
+//! resource is stopped (M5).
 
 use atomix_protocol::oversize::OVERSIZE;
 use atomix_protocol::{Index, ResourceId, SessionId};
@@ -14,23 +15,27 @@ use crate::state::operation::Reply;
 use crate::state::recorder::Recorder;
 use crate::state::resource::is_user_defined;
 
-/// What a call of a program's own resource has in its context beside that of any call.
+/// The additional context for a call to a custom resource.
 struct OwnCall<'a> {
     revision: u16,
     allows_oversize: bool,
     recorder: &'a Recorder,
 }
 
-/// The result of a call, and what the call has asked the registry to do.
+/// The result of a call, along with the follow-up work that the call requested from the registry.
 struct Returned<T> {
     result: T,
+    /// Whether the resource issued a fencing token.
     has_granted: bool,
+    /// Whether the resource finished its deletion and must be removed.
     is_finished: bool,
+    /// The holders whose grants the resource revoked, each with its highest revoked token.
     overdue: Vec<(SessionId, Index)>,
 }
 
 impl State {
-    /// Applies a command to a resource, as [`State::change`] does.
+    /// Applies a command to a resource. Unlike [`State::change`], this records the call in the resource's
+    /// journal.
     pub(crate) fn apply_command(
         &mut self,
         entry: &mut EntryContext<'_>,
@@ -41,10 +46,13 @@ impl State {
         self.change_recorded(entry, resource, |machine, context| command.apply(machine, context), record)
     }
 
-    /// Calls `change` with a resource, if it exists. Then removes the resource if it has called
-    /// [`Context::finish_deletion`]. A panic of a program's own resource stops that resource.
+    /// Calls `change` on a resource, if the resource exists and isn't stopped.
     ///
-    /// A closure can't be repeated, so the next call of a program's own resource costs a clone.
+    /// Afterward, removes the resource if it called [`Context::finish_deletion`]. If a custom resource
+    /// panics, it is stopped.
+    ///
+    /// A closure can't be replayed, so this discards a custom resource's journal, and the next call has to
+    /// clone the state.
     pub(crate) fn change<T>(
         &mut self,
         entry: &mut EntryContext<'_>,
@@ -54,7 +62,7 @@ impl State {
         self.change_recorded(entry, resource, change, |_| None)
     }
 
-    /// As [`State::change`]. `record` describes the call for the journal.
+    /// Like [`State::change`], but `record` can describe the call so that the journal can replay it.
     pub(super) fn change_recorded<T>(
         &mut self,
         entry: &mut EntryContext<'_>,
@@ -126,8 +134,8 @@ impl State {
         Returned { result, has_granted, is_finished, overdue }
     }
 
-    /// Calls a program's own resource. After a panic, undoes the call, stops the resource, and returns the
-    /// reason.
+    /// Calls a custom resource. If the resource panics, undoes the call, stops the resource and returns the
+    /// reason as an error.
     fn call_guarded<T>(
         &mut self,
         entry: &mut EntryContext<'_>,
@@ -185,8 +193,10 @@ impl State {
         }
     }
 
-    /// Gives a resource the state that a journal describes. Returns false if the replay fails. The resource
-    /// then keeps its state, because the base lacks commands that clients know to be done.
+    /// Resets a resource to the state that `journal` describes.
+    ///
+    /// Returns `false` if the replay fails. The resource then keeps its current state, because a partial
+    /// replay would lose commands that clients already saw succeed.
     pub(super) fn restore(&mut self, resource: ResourceId, journal: Journal) -> bool {
         self.journals.forget(resource);
         let Ok(machine) = journal.replay(resource) else { return false };

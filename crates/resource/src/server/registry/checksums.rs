@@ -1,4 +1,4 @@
-//! Checksums of resources of all kinds, which the leader compares in the background (M14).
+//! Computes checksums for resources of all types, which the leader compares in the background (M14).
 
 use std::io::{self, Write};
 
@@ -10,13 +10,14 @@ use super::state::{Slot, State};
 use super::stopped::guarded;
 use crate::state::resource::is_user_defined;
 
-/// Maximum number of resources of a page. The server's loop clones a pointer for each.
+/// The maximum number of resources in a page. The server's main loop has to clone a pointer to each one.
 const PAGE_RESOURCES: usize = 4_096;
-/// Bytes of states after which a page ends, so that the thread is soon free for other work.
+/// A page ends once its states reach this many bytes, so that it doesn't occupy the worker thread for long.
 const PAGE_BYTES: u64 = 16 << 20;
 
 impl State {
-    /// Returns the work that computes the page from `first` on. Later commands do not change its result.
+    /// Returns a job that computes one page of checksums, starting at the resource `first`. The job has its
+    /// own copy of the states, so later commands don't affect its result.
     pub(super) fn checksums(&self, first: ResourceId) -> impl FnOnce() -> Page + Send + use<> {
         let mut rest = self.resources.range(first..).peekable();
         let mut copies = Vec::new();
@@ -31,9 +32,10 @@ impl State {
         let has_more = rest.peek().is_some();
         move || {
             let checksum = |(resource, slot, is_stopped): (ResourceId, Slot, bool)| {
-                // A state that can't be written is reported when a snapshot is due.
+                // Ignore encoding failures here. The next snapshot reports them.
                 let state = guarded(|| crc(&slot)).ok().and_then(Result::ok).unwrap_or(0);
-                // A resource that has stopped at only some servers differs too.
+                // Include the stopped flag, so that a resource that stopped on only some servers shows up as
+                // different.
                 Checksum {
                     resource,
                     value: state ^ u32::from(is_stopped),
@@ -45,7 +47,8 @@ impl State {
     }
 }
 
-/// The form in a snapshot depends only on the content, not on the order of its changes (M4).
+/// Hashes a resource's snapshot encoding, which depends only on its contents and not on the order in which it
+/// was changed (M4).
 fn crc(slot: &Slot) -> io::Result<u32> {
     let mut out = Crc32cWriter::new(io::sink());
     write!(out, "{} {} ", slot.kind, slot.path)?;

@@ -1,4 +1,4 @@
-//! Names operations and differences between two registries, for the check of upgrades in `atomix-testkit`.
+//! Describes operations and the differences between two registries, for `atomix-testkit`'s upgrade check.
 
 use atomix_protocol::SessionId;
 use bytes::Bytes;
@@ -16,7 +16,7 @@ impl Kind {
         let name = self.names.iter().find(|(known, _)| *known == number).map(|(_, name)| *name);
         match name {
             Some(name) => {
-                // `#[resource]` puts the name of the handle before that of the method.
+                // `#[resource]` prefixes the method's name with the handle's name. Show only the method.
                 let method = name.strip_prefix("__").and_then(|name| name.split_once('_'));
                 format!(
                     "operation {number} (`{}`) of {}",

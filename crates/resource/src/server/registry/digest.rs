@@ -1,4 +1,7 @@
-//! Digests of a program's own resources: hashes that servers compare to detect divergence (M6).
+//! Computes digests, which are the hashes that servers compare to detect divergence in custom resources (M6).
+//!
+//! For each log entry that uses such a resource, one digest covers the entry's effects. If the state is
+//! small, another one covers the resulting state.
 
 use std::collections::BTreeMap;
 
@@ -14,29 +17,33 @@ use super::stopped::{StopRecord, guarded};
 use crate::server::registry::Registry;
 use crate::state::resource::is_user_defined;
 
-/// Up to this size, a state is hashed after each entry that uses it. So the servers find the first entry at
-/// which copies differ. Consensus waits for that work, so larger states are left to the background comparison.
+/// States up to this size are hashed after every log entry that uses them, which pinpoints the first entry at
+/// which the copies differ. Consensus has to wait for this hashing, so larger states are left to the
+/// background comparison.
 const SMALL: usize = 4 << 10;
 
-/// Maximum number of hashes that wait for the engine. Above this number, the oldest are dropped.
+/// The maximum number of hashes that can wait for the engine to collect them. Beyond that, the oldest are
+/// dropped.
 const KEPT: usize = 16_384;
 
-/// Computed hashes, and states that need one. This is not part of the replicated state.
+/// Tracks the computed hashes and the states that still need hashing. Not replicated.
 #[derive(Clone, Default)]
 pub(crate) struct Digester {
+    /// The hashes that the engine hasn't collected yet.
     made: BTreeMap<DigestKey, u32>,
-    /// Resources that were used since their state was hashed, with the entry.
+    /// The resources that were used since their state was last hashed, each with the log entry that used it.
     used: OrdMap<ResourceId, Index>,
-    /// Resources whose states were too large for a hash, and were not measured as small since.
+    /// The resources whose states were too large to hash, and haven't been measured as small since.
     large: OrdSet<ResourceId>,
-    /// The last entry that has resumed each resource.
+    /// The log index at which each resource was last resumed.
     resumed: OrdMap<ResourceId, Index>,
     /// See [`Traced::is_wrong`].
     is_wrong: bool,
 }
 
 impl Digester {
-    /// Notes that an entry is about to use a resource. If an earlier entry used it, its state is hashed first.
+    /// Records that the log entry at `index` is about to use a resource. First hashes the state that an
+    /// earlier entry left behind, if that hasn't happened yet.
     pub(crate) fn begin(&mut self, index: Index, id: ResourceId, machine: &dyn Machine) {
         if let Some(earlier) = self.used.insert(id, index).filter(|earlier| *earlier != index) {
             self.hash_if_small(earlier, id, machine);
@@ -48,10 +55,10 @@ impl Digester {
         self.note(DigestKey { index, resource, part: Part::Effects }, crc32c::crc32c(effects));
     }
 
-    /// Adds a hash. Several calls in one entry share one hash.
+    /// Adds a hash. If one log entry makes several calls to a resource, their hashes are combined.
     fn note(&mut self, key: DigestKey, hash: u32) {
         self.made.entry(key).and_modify(|all| *all = all.rotate_left(1) ^ hash).or_insert(hash);
-        // Drops all hashes of an entry together.
+        // Never drop a hash of the current entry, because a later call would restart it with a wrong value.
         while self.made.len() > KEPT
             && self.made.first_key_value().is_some_and(|(old, _)| old.index < key.index)
         {
@@ -59,7 +66,7 @@ impl Digester {
         }
     }
 
-    /// Hashes the state that the entry at `index` has left.
+    /// Hashes the state that the log entry at `index` left behind, unless the state is too large.
     fn hash_if_small(&mut self, index: Index, resource: ResourceId, machine: &dyn Machine) {
         if self.large.contains(&resource) {
             return;
@@ -68,19 +75,19 @@ impl Digester {
         if let Ok(Ok(length)) = guarded(|| machine.write_into(&mut buffer)) {
             self.note(DigestKey { index, resource, part: Part::State }, crc32c::crc32c(&buffer[..length]));
         } else {
-            // A state that can't be written at all is reported when a snapshot is due.
+            // The state is too large or can't be encoded. The next snapshot reports an encoding failure.
             self.large.insert(resource);
         }
     }
 
-    /// Takes the size that another thread has measured. A state that has shrunk is hashed again.
+    /// Records a size that another thread measured. If the state has shrunk enough, hashing it resumes.
     pub(crate) fn on_measured(&mut self, resource: ResourceId, bytes: u64) {
         if bytes <= SMALL as u64 {
             self.large.remove(&resource);
         }
     }
 
-    /// Returns a lower bound of the size of a state.
+    /// Returns a lower bound on the size of a resource's state.
     pub(crate) fn size(&self, resource: ResourceId) -> u64 {
         if self.large.contains(&resource) { SMALL as u64 } else { 0 }
     }
@@ -99,7 +106,7 @@ impl Digester {
 impl Traced for Registry {
     fn take_traces(&mut self, time: ClusterTime) -> (Vec<Digest>, bool) {
         let State { digester, resources, journals, .. } = &mut self.state;
-        // This is the only call that reaches the registry while no entry arrives.
+        // The server calls this method even when no log entries arrive, so use it to drop idle journals.
         let has_journals = journals.drop_idle(time);
         for (id, index) in std::mem::take(&mut digester.used) {
             match resources.get(&id) {
@@ -122,7 +129,8 @@ impl Traced for Registry {
         match self.state.stopped.get_mut(resource) {
             Some(stopped) => stopped.is_logged = true,
             None => {
-                // This program's code did not panic at that entry.
+                // If the stop was caused by a panic, this build didn't panic at that entry. Its state may
+                // therefore differ from that of the servers that did.
                 self.state.digester.is_wrong |= since.is_some();
                 self.state.stop(cx, *resource, *since, true, reason.clone());
             }
@@ -141,7 +149,7 @@ impl Traced for Registry {
     }
 
     fn last_panic(&self) -> Index {
-        // This is called often, and almost always without a stopped resource.
+        // This method is called often, and there is almost never a stopped resource.
         if self.state.stopped.is_empty() {
             return Index::ZERO;
         }
@@ -164,7 +172,7 @@ impl Traced for Registry {
     }
 }
 
-/// Whether servers compare a kind.
+/// Returns whether the servers compare digests for resources of this type.
 pub(crate) fn has_digests(cx: &EntryContext<'_>, kind: &str) -> bool {
     is_user_defined(kind) && cx.level(DIGESTS) > 0
 }

@@ -1,4 +1,7 @@
-//! Which commands make the state larger. Only the leader asks, at the quota or on a full disk (M16).
+//! Predicts whether a command would grow the state (M16).
+//!
+//! The leader uses these predictions to decide which commands to log when it is near a quota, or when its
+//! disk is full or backlogged. They never affect how an entry is applied.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,19 +18,23 @@ use crate::wire::fencing as wire;
 use crate::wire::request::Request;
 use crate::wire::transaction::Commit;
 
-/// Maximum size of a command that counts as a release, although no resource says so.
+/// The maximum length of a command that can count as freeing space without a resource type declaring that it
+/// does.
 const RELEASE_BYTES: usize = 1 << 10;
 
-/// What the effects of a transaction add and remove.
+/// How much data the effects of a transaction add and remove.
 #[derive(Default)]
 struct Balance {
-    /// Bytes that the effects add beyond what they overwrite.
+    /// The bytes that the effects add, beyond what they overwrite.
     added: usize,
-    /// Bytes of the tasks that the transaction completes. It takes effect only if it removes them.
+    /// The bytes in the tasks that the transaction completes. These are certain to be freed, because the
+    /// transaction fails otherwise.
     completed: usize,
-    /// Bytes that the other effects remove from each resource, unless an earlier command does.
+    /// The bytes that the other effects remove from each resource, unless an earlier command removes them
+    /// first.
     removed: BTreeMap<ResourceId, usize>,
-    /// The data that was counted.
+    /// The keys whose existing data was already counted, so that nothing is counted twice. An empty key
+    /// stands for the whole resource.
     counted: BTreeSet<(ResourceId, Bytes)>,
 }
 
@@ -63,11 +70,13 @@ impl Registry {
             | Request::Query(_)
             | Request::Malformed => None,
         };
-        // What is left are deletions, other commands of operators, and releases at deleted resources.
+        // The remaining cases are mainly deletions, other operator commands, and releases on deleted
+        // resources.
         known.unwrap_or(if command.len() <= RELEASE_BYTES { Growth::Frees } else { Growth::Stores })
     }
 
-    /// Returns `None` if this binary lacks the kind.
+    /// Predicts the growth from an open request. Returns `None` if this binary doesn't have the resource
+    /// type.
     fn growth_by_opening(&self, open: &OpenResource, is_marked: bool) -> Option<Growth> {
         let kind = self.kinds.get(open.kind.as_str())?;
         let goes_unused = kind.is_removed_unused || (kind.is_removed_unwritten && is_marked);
@@ -75,7 +84,7 @@ impl Registry {
         Some(if goes_unused || exists { Growth::Reads } else { Growth::Stores })
     }
 
-    /// Returns `None` if the operation finds no resource (D10).
+    /// Predicts the growth from an operation (D10). Returns `None` if the operation's resource doesn't exist.
     pub(crate) fn growth_by_operation(
         &self,
         measure: Measure,
@@ -91,7 +100,8 @@ impl Registry {
         })
     }
 
-    /// Returns the resource of an operation, the growth that its kind declares, and what it would replace.
+    /// Returns the resource that an operation applies to, the operation's growth category, and the predicted
+    /// change in size.
     fn predict(
         &self,
         measure: Measure,
@@ -115,14 +125,14 @@ impl Registry {
                 Measure::Memory => body.len() + memory::REQUEST,
             };
         } else if growth == Growth::Stores && self.state.unwritten.contains(resource) {
-            // The first write makes a resource stay.
+            // The first write makes the resource permanent, so it must count as growth.
             change.after += 1;
         }
         Some((resource, growth, change))
     }
 
-    /// Returns the net effect of an encoded [`Commit`] on the size of the state. `receipt` is the size of its
-    /// receipt, or zero.
+    /// Predicts the net effect of an encoded [`Commit`] on the size of the state. `receipt` is the size of
+    /// the transaction's idempotency record, or zero if it adds none.
     pub(crate) fn growth_by_transaction(
         &self,
         measure: Measure,
@@ -150,7 +160,8 @@ impl Registry {
         if greatest != Some(Growth::Stores) {
             return greatest.unwrap_or(Growth::Reads);
         }
-        // A removal of all keys overlaps with those of single keys.
+        // Cap each removal at the resource's size, because clearing a resource overlaps with removing single
+        // keys.
         let size =
             |resource| self.state.resources.get(resource).map_or(0, |slot| slot.size.of(measure) as usize);
         let removed: usize = balance.removed.iter().map(|(resource, bytes)| size(resource).min(*bytes)).sum();

@@ -1,8 +1,10 @@
-//! Journals, by which a program's own resource returns to an earlier state (M9).
+//! Journals, which let a server roll a custom resource back to an earlier state (M9).
 //!
-//! A clone before each call would make a command cost as much as the whole state. So a server keeps a rare
-//! clone, the *base*, and the calls since. After a panic or a refused transaction, it repeats these calls on
-//! the base. Journals are not replicated: each server renews its bases at other entries.
+//! Cloning the state before every call would make the cost of each command proportional to the size of the
+//! state. Instead, a server keeps an occasional clone, called the *base*, and records the calls made since.
+//! After a panic or a failed transaction, it rebuilds the earlier state by replaying those calls on the base.
+//!
+//! Journals aren't replicated, so different servers may take a new base at different log entries.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,26 +25,31 @@ use crate::state::garbage::Garbage;
 use crate::state::operation::Reply;
 use crate::state::recorder::{Answers, Recorder};
 
-/// Up to this size, a state has no journal between calls. Its clone costs less than a record.
+/// States up to this size keep no journal between calls, because cloning them is cheaper than recording a
+/// call.
 const SMALL: u64 = 1 << 10;
-/// A journal may take this many times the encoded size of its state. A clone takes about as much.
+/// A journal may grow to this multiple of its state's encoded size, which is roughly the memory that a clone
+/// uses.
 const BYTES_PER_BYTE: u64 = 2;
-/// Maximum bytes of one journal.
+/// The maximum size of one journal, in bytes.
 const MAX_BYTES: u64 = 64 << 20;
-/// Time of calls that a journal may always have. A replay takes as long, and other requests wait for it.
+/// How much call time a journal may accumulate even if cloning is fast. A replay takes about as long as the
+/// original calls, and blocks other requests.
 const MIN_REPLAY: Duration = Duration::from_millis(20);
-/// A replay may also take this many times as long as the clone did. So clones cost a bounded share of all time.
+/// A journal may also accumulate this multiple of the time that cloning took, which bounds the share of time
+/// spent on cloning.
 const REPLAY_PER_CLONE: u32 = 4;
-/// Milliseconds without a call after which a journal is dropped, at least.
+/// The minimum time without a call before a journal is dropped, in milliseconds.
 const MIN_IDLE: u64 = 10_000;
-/// Bytes of state that add one millisecond to that time.
+/// Large states keep their idle journals for longer: one millisecond for each this many bytes of state.
 const BYTES_PER_MILLISECOND: u64 = 400;
-/// Milliseconds between two looks for idle journals.
+/// The time between checks for idle journals, in milliseconds.
 const SWEEP_EVERY: u64 = 1_000;
-/// Bytes of all bases from which a server wakes up to drop idle ones. Smaller ones wait for the next entry.
+/// The total size of all bases, in bytes, at which it is worth waking the server to drop idle journals. Below
+/// this size, they can wait for the next log entry.
 const WORTH_WAKING: u64 = 1 << 20;
 
-/// A command, as a resource gets it.
+/// A command, in the form in which it is passed to a resource.
 #[derive(Clone)]
 pub(crate) struct Command {
     pub(crate) caller: Caller,
@@ -58,21 +65,21 @@ impl Command {
     }
 }
 
-/// A call that can be repeated, with its result.
+/// A call that can be replayed, along with its original result.
 pub(super) enum RecordedCall {
-    /// A command, and the hash of its reply.
+    /// A command and the hash of its response.
     Command(Command, u32),
     Notification(Notification, Slice),
 }
 
 impl RecordedCall {
     pub(super) fn of_command(command: &Command, reply: &Reply) -> Self {
-        // The body is a part of a larger buffer, which must not stay for its sake.
+        // Copy the body, because it is a slice of a larger buffer that the journal must not keep alive.
         let body = Bytes::copy_from_slice(&command.body);
         RecordedCall::Command(Command { body, ..*command }, crc32c::crc32c(reply.as_bytes()))
     }
 
-    /// Makes the call again. Returns whether it has the same result.
+    /// Replays the call, and returns whether the result is the same as before.
     fn repeat(&self, machine: &mut dyn Machine, mut context: Context<'_>) -> bool {
         match self {
             RecordedCall::Command(command, hash) => {
@@ -85,7 +92,7 @@ impl RecordedCall {
     }
 }
 
-/// A call, and all that it has learned from its context.
+/// A recorded call, along with every value that the call got from its context.
 pub(super) struct Record {
     pub(super) call: RecordedCall,
     pub(super) index: Index,
@@ -104,8 +111,8 @@ impl Record {
         (size_of::<Record>() + body + self.answers.heap_bytes()) as u64
     }
 
-    /// Repeats the call. Its events and timers go into empty surroundings, which are dropped. Returns whether
-    /// it has behaved as before.
+    /// Replays the call in a throwaway context, so that its events and timers have no effect. Returns whether
+    /// the call behaved as it did originally.
     fn repeat(&self, resource: ResourceId, machine: &mut dyn Machine) -> bool {
         let levels = Levels::default();
         let mut timers = Timers::default();
@@ -145,23 +152,23 @@ impl Record {
     }
 }
 
-/// A state of a resource, as an earlier state and the calls since. A clone is cheap.
+/// A resource's state, represented as an earlier state (the base) plus the calls made since. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Journal {
     base: AnyMachine,
     records: Vector<Arc<Record>>,
-    /// Invariant: the sum of [`Record::bytes`].
+    /// The size of `records`. Invariant: the sum of [`Record::bytes`].
     bytes: u64,
-    /// Size of the state at the last call.
+    /// The size of the state at the most recent call.
     state_bytes: u64,
-    /// Time of the entry that has made the clone, if the server has measured it.
+    /// How long it took to apply the log entry that cloned the state, once the server has reported that.
     clone_time: Option<Duration>,
-    /// Time of the later entries.
+    /// The total time that it took to apply the later log entries in this journal.
     call_time: Duration,
 }
 
 impl Journal {
-    /// Begins a journal at this state. The next change of the resource makes the clone.
+    /// Starts a journal at the current state. The actual clone happens when the resource next changes.
     fn at(machine: &AnyMachine) -> Self {
         Journal {
             base: machine.clone(),
@@ -173,7 +180,8 @@ impl Journal {
         }
     }
 
-    /// Returns whether the journal has cost enough to pay for a new base.
+    /// Returns whether the journal is so large or so slow to replay that it should be replaced with a new
+    /// base.
     fn is_due(&self) -> bool {
         let longest = MIN_REPLAY.max(self.clone_time.unwrap_or_default() * REPLAY_PER_CLONE);
         self.bytes >= MAX_BYTES.min(self.state_bytes * BYTES_PER_BYTE) || self.call_time >= longest
@@ -184,10 +192,11 @@ impl Journal {
         self.records.back().is_none_or(|last| last.time.0 + idle <= time.0)
     }
 
-    /// Builds the state that the journal describes.
+    /// Rebuilds the state that the journal describes.
     ///
     /// # Errors
-    /// The state so far, if a call panics now, or has another result. Then the code is not deterministic.
+    /// Returns the partly rebuilt state if a call panics or behaves differently than it did originally, which
+    /// means that the resource's code isn't deterministic.
     pub(super) fn replay(self, resource: ResourceId) -> Result<AnyMachine, AnyMachine> {
         let Journal { mut base, records, .. } = self;
         let is_same = guarded(|| records.iter().all(|record| record.repeat(resource, unshared(&mut base))));
@@ -195,19 +204,19 @@ impl Journal {
     }
 }
 
-/// The journals of all resources. Invariant: each describes the current state of its resource.
+/// The journals of all resources. Invariant: each journal describes the current state of its resource.
 #[derive(Default)]
 pub(crate) struct Journals {
     all: BTreeMap<ResourceId, Journal>,
-    /// The last entry that has extended journals, and their resources.
+    /// The last log entry that extended any journals, and the resources that those journals belong to.
     extended: (Index, Vec<ResourceId>),
-    /// When to look for idle journals again.
+    /// When to check for idle journals next.
     next_sweep: ClusterTime,
-    /// Bytes of all bases at the last look, and of those that were added since.
+    /// The total size of the bases at the last check, plus the size of those added since, in bytes.
     base_bytes: u64,
 }
 
-/// A clone of the registry has no journals. So a snapshot keeps no base alive.
+/// A clone of the registry starts without journals, so that a snapshot doesn't keep their bases alive.
 impl Clone for Journals {
     fn clone(&self) -> Self {
         Journals::default()
@@ -215,7 +224,8 @@ impl Clone for Journals {
 }
 
 impl Journals {
-    /// Takes the journal of a resource before a call. If the call succeeds, pass it to [`Journals::extend`].
+    /// Removes and returns a resource's journal before a call, or starts a new one if necessary. If the call
+    /// succeeds, pass the journal to [`Journals::extend`].
     pub(super) fn take(
         &mut self,
         resource: ResourceId,
@@ -230,7 +240,8 @@ impl Journals {
         Journal::at(machine)
     }
 
-    /// Puts a journal back with a further call. Drops it if the state is small, or if there is no record.
+    /// Appends a call to a journal and puts the journal back. Drops the journal instead if the state is small
+    /// or the call can't be recorded.
     pub(super) fn extend(
         &mut self,
         resource: ResourceId,
@@ -255,7 +266,7 @@ impl Journals {
         self.all.insert(resource, journal);
     }
 
-    /// Adds the time of an entry to the journals that it has extended.
+    /// Adds the time that the last log entry took to each journal that the entry extended.
     pub(super) fn charge(&mut self, took: Duration) {
         for resource in self.extended.1.drain(..) {
             match self.all.get_mut(&resource) {
@@ -266,7 +277,7 @@ impl Journals {
         }
     }
 
-    /// Returns a journal that describes the current state of a resource, also after further calls.
+    /// Returns a journal that captures a resource's current state and isn't affected by later calls.
     pub(super) fn present(&self, resource: ResourceId, machine: &AnyMachine) -> Journal {
         self.all.get(&resource).cloned().unwrap_or_else(|| Journal::at(machine))
     }
@@ -277,13 +288,13 @@ impl Journals {
         present.base.is_same(&earlier.base) && present.records.len() == earlier.records.len()
     }
 
-    /// Removes the journal of a resource. Call this for each change that the journal does not record.
+    /// Removes a resource's journal. You must call this after any change that the journal doesn't record.
     pub(crate) fn forget(&mut self, resource: ResourceId) -> Option<Journal> {
         self.all.remove(&resource)
     }
 
-    /// Drops the journals of idle resources, and with them the second copies of their states. Returns whether
-    /// it is worth calling again without a further entry.
+    /// Drops the journals of idle resources, which frees the second copies of their states. Returns whether
+    /// it is worth calling this again even if no new log entry arrives.
     pub(super) fn drop_idle(&mut self, time: ClusterTime) -> bool {
         if self.next_sweep <= time {
             self.next_sweep = ClusterTime(time.0 + SWEEP_EVERY);

@@ -1,4 +1,5 @@
-//! The levels that a registry offers beside those of its kinds, and the levels that a request needs (M2, M3).
+//! Determines which features and code revisions a registry supports, and which levels a request needs (M2,
+//! M3).
 
 use atomix_protocol::envelope::Operation;
 use atomix_protocol::feature::{Feature, Offer};
@@ -32,6 +33,7 @@ impl Registry {
         self
     }
 
+    /// Returns whether this registry supports a feature and has resource types that could use it.
     pub(crate) fn offers(&self, feature: Feature) -> bool {
         let has_use = match feature.offer() {
             Offer::Sessions => false,
@@ -42,12 +44,12 @@ impl Registry {
         has_use && !self.lacking.contains(&feature)
     }
 
-    /// Returns whether an entry may use a feature.
+    /// Returns whether a feature is enabled for the current log entry and offered by this registry.
     pub(crate) fn is_on(&self, cx: &EntryContext<'_>, feature: Feature) -> bool {
         cx.level(feature.name()) > 0 && self.offers(feature)
     }
 
-    /// Returns the revisions of the program's own kinds, and a level for each feature.
+    /// Returns the code revision of each custom resource type, and level 1 for each offered feature.
     pub(super) fn revisions_and_features(&self) -> Vec<KindLevel> {
         let revision = |kind: &Kind| Some(KindLevel { kind: revision_of(kind.name), level: kind.revision? });
         let features = Feature::ALL.iter().filter(|feature| self.offers(**feature));
@@ -55,14 +57,17 @@ impl Registry {
         self.kinds.values().filter_map(revision).chain(features).collect()
     }
 
-    /// Returns whether a name may have a level, but is no kind. Its opening would stop all servers, as if they
-    /// lacked a kind (M2).
+    /// Returns whether `name` has the form of a feature or revision name rather than a resource type.
+    ///
+    /// Such a name can have a level. A logged request to open it would then stop every server, as if they
+    /// were all missing a resource type (M2).
     pub(super) fn is_only_a_level(&self, name: &str) -> bool {
         let is_level = name.starts_with('(') || name.ends_with(&revision_of(""));
         is_level && !self.kinds.contains_key(name)
     }
 
-    /// Returns the kinds and features of a request, each with the operation that it uses.
+    /// Returns the resource types and features that a request uses, each with the level that the request
+    /// needs.
     pub(super) fn levels_of(&self, session: SessionId, request: &Request) -> Vec<KindLevel> {
         let of_call = |call: &EncodedOperation| self.level_of(session, call.operation, &call.body);
         let existence = |kind: &str| KindLevel { kind: kind.into(), level: 1 };
@@ -100,7 +105,7 @@ impl Registry {
         Some(KindLevel { kind, level: innermost(operation.number, body.clone()).0 })
     }
 
-    /// Returns whether a query has an operation that its kind's level allows, and that this binary lacks.
+    /// Returns whether the cluster has enabled a query's operation, but this binary doesn't support it.
     pub(super) fn is_query_unsupported(&self, cx: &EntryQueryContext<'_>, operation: Operation) -> bool {
         let resource = self.state.instance_of(cx.session, operation.instance);
         let Some(slot) = resource.and_then(|resource| self.state.resources.get(&resource)) else {
@@ -110,8 +115,10 @@ impl Registry {
         known < operation.number && operation.number <= cx.level(slot.kind)
     }
 
-    /// Panics if this binary lacks an operation that the kind's level allows, because the states would
-    /// differ. The engine stops before such an entry (M2). Returns the kind.
+    /// Returns the resource type, after checking that this binary supports the enabled operation `number`.
+    ///
+    /// Panics if it doesn't, because continuing would make this server's state diverge. The engine normally
+    /// stops before it gets to such an entry (M2).
     pub(super) fn expect_known(&self, index: Index, kind: &str, level: u16, number: u16) -> Option<&Kind> {
         let found = self.kinds.get(kind);
         let known = found.map_or(0, |kind| kind.level);

@@ -1,4 +1,4 @@
-//! The state of a resource, for readers in the server's process.
+//! Gives code in the server's process direct read access to a resource's state.
 
 use std::any::Any;
 use std::fmt;
@@ -17,7 +17,7 @@ use crate::state::resource::Resource;
 /// resource arrives, the server clones the state first, just as it does while it writes a snapshot to disk.
 pub struct SharedState<R> {
     id: ResourceId,
-    /// Invariant: an `R`.
+    /// Invariant: the erased type is `R`.
     machine: AnyMachine,
     kind: PhantomData<R>,
 }

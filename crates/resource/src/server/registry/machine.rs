@@ -1,4 +1,4 @@
-//! A resource with its type erased, as the registry stores it.
+//! Type-erased resources and resource types, in the form in which the registry stores them.
 
 use std::any::Any;
 use std::io::{self, Read, Write};
@@ -26,10 +26,11 @@ use crate::state::size::{self, Measure, SizeChange, StateSize};
 use crate::state::snapshot;
 use crate::wire::fencing::FenceRefusal;
 
-/// A resource of any kind. Snapshots that are still being written share it.
+/// A resource of any type. Clones, such as those in a snapshot that is being written, share the state until
+/// one of them changes it.
 #[derive(Clone)]
 pub(crate) struct AnyMachine(
-    /// `None` only during the drop.
+    /// `None` only while the value is being dropped.
     Option<Arc<dyn Machine>>,
 );
 
@@ -38,7 +39,7 @@ impl AnyMachine {
         AnyMachine(Some(Arc::new(machine)))
     }
 
-    /// Returns whether both share one state.
+    /// Returns whether both values point to the same copy of the state.
     pub(crate) fn is_same(&self, other: &AnyMachine) -> bool {
         std::ptr::addr_eq(&**self, &**other)
     }
@@ -60,13 +61,13 @@ impl Drop for AnyMachine {
     }
 }
 
-/// Runs code of a kind. The state and the arguments of a program's own kind can be of any depth, so its code
-/// gets a large stack.
+/// Runs code that belongs to the resource type `R`. Custom types run on a large stack, because their states
+/// and arguments can be nested to any depth.
 fn run<R: Resource, T>(code: impl FnOnce() -> T) -> T {
     if is_user_defined(R::KIND) { on_large_stack(code) } else { code() }
 }
 
-/// The methods of [`Resource`] that the registry calls, without type parameters.
+/// The methods of [`Resource`] that the registry calls, in a form that can be used as a trait object.
 pub(crate) trait Machine: Any + Send + Sync {
     fn command(&mut self, cx: &mut CommandContext<'_>, number: u16, body: &Bytes) -> Reply;
     fn query(&self, cx: &QueryContext, number: u16, body: &Bytes) -> Reply;
@@ -81,7 +82,7 @@ pub(crate) trait Machine: Any + Send + Sync {
     fn request_of_token(&self, token: Index) -> Option<Caller>;
     fn revocable_grants(&self, session: Option<SessionId>) -> Option<Vec<(Caller, Index)>>;
     fn revoke_grants(&mut self, cx: &mut Context<'_>, session: SessionId, through: Index);
-    /// Ignores a configuration that does not decode.
+    /// Calls the `opened_unused` hook, unless the configuration can't be decoded.
     fn opened_unused(&mut self, configuration: &Bytes, is_on: &dyn Fn(Feature) -> bool);
     fn session_closes(&mut self, session: SessionId);
     fn leader_changed(&mut self, cx: &mut Context<'_>);
@@ -93,11 +94,12 @@ pub(crate) trait Machine: Any + Send + Sync {
     fn release(&self) -> Release;
     fn encoding(&self) -> Encoding;
     fn write(&self, out: &mut dyn Write) -> io::Result<()>;
-    /// Writes the state, and returns its length. The encoder gives up when the buffer is full.
+    /// Encodes the state into `buffer` and returns its length. Fails as soon as the buffer is full.
     fn write_into(&self, buffer: &mut [u8]) -> io::Result<usize>;
     fn counted_size(&self) -> Option<StateSize>;
     fn count_entries(&self) -> u64;
     fn copied(&self) -> AnyMachine;
+    /// Returns whether the state may be nested so deeply that dropping it needs a large stack.
     fn may_be_deep(&self) -> bool;
 }
 
@@ -241,7 +243,7 @@ impl<R: Resource> Machine for R {
     }
 }
 
-/// Returns the resource for a change. If a snapshot still shares the resource, this makes a copy first.
+/// Returns mutable access to a resource, copying it first if a snapshot or another clone still shares it.
 pub(crate) fn unshared(machine: &mut AnyMachine) -> &mut dyn Machine {
     if machine.0.as_mut().and_then(Arc::get_mut).is_none() {
         *machine = machine.copied();
@@ -251,34 +253,36 @@ pub(crate) fn unshared(machine: &mut AnyMachine) -> &mut dyn Machine {
 
 type RestoreInPieces = fn(u16, &mut dyn Read, u64) -> Option<Result<AnyMachine, RestoreError>>;
 
-/// A registered kind of resource.
+/// A registered resource type, with its properties and type-erased functions.
 #[derive(Clone, Copy)]
 pub(crate) struct Kind {
     pub(crate) name: &'static str,
+    /// The highest operation number that this binary supports.
     pub(crate) level: u16,
-    /// Revision of the kind's code, if a panic stops only the resource.
+    /// The revision of the type's code. `None` for built-in types.
     pub(crate) revision: Option<u16>,
-    /// Number of the operation that closes an instance.
+    /// The number of the operation that closes an instance, if there is one.
     pub(crate) close: Option<u16>,
     pub(crate) right: Right,
     for_readers: &'static [u16],
     in_transactions: &'static [u16],
     pub(crate) checks_first: &'static [u16],
-    /// Numbers and names of the commands and queries.
+    /// The numbers and names of the type's commands and queries.
     pub(crate) names: &'static [(u16, &'static str)],
     pub(crate) is_removed_unused: bool,
     pub(crate) is_removed_unwritten: bool,
     pub(crate) keeps_configuration: bool,
     pub(crate) notes_closing: bool,
     pub(crate) notes_leaders: bool,
-    /// The commands of delegated sessions, if they can hold its grants.
+    /// The commands that delegated sessions may use. `None` if such sessions can't hold this type's grants.
     pub(crate) delegated: Option<Commands>,
-    /// Whether the client that creates a resource has a configuration to choose.
+    /// Whether the type has a configuration for the client that creates the resource to choose.
     pub(crate) has_settings: bool,
     pub(crate) confirms_delivery: bool,
-    /// Returns whether a leader may log a command with this number, or without one a configuration.
+    /// Returns whether the leader may log the command with this number and body. If the number is `None`, the
+    /// bytes are the configuration of an open request.
     pub(crate) admits: fn(Option<u16>, &Bytes) -> bool,
-    /// Returns what the command with this number and body can do to the size of the state.
+    /// Returns how the command with this number and body could affect the size of the state.
     pub(crate) growth: fn(u16, &Bytes) -> Growth,
     pub(crate) completed_request: fn(u16, &Bytes) -> Option<Sequence>,
     pub(crate) keys_read: KeysReadBy,
@@ -286,19 +290,20 @@ pub(crate) struct Kind {
     pub(crate) reply_for_receipt: fn(u16, &[u8]) -> Option<Bytes>,
     pub(crate) create: fn(&Bytes) -> Result<AnyMachine, BadConfiguration>,
     pub(crate) restore: fn(u16, &Bytes) -> Result<AnyMachine, RestoreError>,
-    /// Does the same while it reads a state of this many bytes. `None` if it can't, and has read nothing.
+    /// Like `restore`, but decodes the state while reading it from a stream of the given length. Returns
+    /// `None` without reading anything if the type or state version doesn't support that.
     pub(crate) restore_in_pieces: RestoreInPieces,
-    /// Encodes a state again, without the fields that this binary does not know.
+    /// Re-encodes a state without the fields that this binary doesn't know.
     pub(crate) without_new_fields: fn(&Bytes) -> Option<Bytes>,
 }
 
 impl Kind {
-    /// Returns whether a command needs only the right to read.
+    /// Returns whether a command needs only read permission.
     pub(crate) fn is_for_readers(&self, number: u16) -> bool {
         self.close == Some(number) || self.for_readers.contains(&number)
     }
 
-    /// Returns whether a transaction may have this operation as a part.
+    /// Returns whether this operation is allowed in a transaction.
     pub(crate) fn is_for_transactions(&self, number: u16) -> bool {
         if is_user_defined(self.name) {
             self.close != Some(number)
@@ -307,14 +312,14 @@ impl Kind {
         }
     }
 
-    /// Returns whether this is one of Atomix's own kinds with operations for transactions. A copy of its state
-    /// is cheap.
+    /// Returns whether a transaction's read snapshot includes resources of this type. That is the case for
+    /// built-in types that support transactions, whose states are cheap to copy.
     pub(crate) fn is_for_snapshots(&self) -> bool {
         !is_user_defined(self.name) && !self.in_transactions.is_empty()
     }
 
     pub(crate) fn of<R: Resource>() -> Self {
-        // A kind without operations has level 1, because kinds of level 0 can't be opened.
+        // A type without operations still needs level 1, because a type at level 0 can't be opened.
         let level = R::Operations::LEVEL.max(1);
         let revision = is_user_defined(R::KIND).then_some(R::REVISION);
         let close = R::Operations::CLOSE;
@@ -356,8 +361,8 @@ impl Kind {
 }
 
 fn admits<R: Resource>(number: Option<u16>, body: &Bytes) -> bool {
-    // Atomix's own kinds have flat operations, and the self-describing form has limits that hold for logged
-    // entries too.
+    // Only postcard arguments of custom types need checking. Built-in operations aren't deeply nested, and
+    // the self-describing encoding enforces its limits when the entry is applied.
     if !is_user_defined(R::KIND) || !CodecOf::<R>::IS_POSTCARD {
         return true;
     }
@@ -365,7 +370,7 @@ fn admits<R: Resource>(number: Option<u16>, body: &Bytes) -> bool {
         Some(number) => R::Operations::exceeds_limits(number, body),
         None => exceeds_limits::<R::Configuration>(body),
     };
-    // Code that panics does so again when the entry is applied. All servers handle that alike.
+    // Admit the request if decoding panics. It will panic again when applied, which all servers handle alike.
     guarded(|| on_large_stack(exceeds)) != Ok(true)
 }
 
@@ -381,7 +386,7 @@ fn read_configuration<R: Resource>(configuration: &Bytes) -> Result<R::Configura
 }
 
 fn without_new_fields<R: Resource>(state: &Bytes) -> Option<Bytes> {
-    // Postcard has no names of fields.
+    // Postcard doesn't store field names, so unknown fields can't be identified.
     if CodecOf::<R>::IS_POSTCARD { None } else { run::<R, _>(|| without_unknown_fields::<R>(state)) }
 }
 

@@ -1,5 +1,13 @@
-//! Runs on servers: the state machine that hosts many resources (M1). Each resource has a path. When a
-//! session opens a resource, it gets an instance, which its operations name.
+//! The registry, which is the state machine that hosts all of a server's resources (M1).
+//!
+//! This module and its submodules use these terms:
+//!
+//! - An *instance* is a session's reference to a resource. A session gets one by opening the resource's path,
+//!   and then uses it to address its operations.
+//! - A *kind* is a resource type. *Built-in* types come with Atomix. *Custom* types come from the
+//!   application, so the registry guards against their panics and checks their copies for divergence.
+//! - A *level* is a version number that the cluster commits to the log (M3). A resource type's level is the
+//!   highest operation number that clients may use. A feature is enabled once its level is above zero.
 
 mod access;
 mod audit;
@@ -52,7 +60,7 @@ use crate::state::resource::{Deletion, Resource, is_user_defined};
 use crate::state::size::StateSize;
 use crate::wire::path::is_valid_path;
 
-/// Beginning of the error of a query that has panicked.
+/// The prefix of the error message for a query that panicked.
 pub(crate) const QUERY_PANICKED: &str = "the resource can't answer this, but goes on: its code panicked: ";
 
 /// The state machine that hosts a server's resources. It contains the supported resource types and all
@@ -76,9 +84,9 @@ pub(crate) const QUERY_PANICKED: &str = "the resource can't answer this, but goe
 pub struct Registry {
     pub(crate) kinds: BTreeMap<&'static str, Kind>,
     pub(crate) state: State,
-    /// What this server keeps for transactions that run. Not replicated.
+    /// This server's read snapshots and reservations for running transactions. Not replicated.
     pub(crate) support: Support,
-    /// The features that [`Registry::as_of`] has removed.
+    /// The features that [`Registry::as_of`] removed to imitate an older binary.
     lacking: BTreeSet<Feature>,
 }
 
@@ -105,6 +113,7 @@ impl Registry {
         self
     }
 
+    /// Opens the resource at a path for `session`, creating the resource if it doesn't exist.
     pub(crate) fn open(
         &mut self,
         cx: &EntryContext<'_>,
@@ -161,6 +170,7 @@ impl Registry {
         OpenReply::Opened { instance, resource }
     }
 
+    /// Returns whether `number` is the operation that closes an instance of the resource type `kind`.
     fn closes(&self, kind: &str, number: u16) -> bool {
         self.kinds.get(kind).is_some_and(|kind| kind.close == Some(number))
     }
@@ -230,7 +240,10 @@ impl Registry {
         reply
     }
 
-    /// Answers a query that is part of another request. The caller has checked that this binary has it.
+    /// Runs a query that is part of a transaction.
+    ///
+    /// Panics if the cluster has enabled the operation but this binary doesn't support it. Callers that
+    /// aren't applying a log entry must rule that out first, with `is_query_unsupported`.
     pub(crate) fn answer(
         &self,
         cx: &EntryQueryContext<'_>,
@@ -243,8 +256,8 @@ impl Registry {
         })
     }
 
-    /// Answers a query. `lacking` gives the reply if the kind's level allows the operation, and this binary lacks
-    /// it.
+    /// Runs a query. If the cluster has enabled the operation but this binary doesn't support it, calls
+    /// `lacking` with the resource type and its level to get the response.
     fn answer_or(
         &self,
         cx: &EntryQueryContext<'_>,
@@ -276,7 +289,7 @@ impl Registry {
             return answer();
         }
         let revision = slot.agreed_revision(index, |name| cx.level(name));
-        // A query changes nothing, so the resource goes on.
+        // A query can't change the state, so a panic fails the query without stopping the resource.
         with_query_revision(revision, || guarded(answer))
             .unwrap_or_else(|message| Reply::stopped(&format!("{QUERY_PANICKED}{message}")))
     }
@@ -306,8 +319,9 @@ impl Registry {
         }
     }
 
-    /// Tells the resources of a session that its client has closed it. Later entries of the clean-up don't
-    /// know why a session has ended.
+    /// Tells the resources that a session has open that its client closed it.
+    ///
+    /// This must happen in the first cleanup entry, because later entries don't know why the session ended.
     fn note_closing(&mut self, session: SessionId) {
         let opened = self.state.opened.range((session, ResourceId(0), InstanceId(0))..);
         for (_, resource, _) in opened.take_while(|(owner, ..)| *owner == session) {
@@ -321,7 +335,7 @@ impl Registry {
         }
     }
 
-    /// Tells the resources that want to know of a new leader.
+    /// Reports a leader change to every resource whose type has a `leader_changed` hook.
     fn note_leader(&mut self, cx: &mut EntryContext<'_>) {
         for kind in self.kinds.values().filter(|kind| kind.notes_leaders) {
             let resources = self.state.resources.iter().filter(|(_, slot)| slot.kind == kind.name);
@@ -331,7 +345,10 @@ impl Registry {
         }
     }
 
-    /// Resumes a stopped resource, if all servers have later code. `None` if none has stopped at the path (M5).
+    /// Resumes a stopped resource if the cluster has enabled a newer revision of its code since it stopped
+    /// (M5).
+    ///
+    /// Returns `None` if there is no stopped resource at the path.
     fn resume(&mut self, cx: &mut EntryContext<'_>, resume: &Resume) -> Option<ResumeReply> {
         let resource = *self.state.paths.get(resume.path.as_str())?;
         let stopped = self.state.stopped.get(&resource)?;

@@ -1,4 +1,4 @@
-//! Asks resources for the sessions that hold them, wait for them or watch them.
+//! Lists the *participants* of resources, which are the sessions that hold, wait for or watch them.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -13,7 +13,7 @@ use crate::server::revocation::Revocations;
 use crate::state::resource::kind_name;
 
 impl State {
-    /// Returns the participants of each selected resource, from the query's position on.
+    /// Returns the participants of each selected resource, starting at the query's position.
     pub(crate) fn participants<'a>(
         &'a self,
         ListParticipants { selection, from, .. }: &ListParticipants,
@@ -43,7 +43,7 @@ impl State {
         }
     }
 
-    /// Returns the resources at a path and below it, from the path `first` on.
+    /// Returns the resources at and below the path `under`, starting at the path `first`.
     fn resources_below<'a>(&'a self, under: &str, first: &str) -> impl Iterator<Item = ResourceId> + use<'a> {
         let under = under.trim_end_matches('/');
         let prefix = format!("{under}/");
@@ -54,7 +54,7 @@ impl State {
         itself.into_iter().chain(below.map(|(_, resource)| resource)).copied()
     }
 
-    /// Returns the resources that a session has open, each once, from `first` on.
+    /// Returns the resources that a session has open, without duplicates, starting at the ID `first`.
     fn resources_of(&self, session: SessionId, first: ResourceId) -> impl Iterator<Item = ResourceId> {
         let opened = self.opened.range((session, first, InstanceId(0))..);
         let resources =
@@ -66,14 +66,14 @@ impl State {
     fn ask(&self, resource: ResourceId, only: Option<SessionId>) -> Option<ResourceParticipants<'_>> {
         let slot = self.resources.get(&resource)?;
         let mut list = only.map_or_else(Participants::default, Participants::of_session);
-        // The call changes nothing. So after a panic, the resource goes on, and its list is as far as it got.
+        // This call can't change the state, so a panic doesn't stop the resource. Keep the partial list.
         let _ = guarded(|| slot.machine.participants(&mut list));
         Some(ResourceParticipants::new(resource, &slot.path, kind_name(slot.kind), list))
     }
 }
 
-/// Marks the grants that an operator has revoked, and the grants and waits of expelled sessions. Only the
-/// registry keeps a record of that.
+/// Flags revoked grants, as well as the grants and waiting requests of expelled sessions. The resource can't
+/// do this itself, because only the registry tracks grace periods and expulsions.
 fn mark_revoked<'a>(
     mut found: ResourceParticipants<'a>,
     revoked: &BTreeMap<(ResourceId, SessionId), Index>,

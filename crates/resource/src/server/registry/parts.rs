@@ -1,4 +1,6 @@
-//! Reads the parts of a registry's snapshot one after the other, without holding the whole.
+//! Reads a registry snapshot one part at a time, without loading all of it into memory.
+//!
+//! Each *part* consists of an 8-byte length, a header with the part's name and version, and a body.
 
 use std::io::{self, Read};
 
@@ -7,26 +9,28 @@ use atomix_session::RestoreError;
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 
-/// Bytes of a part that are read with its length. They hold its headers, unless a kind's name is very long.
+/// How many bytes to read at the start of each part. This covers the headers unless the name of a resource
+/// type is very long.
 const START_BYTES: u64 = 4 << 10;
 
 pub(super) struct Parts<'a> {
     input: &'a mut dyn Read,
-    /// The part whose header was read, and whose body is not taken yet.
+    /// The part whose header was already read, but whose body hasn't been taken yet.
     next: Option<Next>,
 }
 
 struct Next {
     name: String,
     version: u16,
+    /// The start of the body, which was read along with the header.
     start: Vec<u8>,
-    /// Bytes of the part behind `start`.
+    /// The number of bytes in the part that follow `start`.
     unread: u64,
 }
 
-/// The bytes of a part behind its header. Read them all before the next part.
+/// The bytes that follow a part's header. The caller must read all of them before moving on to the next part.
 pub(super) struct Body<'a> {
-    /// The first bytes, of which `used` are taken.
+    /// The buffered start of the body. The first `used` bytes were already consumed.
     start: Vec<u8>,
     used: usize,
     rest: io::Take<&'a mut dyn Read>,
@@ -37,7 +41,7 @@ impl<'a> Parts<'a> {
         Parts { input, next: None }
     }
 
-    /// Returns the name of the next part. `None` at the end of the snapshot.
+    /// Returns the name of the next part, or `None` at the end of the snapshot.
     pub(super) fn peek(&mut self) -> Result<Option<&str>, RestoreError> {
         if self.next.is_none() {
             let mut start = Vec::new();
@@ -57,7 +61,7 @@ impl<'a> Parts<'a> {
         Ok(self.next.as_ref().map(|next| next.name.as_str()))
     }
 
-    /// Takes the next part, which must have this name. Returns its version and its body.
+    /// Returns the version and body of the next part. Fails unless that part has the given name.
     pub(super) fn take(&mut self, name: &str) -> Result<(u16, Body<'_>), RestoreError> {
         self.peek()?;
         let Next { name: found, version, start, unread } = self.next.take().ok_or_else(truncated)?;
@@ -73,7 +77,8 @@ impl Body<'_> {
         (self.start.len() - self.used) as u64 + self.rest.limit()
     }
 
-    /// Takes a short value from the front. `of` names its owner, for the error.
+    /// Decodes a short value from the front of the body. `of` says whose header this is, for the error
+    /// message.
     pub(super) fn take_header<T: DeserializeOwned>(&mut self, of: &str) -> Result<T, RestoreError> {
         match postcard::take_from_bytes(&self.start[self.used..]) {
             Ok((header, rest)) => {
@@ -92,7 +97,8 @@ impl Body<'_> {
         Ok(Bytes::from(self.start).slice(self.used..))
     }
 
-    /// The length is not trusted, so the buffer grows only with the bytes that are there.
+    /// Buffers `length` more bytes. The length may be corrupt, so the buffer grows only as bytes actually
+    /// arrive.
     fn read_more(&mut self, length: u64) -> Result<(), RestoreError> {
         self.start.reserve_exact(length.min(START_BYTES) as usize);
         let read = Read::take(&mut self.rest, length).read_to_end(&mut self.start);

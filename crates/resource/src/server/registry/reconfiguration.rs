@@ -1,9 +1,9 @@
-//! Resources whose configuration an opening replaces while they are unused: see
+//! Lets an open request replace the configuration of a resource that no session has open. See
 //! [`Hooks::opened_unused`](crate::Hooks::opened_unused) (L17).
 //!
-//! Released servers removed such a resource when it was unused, so that the next opening chose its
-//! configuration. Programs rely on that. A client that recovers must not undo a later change of the
-//! configuration, so it [marks](crate::wire::marks) its opening.
+//! Older releases removed such a resource whenever it was unused, so the next client to open it chose its
+//! configuration. Applications rely on that. However, a client that is recovering its session must not undo a
+//! newer configuration, so it [marks](crate::wire::marks) its open request.
 
 use atomix_protocol::envelope::OpenResource;
 use atomix_session::Context as EntryContext;
@@ -14,7 +14,8 @@ use crate::server::registry::Registry;
 use crate::state::resource::Resource;
 
 impl Registry {
-    /// Passes the configuration of an unmarked opening to its resource, if no session has the resource open.
+    /// Passes the configuration of an unmarked open request to the resource, if no session has the resource
+    /// open.
     pub(crate) fn reconfigure_unused(&mut self, cx: &EntryContext<'_>, open: &OpenResource) {
         if !self.kinds.get(open.kind.as_str()).is_some_and(|kind| kind.keeps_configuration) {
             return;

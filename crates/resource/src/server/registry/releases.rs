@@ -1,9 +1,9 @@
-//! Releases of a program's own kinds: the one on which all servers have agreed, and the one of this binary
-//! (M10).
+//! Lets an older build of an application read snapshots from a newer one during an upgrade (M10).
 //!
-//! A later release may have new fields in its state. They keep their defaults until the cluster agrees on
-//! that release. Until then an earlier release loses nothing if it ignores them in a snapshot. So a snapshot
-//! names both the agreed release and that of its writer.
+//! Here, a *release* is a custom resource type's code revision together with its level. A newer release may
+//! add fields to the state, but they keep their default values until the cluster enables that release. Until
+//! then, an older release loses nothing by ignoring them. A snapshot therefore records both the release that
+//! the cluster agreed on and the release that wrote the snapshot.
 
 use std::collections::BTreeMap;
 
@@ -22,11 +22,11 @@ use super::state::{Slot, State};
 /// this information by listing the name as if it were a resource type.
 pub const RELEASES: &str = Feature::Releases.name();
 
-/// What the code of a kind can do.
+/// The version of a resource type's code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Release {
     pub(crate) revision: u16,
-    /// Highest number of an operation.
+    /// The highest operation number.
     pub(crate) level: u16,
 }
 
@@ -36,13 +36,14 @@ impl Release {
     }
 }
 
-/// The agreed release of each kind, as of the latest call of one of its resources. It stays empty until all
-/// servers have the level [`RELEASES`].
+/// The release that the cluster had enabled for each custom resource type when a resource of that type was
+/// last used. Empty until the [`RELEASES`] feature is enabled.
 #[derive(Clone, Default)]
 pub(crate) struct Releases(OrdMap<&'static str, Release>);
 
 impl Releases {
-    /// Notes that an entry uses a program's own resource. Returns the revision for its context.
+    /// Records the enabled release when a log entry uses a custom resource. Returns the revision for the
+    /// call's context.
     pub(crate) fn note(&mut self, entry: &EntryContext<'_>, slot: &Slot) -> u16 {
         let revision = slot.agreed_revision(entry.index(), |name| entry.level(name));
         let agreed = Release { revision, level: entry.level(slot.kind) };
@@ -54,10 +55,10 @@ impl Releases {
 }
 
 impl Slot {
-    /// Returns the revision of this resource's kind on which all servers have agreed.
+    /// Returns the code revision that the cluster has enabled for this resource's type.
     ///
     /// # Panics
-    /// If this binary has an earlier revision. That stops the replica before its state can differ (M2).
+    /// Panics if this binary has an older revision, which stops the server before its state can diverge (M2).
     pub(crate) fn agreed_revision(&self, index: Index, level_of: impl FnOnce(&str) -> u16) -> u16 {
         let agreed = level_of(&revision_of(self.kind));
         let known = self.machine.release().revision;
@@ -66,23 +67,23 @@ impl Slot {
             "index {index}: the cluster uses revision {agreed} of {}, but this binary has revision {known}",
             self.kind
         );
-        // Servers of the first release announce no revision.
+        // Servers of the first Atomix release don't report a revision, so the level can be zero.
         agreed.max(1)
     }
 }
 
-/// The releases of one kind in a snapshot.
+/// The releases that a snapshot records for one resource type.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(super) struct Origin {
     agreed: Release,
     writer: Release,
 }
 
-/// The part of a snapshot that has the releases, by kind.
+/// The snapshot part that records the releases, keyed by resource type.
 pub(super) type Origins = BTreeMap<String, Origin>;
 
 impl State {
-    /// Returns the releases of the kinds that have resources.
+    /// Returns the releases of the custom types that currently have resources.
     pub(super) fn origins(&self) -> Origins {
         let mut origins = Origins::new();
         for slot in self.resources.values() {
@@ -95,7 +96,10 @@ impl State {
         origins
     }
 
-    /// Reads the state of a resource from a snapshot.
+    /// Decodes a resource's state from a snapshot.
+    ///
+    /// If that fails and a newer release wrote the snapshot, tries again without the unknown fields, provided
+    /// that this binary supports the release that the cluster has enabled.
     pub(super) fn read_machine(
         &mut self,
         kind: &Kind,

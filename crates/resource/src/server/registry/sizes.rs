@@ -1,7 +1,7 @@
-//! The sizes of resources, and their sum. None of this is replicated.
+//! Tracks the size of each resource and the total size. None of this is replicated.
 //!
-//! Atomix's own kinds count their bytes with each change. Other resources are measured after a change, on
-//! another thread. So no request waits while a large state is encoded.
+//! Built-in types *count* their size as they change. Other resources are *measured* after they change, by
+//! encoding them on another thread, so that no request has to wait while a large state is encoded.
 
 use std::io::{self, Write};
 use std::mem;
@@ -21,48 +21,50 @@ use crate::state::resource::kind_name;
 use crate::state::size::{Measure, StateSize};
 use crate::wire::path::counted_prefixes;
 
-/// Bytes of a resource in a snapshot, beside its path, its kind and its state.
+/// The bytes that a resource takes up in a snapshot, in addition to its path, type name and state.
 const HEADER_BYTES: usize = 32;
-/// Memory of a resource in the tables of the registry, beside its path.
+/// The memory that a resource takes up in the registry's tables, in addition to its path.
 const SLOT_MEMORY: usize = 512;
-/// Bytes of paths and numbers after which a page ends.
+/// A page of sizes ends once its paths, type names and numbers reach this many bytes.
 const PAGE_BYTES: u64 = 128 << 10;
-/// Largest state that a query measures itself, so that its answer shows the latest change.
+/// A size query measures outdated states up to this size itself, so that its response reflects the latest
+/// change.
 const SMALL: u64 = 64 << 10;
-/// Bytes that one page measures before it ends.
+/// A page of sizes ends once the query has measured this many bytes.
 const MEASURED_PER_PAGE: u64 = 512 << 10;
-/// A state above this size is measured again only after commands of [`CHANGED_SHARE`] of its size.
+/// A state above this size is normally measured again only once its new commands add up to its size divided
+/// by [`CHANGED_SHARE`].
 const LARGE: u64 = 1 << 20;
 const CHANGED_SHARE: u64 = 16;
 
-/// The sum of all sizes, and the resources whose sizes are out of date.
+/// The total size of all resources, and the resources whose sizes are out of date.
 #[derive(Clone, Default)]
 pub(crate) struct Totals {
     /// Invariant: the sum of [`Slot::bytes`].
     bytes: u64,
     /// Invariant: the sum of [`Slot::memory`].
     memory: u64,
-    /// Changes since the latest measurement began.
+    /// The changes that no measurement covers yet.
     changed: Changes,
-    /// Changes that the current measurement covers.
+    /// The changes that the running measurement covers.
     measuring: Changes,
 }
 
 #[derive(Clone, Default)]
 struct Changes {
-    /// The changed resources, each with the bytes of its commands.
+    /// The changed resources, each with the total length of the commands that were applied to it.
     resources: OrdMap<ResourceId, u64>,
-    /// Invariant: the sum of those bytes.
+    /// Invariant: the sum of the lengths in `resources`.
     bytes: u64,
 }
 
 impl Slot {
-    /// Returns about the bytes that this resource adds to a snapshot.
+    /// Returns the approximate number of bytes that this resource adds to a snapshot.
     fn bytes(&self) -> u64 {
         self.header_bytes() + self.size.bytes
     }
 
-    /// Returns about the memory of this resource, as if it shared no prefix of its path with another one.
+    /// Estimates this resource's memory use, assuming that it shares no path prefix with another resource.
     fn memory(&self) -> u64 {
         let prefix = |prefix: &str| prefix.len() + memory::ALLOCATION + memory::item::<(&str, u64)>();
         let prefixes: usize = counted_prefixes(&self.path).map(prefix).sum();
@@ -87,7 +89,7 @@ impl Totals {
         self.changed.bytes -= self.changed.resources.remove(&resource).unwrap_or(0);
     }
 
-    /// Follows a call that may have changed a resource.
+    /// Updates a resource's size after a call that may have changed it, or marks the resource for measuring.
     pub(crate) fn update(&mut self, resource: ResourceId, slot: &mut Slot) {
         match slot.machine.counted_size() {
             Some(size) => self.resize(slot, size),
@@ -98,7 +100,7 @@ impl Totals {
         }
     }
 
-    /// Notes the bytes of a command that was applied to a resource.
+    /// Records the length of a command that was applied to a resource that needs measuring.
     pub(crate) fn note_command(&mut self, resource: ResourceId, bytes: usize) {
         if let Some(of_resource) = self.changed.resources.get_mut(&resource) {
             *of_resource += bytes as u64;
@@ -106,7 +108,7 @@ impl Totals {
         }
     }
 
-    /// Returns the bytes of the commands that the size of a resource does not show yet.
+    /// Returns the total length of the commands that a resource's recorded size doesn't reflect yet.
     pub(crate) fn unmeasured(&self, resource: ResourceId) -> u64 {
         [&self.changed, &self.measuring].iter().filter_map(|changes| changes.resources.get(&resource)).sum()
     }
@@ -123,7 +125,7 @@ impl Totals {
 }
 
 impl State {
-    /// Returns the next sizes of the resources at a path and below it.
+    /// Returns the next page of sizes for the resources at and below a path.
     pub(crate) fn list_sizes(&self, query: &ListSizes) -> SizesPage {
         let mut page = SizesPage::default();
         let mut page_bytes = 0;
@@ -168,10 +170,10 @@ impl Registry {
     }
 }
 
-/// Encodes a state to learn its size. Stops after `max` bytes.
+/// Measures a state by encoding it. Stops once the output exceeds `max` bytes.
 fn measure(machine: &dyn Machine, max: u64) -> StateSize {
     let mut counter = ByteCounter { bytes: 0, max };
-    // A state that can't be written is reported when a snapshot is due.
+    // Ignore encoding failures here. The next snapshot reports them.
     let _ = guarded(|| machine.write(&mut counter));
     StateSize::measured(guarded(|| machine.count_entries()).unwrap_or(0), counter.bytes)
 }
@@ -225,7 +227,8 @@ impl Sizes for Registry {
     fn begin_measuring(&mut self, is_complete: bool) -> Measurement {
         let State { totals, resources, .. } = &mut self.state;
         totals.measuring = Changes::default();
-        // A change must copy its resource as long as the measurement shares it.
+        // Changing a resource while the measurement shares it forces a copy, so include only those that are
+        // due.
         let mut copies = Vec::new();
         for (resource, bytes) in mem::take(&mut totals.changed).resources {
             let Some(slot) = resources.get(&resource) else { continue };

@@ -1,4 +1,4 @@
-//! The state of a registry in a snapshot.
+//! Writes a registry's state to a snapshot, and reads it back.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -27,16 +27,16 @@ use crate::state::snapshot::{read_exact, write_part, write_value};
 use crate::state::stored::Stored;
 use crate::wire::path::{is_below, is_valid_path};
 
-// Names of the parts of a snapshot, in this order. `resources` has the number of resources, and one part
-// `resource` follows for each.
+// The names of a snapshot's parts, in the order in which they appear. The `resources` part holds the number
+// of resources, and is followed by one `resource` part for each of them.
 const INSTANCES: &str = "instances";
 const TIMERS: &str = "timers";
 const ENDING: &str = "ending";
-// Absent if it would be empty, as the last parts are.
+// Omitted if empty, like the trailing parts below.
 const RELEASES: &str = "releases";
 const RESOURCES: &str = "resources";
 const RESOURCE: &str = "resource";
-// The last parts. Each is absent if it would be empty, so that the first release can read the snapshot.
+// The trailing parts. Each is omitted if empty, so that the first release can still read the snapshot.
 const OPENINGS: &str = "openings";
 const STOPPED: &str = "stopped";
 const TOKENS: &str = "tokens";
@@ -46,10 +46,10 @@ const REVOCATIONS: &str = "revocations";
 const RECEIPTS: &str = "receipts";
 const RECEIPT_OWNERS: &str = "receipt owners";
 const DELEGATIONS: &str = "delegations";
-/// Version of all parts but `resource`, which has the version of the resource's state.
+/// The version of every part except `resource`, which uses the version of the resource's state.
 const VERSION: u16 = 1;
 
-/// The beginning of a `resource` part. The resource's own state follows.
+/// The start of a `resource` part, which is followed by the resource's state.
 #[derive(Serialize, Deserialize)]
 struct ResourceHeader {
     id: ResourceId,
@@ -173,7 +173,8 @@ impl State {
         Ok(state)
     }
 
-    /// Tells all resources that a new cluster begins with this state. A stopped one runs no code.
+    /// Tells the resources that a new cluster is being restored from this state. Skips stopped resources,
+    /// whose code must not run.
     pub(crate) fn cluster_restored(
         &mut self,
         first: atomix_protocol::Index,
@@ -192,8 +193,11 @@ impl State {
         Ok(())
     }
 
-    /// Adds the resources of Atomix's own kinds, and returns those of the program. The program's code gets its
-    /// bytes only after the end of the snapshot, because corruption may show only there.
+    /// Reads `count` resources. Adds the built-in ones to the state, and returns the custom ones still
+    /// encoded.
+    ///
+    /// Corruption may not be detected until the end of the snapshot, so application code must not see its
+    /// bytes before then.
     fn read_resources<'k>(
         &mut self,
         kinds: &'k BTreeMap<&'static str, Kind>,
@@ -238,13 +242,13 @@ impl State {
     }
 }
 
-/// A resource in a snapshot, apart from its state.
+/// The description of a resource that was found in a snapshot, without its state.
 struct Found<'k> {
     id: ResourceId,
     path: String,
     kind: &'k Kind,
     version: u16,
-    /// Bytes of the state.
+    /// The length of the encoded state, in bytes.
     length: u64,
 }
 

@@ -1,4 +1,7 @@
-//! What answers for the registry while a server has lent it to a call.
+//! The registry's stand-in, which a server uses while the registry itself is busy with a call on another
+//! thread.
+//!
+//! The stand-in has a copy of the ACL rules, and can report which resource was called last.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -10,12 +13,12 @@ use super::Registry;
 use super::state::{Slot, State};
 use crate::state::operation::Reply;
 
-/// The way in which the code of a resource is entered.
+/// The way in which a resource's code was called.
 #[derive(Clone, Copy)]
 pub(crate) enum EntryPoint {
     Command(u16),
     Query(u16),
-    /// Any other way, in words.
+    /// Any other call, with a description for messages.
     Other(&'static str),
 }
 
@@ -27,12 +30,12 @@ struct Entered {
     entrance: EntryPoint,
 }
 
-/// The resource whose code was entered last. The registry only writes it, and its stand-in reads it on another
-/// thread.
+/// The most recent call into a resource. The registry writes this value, and its stand-in reads it from
+/// another thread.
 #[derive(Default)]
 pub(crate) struct LastCall(Arc<Mutex<Option<Entered>>>);
 
-/// A clone of the registry may be that of another server.
+/// A clone doesn't share the value, because the cloned registry may belong to another server.
 impl Clone for LastCall {
     fn clone(&self) -> Self {
         LastCall::default()
@@ -46,7 +49,8 @@ impl LastCall {
 
     pub(super) fn note(&self, index: Index, path: &Arc<str>, kind: &'static str, entrance: EntryPoint) {
         let mut last = self.lock();
-        // Consecutive calls mostly concern one resource. Its path then needs no further reference.
+        // Consecutive calls usually go to the same resource. Reuse its path to avoid updating the reference
+        // count.
         let same = last.take().map(|last| last.path).filter(|last| Arc::ptr_eq(last, path));
         *last = Some(Entered { index, path: same.unwrap_or_else(|| path.clone()), kind, entrance });
     }
@@ -69,7 +73,8 @@ impl State {
 }
 
 pub(super) struct RegistryStandIn {
-    /// A registry whose only resource is the rules. Sharing another one would make its next change a clone.
+    /// A registry whose only resource is the ACL. Sharing any other resource would force a clone the next
+    /// time that resource changed.
     rules: Registry,
     last_call: LastCall,
 }

@@ -29,89 +29,95 @@ use crate::state::resource::kind_name;
 use crate::state::size::StateSize;
 use crate::wire::path::counted_prefixes;
 
-/// Maximum number of resources that one answer lists.
+/// The maximum number of resources in one response to a `List` query.
 const MAX_LISTED: usize = 400;
 
-/// The replicated state of a registry. All its maps are persistent: a clone is cheap, and serves as a
-/// snapshot.
+/// The replicated state of a registry, along with some bookkeeping that is local to each server.
+///
+/// The maps are persistent data structures, so a clone is cheap and can serve as a snapshot.
 #[derive(Clone, Default)]
 pub(crate) struct State {
-    /// All resources.
     pub(crate) resources: OrdMap<ResourceId, Slot>,
     /// The resource at each path. Invariant: derived from `resources`, one to one.
     pub(crate) paths: OrdMap<Arc<str>, ResourceId>,
-    /// Ids of all resources. Invariant: derived from `resources`. It is a separate set, so that a resource
-    /// can look up others while it is changed.
+    /// The IDs of all resources. Invariant: derived from `resources`.
+    ///
+    /// This is a separate set so that a resource can check whether others exist while `resources` is mutably
+    /// borrowed.
     pub(crate) alive: OrdSet<ResourceId>,
-    /// All instances: which session has opened which resource. The instance of a deleted resource stays until
-    /// it is closed or its session ends, so that it never leads to a later resource at the same path.
+    /// All instances, each of which records that a session opened a resource.
+    ///
+    /// An instance outlives the deletion of its resource, until it is closed or its session ends. It never
+    /// refers to a newer resource at the same path.
     pub(crate) instances: OrdMap<InstanceId, Instance>,
     /// The instances, ordered by session and resource. Invariant: derived from `instances`, one to one.
     pub(crate) opened: OrdSet<(SessionId, ResourceId, InstanceId)>,
-    /// The shared instance of each session at each resource. Invariant: derived from `instances`.
+    /// Each session's shared instance of each resource. Invariant: derived from `instances`.
     pub(crate) shared: OrdMap<(SessionId, ResourceId), InstanceId>,
-    /// Further openings of shared instances, beside the first. Only kinds whose handles can be closed count
-    /// them.
+    /// How many times each shared instance is open, not counting the first time. Only tracked for resource
+    /// types that have a close operation.
     pub(crate) openings: OrdMap<InstanceId, u64>,
-    /// Number of instances of each resource. Invariant: derived from `instances`.
+    /// The number of instances of each resource. Invariant: derived from `instances`.
     pub(crate) users: OrdMap<ResourceId, u64>,
-    /// Number of instances of each session. Invariant: derived from `instances`.
+    /// The number of instances that each session has open. Invariant: derived from `instances`.
     pub(crate) handles: OrdMap<SessionId, u64>,
-    /// Number of resources below short prefixes. Invariant: derived from `resources`.
+    /// The number of resources below each path prefix of up to four names, for enforcing limits on the number
+    /// of resources. Invariant: derived from `resources`.
     pub(crate) below: OrdMap<Arc<str>, u64>,
-    /// The resource at the path of the permissions, which each request needs. Invariant: derived from
-    /// `resources`.
+    /// The resource that stores the ACL rules, cached because every request is checked against them.
+    /// Invariant: derived from `resources`.
     pub(crate) permissions: Option<ResourceId>,
-    /// The resource that set each pending timer. Invariant: has exactly the pending timers of the session
-    /// table, except those of `revocations` and `delegations`.
+    /// The resource that set each pending timer. Invariant: contains exactly the session table's pending
+    /// timers, except for those that belong to `revocations` and `delegations`.
     pub(crate) timers: OrdMap<TimerId, ResourceId>,
-    /// Sessions that have ended and are not cleaned up yet. The value is the last resource that has completed
-    /// its clean-up.
+    /// The sessions that ended but are still being cleaned up. The value is the last resource that finished
+    /// handling the end of the session.
     pub(crate) ending: OrdMap<SessionId, Option<ResourceId>>,
-    /// Resources that have stopped.
+    /// The resources that were stopped because they panicked or diverged.
     pub(crate) stopped: OrdMap<ResourceId, StopRecord>,
-    /// What the registry keeps to check fencing tokens.
+    /// The state for checking fencing tokens.
     pub(crate) tokens: Tokens,
-    /// What the registry keeps to remove unwritten resources.
+    /// The state for removing resources that were never written to.
     pub(crate) unwritten: Unwritten,
-    /// The kind of each deleted resource that still has instances. It tells which operation closes them.
+    /// The type of each deleted resource that still has instances, which determines the operation that closes
+    /// them.
     ///
-    /// Earlier servers keep such instances until the session ends. So only deletions after the announcement
-    /// of `unwritten` are listed, because those servers stop there.
+    /// Older servers keep such instances until their sessions end. To avoid diverging from those servers,
+    /// this map only includes deletions after the `unwritten` announcement, at which they stop.
     pub(crate) deleted_kinds: OrdMap<ResourceId, String>,
-    /// What operators have revoked, and the sessions that are expelled.
+    /// The revocations in progress and the expelled sessions.
     pub(crate) revocations: Revocations,
-    /// The receipts of commands with a key.
+    /// The idempotency records.
     pub(crate) receipts: Receipts,
     /// The sessions that gateways have delegated to the cluster.
     pub(crate) delegations: Delegations,
-    /// The agreed releases of a program's own kinds.
+    /// The revision and level that the cluster has enabled for each custom resource type.
     pub(crate) releases: Releases,
-    /// The requests that the current transaction completes. Empty between entries.
+    /// The requests, such as taken tasks, that the current transaction completes. Empty between log entries.
     pub(crate) completions: Vec<Caller>,
-    /// What undoes calls of a program's own resources. Not replicated.
+    /// The journals for undoing calls to custom resources. Not replicated.
     pub(crate) journals: Journals,
-    /// What servers compare. Not replicated.
+    /// The hashes that servers compare to detect divergence in custom resources. Not replicated.
     pub(crate) digester: Digester,
-    /// The size of all resources. Not replicated.
+    /// The total size of all resources. Not replicated.
     pub(crate) totals: Totals,
-    /// Not replicated.
+    /// Large removed values that another thread will drop. Not replicated.
     pub(crate) garbage: Garbage,
-    /// Not replicated.
+    /// The most recent call into a resource, for reporting a call that hangs. Not replicated.
     pub(crate) last_call: LastCall,
 }
 
-/// A resource with its path and kind.
+/// A resource, together with its path and type.
 #[derive(Clone)]
 pub(crate) struct Slot {
     pub(crate) path: Arc<str>,
     pub(crate) kind: &'static str,
     pub(crate) machine: AnyMachine,
-    /// Size of the state, as counted or last measured. Not replicated.
+    /// The size of the resource's state, as currently counted or last measured. Not replicated.
     pub(crate) size: StateSize,
 }
 
-/// A session's opening of a resource.
+/// A session's reference to a resource that it opened.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Instance {
     pub(crate) session: SessionId,
@@ -120,21 +126,21 @@ pub(crate) struct Instance {
 }
 
 impl State {
-    /// Returns the resources at a path and below it.
+    /// Returns one page of the resources at and below a path.
     pub(crate) fn list(&self, List { under, after }: &List) -> Vec<Listed> {
         let listed =
             |(_, slot): (_, &Slot)| Listed { path: slot.path.to_string(), kind: kind_name(slot.kind).into() };
         self.resources_under(under, after).take(MAX_LISTED).map(listed).collect()
     }
 
-    /// Returns the resources at a path and below it whose paths follow `after`.
+    /// Returns the resources at and below the path `under`, in path order, starting after the path `after`.
     pub(super) fn resources_under(
         &self,
         under: &str,
         after: &str,
     ) -> impl Iterator<Item = (ResourceId, &Slot)> {
         let below = format!("{}/", under.trim_end_matches('/'));
-        // Only the first page has the path itself.
+        // The resource at `under` itself belongs only on the first page.
         let itself = self.paths.get_key_value(under).filter(|_| after.is_empty());
         let from = if after > &*below { Bound::Excluded(after) } else { Bound::Included(&*below) };
         let behind = self.paths.range::<_, str>((from, Bound::Unbounded));
@@ -189,7 +195,7 @@ impl State {
         }
     }
 
-    /// Removes an instance. Removes its resource too, if that was the last instance and the resource is idle.
+    /// Removes an instance. If it was the resource's last one, also removes an idle or unwritten resource.
     pub(crate) fn remove_instance(&mut self, id: InstanceId) {
         let Some(Instance { session, resource, sharing }) = self.instances.remove(&id) else { return };
         self.opened.remove(&(session, resource, id));
@@ -204,7 +210,8 @@ impl State {
         }
     }
 
-    /// Removes a resource that no session has open, if it is idle or was never written.
+    /// Removes a resource if it is idle or was never written. The caller must ensure that no session has it
+    /// open.
     pub(crate) fn remove_idle(&mut self, resource: ResourceId) {
         let is_idle = self.resources.get(&resource).is_some_and(|slot| slot.machine.is_idle());
         if is_idle || self.unwritten.may_remove(resource) {
@@ -212,7 +219,8 @@ impl State {
         }
     }
 
-    /// Closes an instance once. A shared instance goes when it was closed as often as it was opened.
+    /// Closes an instance once. A shared instance is removed when it has been closed as many times as it was
+    /// opened.
     pub(crate) fn close(&mut self, id: InstanceId) {
         match self.openings.remove(&id) {
             None => self.remove_instance(id),
@@ -235,7 +243,7 @@ impl State {
     }
 }
 
-/// Lowers a count, and removes it at zero. Returns what is left.
+/// Decrements a count and returns the new value. A count that reaches zero is removed from the map.
 fn count_down<K: Ord + Clone>(counts: &mut OrdMap<K, u64>, key: K) -> u64 {
     let left = counts.remove(&key).map_or(0, |count| count - 1);
     if left > 0 {

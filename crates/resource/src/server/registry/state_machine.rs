@@ -1,4 +1,5 @@
-//! The registry as the session table sees it: passes each request, timer and ended session to its part.
+//! Implements `StateMachine` for the registry, by dispatching each request, timer and ended session to the
+//! code that handles it.
 
 use std::any::Any;
 use std::io::Read;
@@ -30,8 +31,8 @@ use crate::wire::path::is_valid_path;
 use crate::wire::request::{Query, Request};
 use crate::wire::transaction::Commit;
 
-/// Maximum number of steps in one slice of the clean-up after a session. A step calls one resource, or removes one
-/// instance.
+/// The maximum number of steps in one slice of a session's cleanup. Each step notifies one resource or
+/// removes one instance.
 const STEPS_PER_SLICE: usize = 128;
 
 fn malformed() -> Bytes {
@@ -39,7 +40,8 @@ fn malformed() -> Bytes {
 }
 
 impl Registry {
-    /// Does one slice of the clean-up after a session.
+    /// Does a bounded amount (a *slice*) of the cleanup for an ended session. Returns `Slice::More` if the
+    /// cleanup must continue in another slice.
     fn clean_up(&mut self, cx: &mut EntryContext<'_>, session: SessionId) -> Slice {
         if cx.is_closing() {
             self.note_closing(session);
@@ -54,7 +56,7 @@ impl Registry {
                 self.state.ending.remove(&session);
                 return Slice::Done;
             };
-            // The resource learns of the end first. Its instances go afterwards.
+            // Notify each resource that the session ended before removing the session's instances of it.
             if cleaned == Some(resource) {
                 self.state.remove_instance(instance);
                 continue;
@@ -105,7 +107,8 @@ impl StateMachine for Registry {
             Request::Delegation(command) if self.is_on(cx, Feature::Delegation) => {
                 self.apply_delegation(cx, session, *command).encode()
             }
-            // A server without the feature takes these for openings, and all servers must refuse them alike.
+            // A server without the feature treats these as ordinary open requests. Do the same here, so that
+            // all servers reject them with the same response.
             Request::AnnounceFencing(open)
             | Request::AnnounceRemovals(open)
             | Request::Order(open)
@@ -158,7 +161,7 @@ impl StateMachine for Registry {
             Request::Operation { operation, body, .. } => {
                 let resource = self.state.instance_of(session, operation.instance);
                 let slot = resource.and_then(|resource| self.state.resources.get(&resource));
-                // Atomix's own kinds admit all commands.
+                // Only commands for custom resources need checking. Built-in types admit every command.
                 let kind =
                     slot.filter(|slot| is_user_defined(slot.kind)).and_then(|slot| self.kinds.get(slot.kind));
                 kind.is_none_or(|kind| {
@@ -213,8 +216,8 @@ impl StateMachine for Registry {
     fn timer_fired(&mut self, cx: &mut EntryContext<'_>, timer: TimerId) {
         self.follow_change(cx.time(), 0);
         self.state.end_grace(cx, timer);
-        // The timer may have no resource, or a deleted one. This is the same on every replica, so the timer
-        // is ignored.
+        // Ignore a timer that has no resource or whose resource was deleted. This is safe because every
+        // server ignores the same timers.
         if let Some(resource) = self.state.timers.remove(&timer) {
             self.state.notify(cx, resource, Notification::Timer(timer));
         }
@@ -301,7 +304,8 @@ impl StateMachine for Registry {
         Some(Box::new(RegistryStandIn::of(self)))
     }
 
-    /// Names the operations of a program's own kinds, and transactions by the magnitude of their size.
+    /// Classifies an operation on a custom resource by its type and number. A transaction takes the class of
+    /// its first such operation, or else is classified by the base-2 logarithm of its length.
     fn timed_operation(&self, session: SessionId, command: &Bytes) -> Option<(&'static str, u16)> {
         let own = |operation: envelope::Operation| {
             let slot = self.state.resources.get(&self.state.instance_of(session, operation.instance)?)?;

@@ -1,9 +1,9 @@
-//! Stopped resources. A resource stops if its code panics (M5), or if servers have different copies of it
-//! (M6).
+//! Stops and resumes resources. A custom resource is stopped if its code panics (M5) or if the servers'
+//! copies of it diverge (M6).
 //!
-//! All replicas call the same code with the same arguments, so it panics on all of them, also after a
-//! restart. If the panic ended the servers, none could start again. Instead, the state returns to what it was
-//! before the call, and the resource takes no further operations.
+//! Every server calls the same code with the same arguments, so a panic happens on all of them, and happens
+//! again after a restart. If the panic crashed the servers, none of them could start again. Instead, the call
+//! is undone and the resource rejects all operations until it is resumed.
 
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -17,48 +17,49 @@ use super::journal::RecordedCall;
 use super::state::State;
 use crate::wire::MAX_REASON_CHARS;
 
-/// The end of a reason, if the state could not return to what it was before.
+/// The text that is appended to the reason for a stop if the failed call couldn't be undone.
 pub(crate) const NOT_REPEATABLE: &str = "The state may contain changes of this entry, because earlier calls \
     behaved differently when the server repeated them. Its code must depend on nothing but its state and its \
     arguments";
 
-/// Why a resource has stopped, and what it needs to resume.
+/// Why a resource was stopped, and the information that is needed to resume it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct StopRecord {
-    /// The error that each operation returns.
+    /// The error message that every operation on the resource returns.
     pub(crate) reason: String,
-    /// The entry at which its code panicked, if it did.
+    /// The log entry at which the resource panicked or couldn't be rolled back. `None` if it diverged.
     pub(crate) since: Option<Index>,
-    /// Whether a log entry records the stop. Then it also counts if a later program applies the earlier
-    /// entries without a panic.
+    /// Whether the stop is recorded in the log. A logged stop takes effect even if a newer build of the
+    /// application replays the earlier entries without panicking.
     pub(crate) is_logged: bool,
-    /// The revision of the kind's code that all servers had.
+    /// The code revision that the cluster had enabled when the resource stopped. Resuming requires a higher
+    /// one.
     pub(crate) revision: u16,
-    /// Notifications that arrived since the stop, in order. The resource gets them when it is resumed.
+    /// The notifications that the resource missed, in order. They are delivered when it is resumed.
     pub(crate) missed: Vec<Notification>,
 }
 
-/// A notification of a resource. It needs no reply.
+/// Something that the registry tells a resource about, and that needs no response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Notification {
-    /// A timer has fired.
+    /// One of the resource's timers fired.
     Timer(TimerId),
-    /// A session has ended.
+    /// A session ended.
     End(SessionId),
 }
 
-/// Outcome of a call that can change a resource.
+/// The outcome of a call that can change a resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum CallOutcome<T> {
     Done(T),
-    /// The resource has stopped, in this call or before. Nothing was changed.
+    /// The resource is stopped for the given reason, either because of this call or an earlier one.
     Stopped(String),
-    /// There is no such resource.
+    /// The resource doesn't exist.
     Missing,
 }
 
 impl State {
-    /// Stops a resource.
+    /// Marks a resource as stopped, so that every operation on it fails with `reason`.
     pub(crate) fn stop(
         &mut self,
         entry: &EntryContext<'_>,
@@ -73,7 +74,7 @@ impl State {
         self.stopped.insert(resource, stopped);
     }
 
-    /// Notifies a resource. For a stopped resource, keeps the notification until it is resumed.
+    /// Notifies a resource. If the resource is stopped, saves the notification until it is resumed.
     pub(crate) fn notify(
         &mut self,
         entry: &mut EntryContext<'_>,
@@ -93,7 +94,7 @@ impl State {
         );
         match outcome {
             CallOutcome::Done(slice) => {
-                // The notification may have ended the last state that kept an unused resource.
+                // If no session has the resource open, the notification may have left it idle and removable.
                 if !self.users.contains_key(&resource) {
                     self.remove_idle(resource);
                 }
@@ -120,7 +121,7 @@ impl State {
     }
 }
 
-/// Calls the code of a program's own resource. Returns a panic as an error.
+/// Runs a resource's code, and converts a panic into an error that holds the panic's message.
 pub(crate) fn guarded<T>(call: impl FnOnce() -> T) -> Result<T, String> {
     catch_unwind(AssertUnwindSafe(call))
         .map_err(|panic| message_of(&*panic).chars().take(MAX_REASON_CHARS).collect())
@@ -131,7 +132,7 @@ fn message_of(panic: &(dyn Any + Send)) -> &str {
     text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no message")
 }
 
-/// Returns the error for operations after a panic at this entry.
+/// Returns the error message for operations on a resource that panicked at the log entry `index`.
 pub(crate) fn reason(index: Index, message: &str) -> String {
     format!("the resource has stopped: its code panicked at entry {index}: {message}")
 }

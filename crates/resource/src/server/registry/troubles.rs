@@ -1,4 +1,4 @@
-//! Finds the resources that wait for an operator, and the queues for metrics.
+//! Finds the resources that need an operator's attention, and collects the metrics of queues.
 
 use std::ops::Bound;
 
@@ -8,14 +8,16 @@ use atomix_session::QueuePage;
 
 use super::state::State;
 
-/// Maximum number of resources that one query looks at, so that it does not stall the server.
+/// The maximum number of resources that one query examines, so that it doesn't stall the server.
 const MAX_EXAMINED: usize = 5_000;
-/// Maximum number of troubles in one answer. With the longest paths and reasons, they fit a frame.
+/// The maximum number of problems in one response. This many fit in a frame even with the longest paths and
+/// reasons.
 const MAX_FOUND: usize = 100;
-/// Maximum number of queues in one page.
+/// The maximum number of queues in one page.
 const MAX_QUEUES: usize = 500;
 
 impl State {
+    /// Returns the next page of resources that are stopped or have dead tasks.
     pub(crate) fn troubles(&self, query: &FindTroubles) -> TroublePage {
         let mut page = TroublePage::default();
         let behind = self.paths.range::<_, str>((Bound::Excluded(query.after.as_str()), Bound::Unbounded));

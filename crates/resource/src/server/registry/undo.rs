@@ -1,4 +1,4 @@
-//! Returns a resource to the state that it had earlier in the same log entry (M7).
+//! Savepoints, which let a failed transaction undo its changes to a resource (M7).
 
 use std::sync::Arc;
 
@@ -10,10 +10,10 @@ use super::state::{Slot, State};
 use super::stopped::NOT_REPEATABLE;
 use crate::state::size::StateSize;
 
-/// A resource before the first change that may be undone.
+/// A resource as it was before the first change that may have to be undone.
 ///
-/// The savepoint of a resource with a journal is a position in it, and causes no clone (M9). Any other
-/// savepoint shares the state, so that the next change clones it.
+/// If the resource has a journal, the savepoint is a position in that journal and needs no clone (M9).
+/// Otherwise, the savepoint shares the resource's state, and the next change clones it.
 pub(crate) struct Savepoint {
     resource: ResourceId,
     path: Arc<str>,
@@ -24,7 +24,7 @@ pub(crate) struct Savepoint {
 }
 
 impl State {
-    /// Returns a savepoint for [`State::return_to`]. `None` if there is no such resource.
+    /// Returns a savepoint for [`State::return_to`], or `None` if the resource doesn't exist.
     pub(crate) fn savepoint(&self, resource: ResourceId) -> Option<Savepoint> {
         let Slot { path, kind, machine, size } = self.resources.get(&resource)?;
         let journal = self.journals.present(resource, machine);
@@ -32,15 +32,16 @@ impl State {
         Some(Savepoint { resource, path: path.clone(), kind, size: *size, journal, was_unwritten })
     }
 
-    /// Undoes the changes of a resource since a savepoint. A resource that has stopped meanwhile stays
-    /// stopped.
-    /// One whose calls can't be repeated stops (M9).
+    /// Undoes all changes to a resource since a savepoint.
+    ///
+    /// A resource that was stopped in the meantime remains stopped. A resource whose journal fails to replay
+    /// is stopped too (M9).
     pub(crate) fn return_to(&mut self, entry: &EntryContext<'_>, savepoint: Savepoint) {
         let Savepoint { resource, path, kind, size, journal, was_unwritten } = savepoint;
         let is_restored = match self.resources.get(&resource) {
             Some(slot) if self.journals.is_unchanged(resource, &slot.machine, &journal) => true,
             Some(_) => self.restore(resource, journal),
-            // A command has finished the deletion of the resource.
+            // A command in the transaction finished deleting the resource, so add it back.
             None => {
                 let replayed = journal.replay(resource);
                 let is_restored = replayed.is_ok();

@@ -1,4 +1,4 @@
-//! Runs on servers: lets a gateway's transaction complete the task of a delegated session (L31).
+//! Lets a gateway's transaction complete a task on behalf of the delegated session that holds it (L31).
 
 use std::collections::BTreeMap;
 
@@ -10,10 +10,11 @@ use crate::server::registry::Registry;
 use crate::state::context::Caller;
 use crate::wire::transaction::Commit;
 
-/// The session for which each effect of a transaction acts.
+/// The session on whose behalf each effect of a transaction is applied.
 pub(crate) struct Actors {
     sender: SessionId,
-    /// The takes of delegated sessions, by the positions of the effects that complete them.
+    /// The delegated sessions' requests for tasks, keyed by the position of the effect that completes each
+    /// task.
     pub(super) takes: BTreeMap<usize, Caller>,
 }
 
@@ -24,14 +25,17 @@ impl Actors {
 }
 
 impl Registry {
-    /// Decodes the commit of an entry. While a server may be unable to decode it, no server does.
+    /// Decodes a transaction from a log entry. A transaction that acts for other sessions counts as malformed
+    /// until the `AbsentCallers` feature is enabled, because older servers can't decode it.
     pub(crate) fn decode_commit(&self, cx: &EntryContext<'_>, encoded: &[u8]) -> Option<Commit> {
         Commit::decode(encoded)
             .filter(|commit| !commit.acts_for_others() || self.is_on(cx, Feature::AbsentCallers))
     }
 
-    /// Directs each effect that completes the task of a delegated session to the instance of its take. If the task
-    /// is lost, the effect stays the sender's own. The sender has no such task, so the queue refuses it.
+    /// Redirects each effect that completes a delegated session's task to the instance that took the task.
+    ///
+    /// If the task was lost, the effect is left unchanged. The queue then rejects it, because the sender
+    /// doesn't hold that task.
     pub(crate) fn redirect_completions(&self, sender: SessionId, commit: &mut Commit) -> Actors {
         let tokens = Vec::from_iter(commit.delegated_tokens());
         let effects = commit.effects.iter_mut().enumerate();

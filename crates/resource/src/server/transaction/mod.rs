@@ -1,4 +1,5 @@
-//! Runs on servers: checks the conditions of a transaction, and applies all its effects or none (M7).
+//! The server side of transactions: serves their reads, checks their conditions, and applies either all of
+//! their effects or none (M7).
 
 mod delegated;
 pub(crate) mod support;
@@ -27,7 +28,7 @@ use crate::wire::transaction::{
     READ_BYTES, RESULT_BYTES, Reading, encode_decision,
 };
 
-/// Bytes that a transaction may still use.
+/// The response bytes that a transaction may still use, and the cause to report if it exceeds them.
 pub(super) struct Budget {
     left: usize,
     cause: Cause,
@@ -48,7 +49,7 @@ impl Budget {
     }
 }
 
-/// Returns the cause for a reply that is not the expected one.
+/// Returns the cause of failure for an unexpected response, including the response unless it is too large.
 fn unexpected(reply: Bytes) -> Cause {
     if reply.len() <= RESULT_BYTES { Cause::Reply(reply) } else { Cause::Unmet }
 }
@@ -79,8 +80,8 @@ impl Registry {
         encode_decision(&decision)
     }
 
-    /// Answers the reads of a transaction, all from the current state. With `takes_snapshot`, the server keeps
-    /// that state for further reads.
+    /// Responds to a batch of a transaction's reads, all from the current state. If `takes_snapshot` is set,
+    /// the server tries to keep that state for later reads.
     pub(crate) fn answer_reading(
         &self,
         cx: &EntryQueryContext<'_>,
@@ -114,7 +115,7 @@ impl Registry {
         encode_decision(&decision)
     }
 
-    /// Returns whether a leader may log an encoded [`Commit`].
+    /// Returns whether the leader may log an encoded [`Commit`].
     pub(crate) fn admits_transaction(&self, session: SessionId, commit: &[u8]) -> bool {
         let admits = |command: &EncodedOperation| {
             let kind = self.slot_of(session, command).and_then(|slot| self.kinds.get(slot.kind));
@@ -123,7 +124,8 @@ impl Registry {
         Commit::decode(commit).is_some_and(|commit| commit.commands().all(admits))
     }
 
-    /// Returns the request that an effect completes, if the transaction depends on that.
+    /// Returns the request that an effect completes, such as the one that took a task, if the transaction can
+    /// commit only when that completion succeeds.
     pub(crate) fn completion_by(&self, session: SessionId, effect: &Effect) -> Option<Caller> {
         let EncodedOperation { operation, body } = &effect.call;
         let kind = self.kinds.get(self.slot_of(session, &effect.call)?.kind)?;
@@ -136,7 +138,8 @@ impl Registry {
         self.state.resources.get(&self.state.instance_of(session, call.operation.instance)?)
     }
 
-    /// Refuses an operation that no transaction may have. One that finds no resource gets its usual reply.
+    /// Rejects an operation that isn't allowed in transactions. An operation without a resource is let
+    /// through, so that it fails with its usual response.
     fn allow(&self, session: SessionId, call: &EncodedOperation) -> Result<(), Cause> {
         let kind = self.slot_of(session, call).and_then(|slot| self.kinds.get(slot.kind));
         let is_allowed = kind.is_none_or(|kind| kind.is_for_transactions(call.operation.number));
@@ -172,11 +175,12 @@ impl Registry {
                 Ok(())
             }
             Condition::Held(_) | Condition::Granted(..) => Err(Cause::Unmet),
-            // Its effect decides, which also tells a deleted queue from a lost task.
+            // The matching effect checks this instead, because it can tell a deleted queue from a lost task.
             Condition::Delegated(_) => Ok(()),
             Condition::Query(query, expectation) => {
                 let reply = self.evaluate(cx, query, reads)?;
-                // The client needs a value to compare it as its own type, and a status to report it.
+                // Return the actual response if the client needs it, either to compare the value as its own
+                // type or to report an error status.
                 let is_needed = matches!(expectation, Expectation::Value(_))
                     || reply.first() != Some(&(OperationStatus::Ok as u8));
                 match expectation.is_met_by(&reply) {
@@ -192,8 +196,10 @@ impl Registry {
         })
     }
 
-    /// Stops a resource whose query has panicked as a condition (M5). Otherwise a later program that does not
-    /// panic would apply the effects when it replays this entry, and no server would notice.
+    /// Stops a resource whose query panicked while it was checked as a condition (M5).
+    ///
+    /// Otherwise, a newer build that doesn't panic would apply the effects when it replayed this entry, and
+    /// no server would notice the divergence.
     fn stop_after_panic(
         &mut self,
         cx: &EntryContext<'_>,
@@ -213,8 +219,9 @@ impl Registry {
         }
     }
 
-    /// Adds the result of the conditions to the digests of the program's own resources that have answered. If
-    /// such an answer differs between servers, all resources of the transaction may differ (M6).
+    /// Adds the outcome of the conditions to the digest of each custom resource that they refer to. If such a
+    /// resource responds differently on different servers, every resource in the transaction may diverge
+    /// (M6).
     fn trace_conditions(
         &mut self,
         cx: &EntryContext<'_>,
@@ -280,12 +287,13 @@ impl Registry {
         decision
     }
 
-    /// Returns whether a command has refused its transaction, and has declared that it then changes nothing.
+    /// Returns whether a command failed the transaction by returning `Err`, and is declared as
+    /// `checks_first`. Such a command changed nothing, so it doesn't need to be undone.
     fn has_only_checked(&self, session: SessionId, call: &EncodedOperation, cause: &Cause) -> bool {
         let (Cause::Reply(reply), Some(slot)) = (cause, self.slot_of(session, call)) else { return false };
         let error: &[u8] = match slot.machine.encoding() {
             Encoding::Postcard => &[1],
-            // A map with the one key `Err`.
+            // The start of a map whose only key is `Err`.
             Encoding::SelfDescribing => b"\x81\xa3Err",
         };
         let declares =
@@ -293,7 +301,7 @@ impl Registry {
         declares && Expectation::done(error).is_met_by(reply)
     }
 
-    /// Applies one effect. `held` are the tokens that the conditions have checked.
+    /// Applies one effect. `held` lists the fencing tokens that the conditions already checked.
     fn apply_effect(
         &mut self,
         cx: &mut EntryContext<'_>,
@@ -303,7 +311,7 @@ impl Registry {
         results: &mut Budget,
     ) -> Result<Option<Bytes>, Cause> {
         self.allow(session, call)?;
-        // A fenced operation records its token, for clients of earlier versions.
+        // Tell a fenced operation that its token passed, so that it records the token for older clients.
         let slot = if held.is_empty() { None } else { self.slot_of(session, call) };
         let token = slot.and_then(|slot| token_in(slot.machine.encoding(), &call.body));
         let checked = token.filter(|token| held.contains(token)).map(TokenCheck::passed);

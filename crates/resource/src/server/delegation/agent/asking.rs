@@ -1,5 +1,7 @@
-//! Requests for grants. One request at the resource serves all polls of the caller, so it keeps its place between
-//! two polls, and from one gateway to the next.
+//! Handles a caller's requests for grants.
+//!
+//! All polls for a grant share one request at the resource. The caller therefore keeps its position in the
+//! queue between polls, even if it switches to another gateway.
 
 use std::time::Duration;
 
@@ -14,9 +16,9 @@ use crate::state::delegation::{Held, Standing};
 use crate::wire::delegation::{Answer, Ask, Call, Name, Poll, Shortage};
 use crate::wire::receipts::Hash;
 
-/// Maximum bytes of the grants in a renewal.
+/// The maximum total size of the grants in the response to a renewal, in bytes.
 const RENEWAL_BYTES: u64 = limits::REPLY_BYTES as u64 * 3 / 4;
-/// Bytes that a grant adds to a renewal beside its texts.
+/// The bytes that a grant adds to the response to a renewal, in addition to its path, key and details.
 const GRANT_BYTES: usize = 64;
 
 impl Ask {
@@ -27,6 +29,7 @@ impl Ask {
 }
 
 impl Agent<'_, '_> {
+    /// Requests a grant, or polls the existing holding if the session already has one with this name.
     pub(super) fn ask(&mut self, ask: Ask, gateway: SessionId, poll: Poll) -> Answer {
         if let Some(instance) = self.find(&ask.name) {
             let holding = &self.session.holdings[&instance];
@@ -68,13 +71,15 @@ impl Agent<'_, '_> {
     }
 
     pub(super) fn resume(&mut self, name: &Name, terms: Hash, gateway: SessionId, poll: Poll) -> Answer {
-        // The caller may have withdrawn this request, and made another one with the same name.
+        // Compare the terms, because the caller may have withdrawn this request and made another with the
+        // same name.
         match self.find(name).filter(|instance| self.session.holdings[instance].terms == terms) {
             Some(instance) => self.collect(instance, gateway, poll, None),
             None => self.conclude(name),
         }
     }
 
+    /// Ends a poll whose caller went away.
     pub(super) fn abandon(&mut self, name: &Name, gateway: SessionId, poll: u64) -> Answer {
         let (poll, now, linger) = (PollId(gateway, poll), self.cx.time(), self.linger());
         let Some(instance) = self.session.find(name) else { return Answer::Done };
@@ -82,7 +87,7 @@ impl Agent<'_, '_> {
             Some(Stage::Promised(promised)) => promised.only_poll == Some(poll),
             Some(Stage::Asked(asked)) => {
                 asked.set_poll(poll, None, now, linger);
-                // A take that lingered would keep a task from the workers that do wait.
+                // Cancel a take immediately, or it could keep a task from workers that are still waiting.
                 name.key.is_some() && asked.polls.is_empty()
             }
             None => false,
@@ -95,7 +100,7 @@ impl Agent<'_, '_> {
         Answer::Done
     }
 
-    /// Lets other requests pass a request, if its last poll has ended.
+    /// Marks a request as absent if it has no polls left, so that the resource can skip it.
     fn begin_absence(&mut self, instance: InstanceId) {
         let is_absent = self.session.holdings.get(&instance).and_then(Holding::absence).is_some();
         if !is_absent || !self.registry.is_on(self.cx, Feature::AbsentCallers) {
@@ -104,12 +109,12 @@ impl Agent<'_, '_> {
         if self.standing(instance) == Standing::Waiting {
             self.report_presence(instance);
         } else {
-            // A grant may have come just before the caller left.
+            // The request may have been granted just before the caller left.
             self.cancel(instance);
         }
     }
 
-    /// Lets an absent request compete again from its place, because a poll has come.
+    /// Lets an absent request compete from its original position again, because a new poll arrived.
     fn end_absence(&mut self, instance: InstanceId, poll: PollId) {
         let (now, linger) = (self.cx.time(), self.linger());
         if self.registry.state.delegations.absence(self.id, instance).is_some()
@@ -122,7 +127,7 @@ impl Agent<'_, '_> {
         }
     }
 
-    /// Tells the resource of a request that an absence has begun or ended.
+    /// Tells a request's resource that the request became absent or returned.
     fn report_presence(&mut self, instance: InstanceId) {
         let state = &mut self.registry.state;
         state.delegations.note_absences(self.id, self.session);
@@ -131,7 +136,8 @@ impl Agent<'_, '_> {
         }
     }
 
-    /// Ends a request that waits. It never ends a grant, because a late repetition could hit a later one.
+    /// Cancels a request that is still waiting. This never releases a promised grant, because a delayed retry
+    /// could otherwise release a newer one.
     pub(super) fn withdraw(&mut self, name: &Name) -> Answer {
         let Some(instance) = self.find(name) else { return Answer::Done };
         if let Some(promised) = self.session.holdings[&instance].promised() {
@@ -141,7 +147,8 @@ impl Agent<'_, '_> {
         Answer::Done
     }
 
-    /// Returns the holding with a name, unless it is lost. A queue takes an item back without an event.
+    /// Returns the holding with this name, unless it is lost. Checks with the resource first, because a queue
+    /// can take an item back without publishing an event.
     fn find(&mut self, name: &Name) -> Option<InstanceId> {
         self.check(self.session.find(name)?);
         self.session.find(name)
@@ -153,7 +160,8 @@ impl Agent<'_, '_> {
             (agent.session.holdings.values().filter(is_kept).count() as u64) < max_holdings
         };
         if !has_capacity(self) {
-            // A caller that never renews has not made the session notice its losses.
+            // If the caller never renews, lost grants may have gone unnoticed. Clear them out and count
+            // again.
             Vec::from_iter(self.session.holdings.keys().copied()).into_iter().for_each(|it| self.check(it));
             self.sweep();
         }
@@ -168,7 +176,7 @@ impl Agent<'_, '_> {
         self.registry.open(self.cx, self.id, open)
     }
 
-    /// Answers a poll of a holding that is not lost.
+    /// Responds to a poll for a holding that isn't lost.
     fn collect(
         &mut self,
         instance: InstanceId,
@@ -186,8 +194,9 @@ impl Agent<'_, '_> {
         let name = name.clone();
         match (stage, standing) {
             (Stage::Promised(promised), _) => {
-                // The request may begin the caller's next job while the release of the last one is on its way. A
-                // take keeps its number, because its key never names a later use.
+                // Renumber the grant. This request may be for the caller's next job, and a delayed release
+                // from the previous job must not end it. A take keeps its number, because its key is never
+                // reused.
                 if name.key.is_none() {
                     self.session.last_number += 1;
                     promised.number = self.session.last_number;
@@ -220,6 +229,7 @@ impl Agent<'_, '_> {
         }
     }
 
+    /// Promises a grant to the caller for the first time, unless that would make renewals too large.
     fn promise_first(&mut self, instance: InstanceId, name: &Name, held: &Held, poll: PollId) -> Answer {
         let texts = name.path.len() + name.key.as_ref().map_or(0, String::len) + held.details.len();
         let bytes = (texts + GRANT_BYTES) as u64;
@@ -243,8 +253,10 @@ impl Agent<'_, '_> {
         promise.map_or(Answer::Lost, |promise| Answer::Granted(promise.into(), None))
     }
 
-    /// Ends a poll without a grant. A take ends for all its copies: the caller goes on with a new key, and would
-    /// never ask for a task that a late copy has taken.
+    /// Ends a poll without a grant.
+    ///
+    /// For a take, this also rejects delayed copies of the request. The caller moves on to a new key, so it
+    /// would never collect a task that such a copy took.
     fn conclude(&mut self, name: &Name) -> Answer {
         self.session.note_empty(name);
         Answer::Busy

@@ -1,4 +1,5 @@
-//! The end of a grant at its caller's request. Each request can be repeated, also at another gateway.
+//! Ends or extends a grant at the caller's request. These requests are safe to retry, even through another
+//! gateway.
 
 use atomix_protocol::InstanceId;
 
@@ -7,6 +8,7 @@ use crate::server::delegation::session::{EndedTake, ShortHash};
 use crate::state::delegation::Standing;
 use crate::wire::delegation::{Answer, Call, Name};
 
+/// Returns whether two names have the same grant type and path, ignoring their keys.
 fn is_at(name: &Name, place: &Name) -> bool {
     name.kind == place.kind && name.path == place.path
 }
@@ -43,7 +45,8 @@ impl Agent<'_, '_> {
         }
     }
 
-    /// Returns the grant with a number. Without one, returns the answer to a request that ends it in this way.
+    /// Finds the grant with this number. If there is none, the error is the response to a request that tried
+    /// to end the grant with the code `how`.
     fn numbered(&self, place: &Name, number: u64, how: Option<u8>) -> Result<InstanceId, Answer> {
         let session = &*self.session;
         if let Some((instance, name, _)) = session.grants().find(|(_, _, grant)| grant.number == number) {

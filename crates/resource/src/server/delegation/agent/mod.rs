@@ -1,4 +1,4 @@
-//! Acts for one delegated session at its resources, as a client and its guards would.
+//! The agent, which calls resources on behalf of one delegated session, as a client and its guards would.
 
 mod asking;
 mod ending;
@@ -19,18 +19,18 @@ use crate::state::delegation::{Commands, Standing};
 use crate::state::operation::Reply;
 use crate::wire::delegation::{Action, Answer, Call, Loss, Promise, REQUEST, Renewal};
 
-/// Bytes of an entry's events from which it gives back no further grant by itself. Each one may hand a task to
-/// the same worker, whose events must fit into one frame.
+/// Once a log entry has published this many bytes of events, it doesn't release any more grants
+/// automatically. Each release may deliver a task to the same worker, whose events must fit in one frame.
 const EVENT_BYTES: u64 = 256 << 10;
 
-/// Selects the commands for one step of a holding.
+/// Selects the commands that are allowed at one step in the life of a holding.
 type Step = fn(Commands) -> &'static [u16];
 
 const REQUESTING: Step = |commands| commands.requests;
 const CHANGE: Step = |commands| commands.changes;
 const ENDING: Step = |commands| commands.endings;
 
-/// A session that is taken out of the table, with the means to act for it.
+/// A delegated session that was temporarily taken out of the table, with everything needed to act for it.
 pub(super) struct Agent<'a, 'e> {
     pub(super) registry: &'a mut Registry,
     pub(super) cx: &'a mut EntryContext<'e>,
@@ -38,14 +38,14 @@ pub(super) struct Agent<'a, 'e> {
     pub(super) session: &'a mut Delegate,
 }
 
-/// Returns a time from this entry on that surely passes before `until`. Cluster time counts whole milliseconds
-/// (T2).
+/// Returns the number of milliseconds from `now` that are certain to elapse before `until`. Subtracts one,
+/// because cluster time counts only whole milliseconds (T2).
 fn validity(now: ClusterTime, until: ClusterTime) -> u64 {
     until.0.saturating_sub(now.0).saturating_sub(1)
 }
 
 impl Agent<'_, '_> {
-    /// Does what the caller asks for through a gateway's session.
+    /// Performs an action that the caller sent through the session `gateway`.
     pub(super) fn act(&mut self, gateway: SessionId, action: Action) -> Answer {
         self.session.last_request = self.cx.time();
         self.sweep();
@@ -81,7 +81,8 @@ impl Agent<'_, '_> {
         renewal
     }
 
-    /// Promises a grant, unless it is lost (L31).
+    /// Promises a grant to the caller, or extends an earlier promise (L31). Returns `None` if the grant is
+    /// lost.
     fn promise(&mut self, instance: InstanceId) -> Option<Promise> {
         let (now, promised_until) = (self.cx.time(), self.session.promised_until());
         let resource = self.registry.state.instance_of(self.id, instance);
@@ -107,7 +108,7 @@ impl Agent<'_, '_> {
         })
     }
 
-    /// Notes the loss of a grant that its resource has taken back or revoked.
+    /// Marks a promised grant as lost if its resource revoked it or took it back.
     pub(super) fn check(&mut self, instance: InstanceId) {
         if !matches!(self.standing(instance), Standing::Held(_))
             && let Some(holding) =
@@ -117,8 +118,10 @@ impl Agent<'_, '_> {
         }
     }
 
-    /// Cancels the requests that no poll has asked for in time. Gives back the lost grants whose promises have
-    /// passed, and later forgets them.
+    /// Handles the holdings whose deadlines have passed.
+    ///
+    /// A request that wasn't polled in time is canceled. A lost grant is released once its promise expires,
+    /// and is forgotten some time later.
     pub(super) fn sweep(&mut self) {
         let (now, ttl) = (self.cx.time(), self.session.ttl());
         let due = self.session.holdings.iter().filter(|(_, it)| it.due(ttl).is_some_and(|due| due <= now));
@@ -129,7 +132,8 @@ impl Agent<'_, '_> {
             let Some(holding) = self.session.holdings.get_mut(&instance) else { continue };
             match &mut holding.stage {
                 Stage::Asked(_) => {
-                    // The caller may still wait for its answer, and does not renew meanwhile.
+                    // Removing the request's polls must not shorten the session, because the caller may still
+                    // be waiting for a response and doesn't renew in the meantime.
                     self.session.kept_until = self.session.end();
                     self.cancel(instance);
                 }
@@ -143,7 +147,8 @@ impl Agent<'_, '_> {
         }
     }
 
-    /// Ends the holdings for which the ordinary clean-up after a session would count a failed attempt.
+    /// Cancels the session's unpromised requests and, if the caller closed the session, releases the grants
+    /// that ask for it. The ordinary session cleanup would count such tasks as failed attempts.
     pub(super) fn end_holdings_before_cleanup(&mut self) {
         for (instance, holding) in std::mem::take(&mut self.session.holdings) {
             holding.wake(self.cx);
@@ -162,7 +167,7 @@ impl Agent<'_, '_> {
         self.cx.published_bytes() < EVENT_BYTES
     }
 
-    /// Removes a holding whose grant the caller has not seen.
+    /// Removes a holding and applies its cancel command. Use this only if the caller hasn't seen the grant.
     fn cancel(&mut self, instance: InstanceId) {
         if let Some(holding) = self.session.holdings.remove(&instance) {
             holding.wake(self.cx);
@@ -170,7 +175,7 @@ impl Agent<'_, '_> {
         }
     }
 
-    /// Returns the time for which a request outlasts its last poll.
+    /// Returns how long a request is kept after its last poll.
     fn linger(&self) -> Duration {
         super::session::LINGER.min(self.session.ttl())
     }
@@ -179,7 +184,7 @@ impl Agent<'_, '_> {
         Caller { session: self.id, instance, sequence: REQUEST }
     }
 
-    /// Returns the resource of a holding, unless it was deleted.
+    /// Returns a holding's resource, or `None` if the resource was deleted.
     fn slot(&self, instance: InstanceId) -> Option<&Slot> {
         let state = &self.registry.state;
         state.resources.get(&state.instance_of(self.id, instance)?)
@@ -189,7 +194,8 @@ impl Agent<'_, '_> {
         self.slot(instance).map_or(Standing::Gone, |slot| slot.machine.standing(self.caller(instance)))
     }
 
-    /// Applies a command at the resource of a holding, if it is fit for this step. Returns the reply.
+    /// Applies a command to a holding's resource, if the resource type allows it at this step. Returns the
+    /// response.
     fn call(&mut self, instance: InstanceId, step: Step, Call { number, body }: &Call) -> Bytes {
         let commands = self.slot(instance).and_then(|slot| self.registry.kinds.get(slot.kind)?.delegated);
         if commands.is_some_and(|commands| !step(commands).contains(number)) {
@@ -199,9 +205,12 @@ impl Agent<'_, '_> {
         self.registry.command_of(self.cx, caller, *number, body, None).into_bytes()
     }
 
-    /// Applies the command that ends a holding, and closes its instance. If the request goes on, for example at a
-    /// stopped resource, the instance stays, so that the end of the session reaches the resource. Only then
-    /// does this return the reply.
+    /// Applies the command that ends a holding, and removes the holding's instance. Returns `None` on
+    /// success.
+    ///
+    /// If the request is still active afterward, for example because the resource is stopped, this returns
+    /// the command's response. The instance is then kept, so that the resource is notified when the session
+    /// ends.
     fn call_last(&mut self, instance: InstanceId, call: &Call) -> Option<Bytes> {
         let reply = self.call(instance, ENDING, call);
         if self.standing(instance) != Standing::Gone {

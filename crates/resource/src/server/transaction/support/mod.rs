@@ -1,7 +1,7 @@
-//! Runs on servers: the snapshots and turns that let every transaction end (M17).
+//! Read snapshots and reservations (*turns*), which help transactions finish under heavy write traffic (M17).
 //!
-//! They are in the memory of the server that answers, and no replicated state depends on them. A commit still
-//! checks all its reads. So the loss of a snapshot or a turn costs only time.
+//! Both exist only in the memory of the server that handles the transaction's reads, and no replicated state
+//! depends on them. A commit still checks all of its reads, so losing either one only costs time.
 
 mod snapshots;
 mod turns;
@@ -18,7 +18,7 @@ use crate::server::registry::Registry;
 use crate::wire::transaction::support::{Answer, Id, Note, SupportQuery};
 use crate::wire::transaction::{Reading, encode_decision};
 
-/// The snapshots and turns of one server. Queries change them, so they are behind a lock.
+/// One server's read snapshots and reservations. They are behind a mutex because queries change them.
 #[derive(Default)]
 pub(crate) struct Support(Mutex<Kept>);
 
@@ -29,7 +29,7 @@ struct Kept {
     turns: Turns,
 }
 
-/// A copy of a registry begins without any.
+/// A clone of the registry starts with no read snapshots or reservations.
 impl Clone for Support {
     fn clone(&self) -> Self {
         Support::default()
@@ -37,6 +37,7 @@ impl Clone for Support {
 }
 
 impl Support {
+    /// Locks the state, and drops the reservations that expired by `now`.
     fn at(&self, now: ClusterTime) -> MutexGuard<'_, Kept> {
         let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         kept.turns.expire(now);
@@ -83,7 +84,8 @@ impl Registry {
         answer.encode()
     }
 
-    /// Returns the note for the answer to a reading, and takes its snapshot.
+    /// Returns the note that follows the results of a batch of reads. Also tries to take a read snapshot if
+    /// `takes_snapshot` is set.
     pub(super) fn note_for(&self, cx: &QueryContext<'_>, reading: &Reading, takes_snapshot: bool) -> Note {
         let mut kept = self.support.at(cx.time);
         let is_open = |resource| {
@@ -96,7 +98,8 @@ impl Registry {
         Note { has_turns, snapshot: id.filter(|id| kept.snapshots.take(self, cx, *id, reading)) }
     }
 
-    /// Drops the snapshots that are too old or too large, before a change by a command of this length.
+    /// Drops read snapshots that are too old or use too much memory. Call this before each change, with the
+    /// length of the command that causes it.
     pub(crate) fn follow_change(&mut self, now: ClusterTime, command_bytes: usize) {
         let state_bytes = self.state_bytes();
         let kept = self.support.0.get_mut().unwrap_or_else(PoisonError::into_inner);

@@ -1,6 +1,7 @@
-//! Snapshots from which a transaction reads on, while others write.
+//! Read snapshots, from which a transaction can keep reading one consistent state while other clients write.
 //!
-//! A snapshot shares its memory with the current state. It costs only what later commands replace.
+//! A snapshot shares its memory with the current state, so it only costs as much as the data that later
+//! commands replace.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -18,26 +19,27 @@ use crate::wire::transaction::{Decision, EncodedOperation, Failure, Reading};
 
 const MAX_AGE: Duration = Duration::from_secs(30);
 const MAX_SNAPSHOTS: usize = 64;
-/// Maximum number of snapshots of one session, so that one client does not use them all.
+/// The maximum number of snapshots per session, so that one client can't use all of them.
 const MAX_PER_SESSION: usize = 16;
-/// Memory that all snapshots may keep, unless the state is larger.
+/// The memory that all snapshots together may retain. If the state is larger, its size is the limit instead.
 const MAX_BYTES: u64 = 64 << 20;
-/// About the bytes of the tree nodes that one change copies.
+/// The approximate number of bytes in the tree nodes that one change copies.
 const COPIED_PER_CHANGE: u64 = 8 << 10;
 
-/// The snapshots, oldest first.
+/// A server's read snapshots.
 #[derive(Default)]
 pub(super) struct Snapshots {
+    /// The active snapshots, oldest first.
     all: Vec<Snapshot>,
-    /// Snapshots that have ended during a query. The next change passes them to another thread.
+    /// Ended snapshots that may be expensive to drop. The next change passes them to another thread.
     ended: Vec<Snapshot>,
-    /// Estimate of the bytes that changes have replaced while there were snapshots.
+    /// A running estimate of the bytes that changes replaced while snapshots existed.
     replaced: u64,
-    /// Size of the state before the last such change.
+    /// The size of the state just before the most recent change.
     state_bytes: u64,
 }
 
-/// The resources of Atomix's own kinds that a session had open.
+/// A copy of the built-in resources that a session had open, limited to types that support transactions.
 struct Snapshot {
     session: SessionId,
     id: Id,
@@ -46,12 +48,12 @@ struct Snapshot {
     /// The instances that the transaction has read.
     used: BTreeSet<InstanceId>,
     bytes: u64,
-    /// [`Snapshots::replaced`] at its beginning.
+    /// The value of [`Snapshots::replaced`] when this snapshot was taken.
     replaced_before: u64,
 }
 
 impl Snapshots {
-    /// Keeps the current state of a session's resources. Returns `false` if there is no room.
+    /// Takes a snapshot of a session's resources. Returns `false` if there are too many snapshots already.
     pub(super) fn take(
         &mut self,
         registry: &Registry,
@@ -82,7 +84,8 @@ impl Snapshots {
         true
     }
 
-    /// Returns `None` if the snapshot is lost, or can't answer one of the reads (M17).
+    /// Runs reads against a snapshot. Returns `None` if the snapshot is gone or can't serve one of the reads
+    /// (M17).
     pub(super) fn read(
         &mut self,
         registry: &Registry,
@@ -97,7 +100,8 @@ impl Snapshots {
         let mut replies = Vec::new();
         for (position, EncodedOperation { operation, body }) in reads.iter().enumerate() {
             let (resource, slot) = snapshot.resources.get(&operation.instance)?;
-            // The rights at a deleted resource can't be checked.
+            // Don't serve a resource that was deleted since, because permissions for it can no longer be
+            // checked.
             registry.state.resources.get(resource)?;
             let is_allowed = registry.kinds.get(slot.kind)?.is_for_transactions(operation.number);
             if !is_allowed || operation.number > cx.level(slot.kind) {
@@ -124,12 +128,13 @@ impl Snapshots {
 
     fn end_if(&mut self, is_meant: impl Fn(&Snapshot) -> bool) {
         self.ended.extend(self.all.extract_if(.., |snapshot| is_meant(snapshot)));
-        // Without a change, each snapshot shares all its resources, and is cheap to drop.
+        // If nothing changed since a snapshot was taken, it still shares all its resources and is cheap to
+        // drop now.
         self.ended.retain(|snapshot| snapshot.replaced_before < self.replaced);
     }
 
-    /// Counts a change, and drops the snapshots that exceed a limit. The youngest go first for lack of memory,
-    /// so that the oldest transaction ends.
+    /// Accounts for a change, and drops the snapshots that exceed a limit. When memory is short, the newest
+    /// snapshots are dropped first, so that the oldest transaction can finish.
     pub(super) fn follow_change(
         &mut self,
         now: ClusterTime,
@@ -151,7 +156,7 @@ impl Snapshots {
         }
     }
 
-    /// Returns an estimate of the memory that only snapshots keep.
+    /// Estimates the memory that is retained only by snapshots.
     fn kept_bytes(&self) -> u64 {
         let replaced = self.all.first().map_or(0, |oldest| self.replaced - oldest.replaced_before);
         replaced.min(self.all.iter().map(|snapshot| snapshot.bytes).sum())
@@ -159,7 +164,8 @@ impl Snapshots {
 }
 
 impl Snapshot {
-    /// Returns whether no resource has changed that the transaction has read.
+    /// Returns whether every resource that the transaction has read is unchanged since the snapshot was
+    /// taken.
     fn is_current(&self, registry: &Registry) -> bool {
         self.used.iter().all(|instance| {
             self.resources.get(instance).is_some_and(|(resource, then)| {

@@ -1,4 +1,7 @@
-//! Turns of closures that have had repeated conflicts. Other closures ask before they write, and wait.
+//! Reservations (*turns*) for transaction closures that keep conflicting.
+//!
+//! A closure reserves the keys that it reads. Other closures check for reservations before they commit, and
+//! wait if they would write a reserved key.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,10 +16,10 @@ use crate::wire::transaction::EncodedOperation;
 use crate::wire::transaction::support::{Id, MAX_TURN};
 
 const MAX_TURNS: usize = 64;
-/// Maximum number of pairs of keys that are compared at one resource. More count as an overlap.
+/// The maximum number of key pairs to compare for one resource. Beyond that, the keys are assumed to overlap.
 const MAX_COMPARISONS: usize = 10_000;
 
-/// Some keys of some resources.
+/// The keys that a group of operations reads or writes, by resource.
 type Footprint = BTreeMap<ResourceId, Vec<Keys>>;
 
 #[derive(Default)]
@@ -36,7 +39,7 @@ impl Turns {
         self.0.values().flat_map(|turn| turn.reads.keys().copied())
     }
 
-    /// Takes or renews a turn. Returns `false` if another one overlaps.
+    /// Takes or renews a reservation. Returns `false` if it overlaps another one, or if there are too many.
     pub(super) fn take(
         &mut self,
         registry: &Registry,
@@ -57,7 +60,7 @@ impl Turns {
         true
     }
 
-    /// Returns whether these commands change nothing that the holder of a turn reads.
+    /// Returns whether these commands leave all reserved keys unchanged.
     pub(super) fn allow(
         &self,
         registry: &Registry,
