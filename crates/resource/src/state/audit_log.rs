@@ -1,18 +1,21 @@
-//! Runs on servers: what commands report for the audit log. The state keeps none of it.
+//! Builds the audit log records that commands emit on the servers. The records aren't part of the replicated
+//! state.
 
 use atomix_protocol::SessionId;
 use atomix_protocol::envelope::{DeleteReply, DeleteResource};
 use atomix_protocol::stop::ResumeReply;
 use atomix_session::Intervention;
 
-/// The result of an act that has changed something.
+/// The result to log for an action that changed something.
 pub(crate) const DONE: &str = "done";
-/// The result of an act that has found nothing to change.
+/// The result to log for an action that found nothing to change.
 pub(crate) const UNCHANGED: &str = "unchanged";
 
-/// Maximum length of an object. A few longer lines would fill the log's queue, and displace other lines.
+/// The maximum length of a record's `object` field, in bytes. Without this limit, a few huge records could
+/// fill the audit log's queue and displace other records.
 const OBJECT_BYTES: usize = 8 << 10;
 
+/// Creates a record of `operator` performing the action `act` on `object`. A long `object` is truncated.
 pub(crate) fn record(
     operator: SessionId,
     act: &'static str,

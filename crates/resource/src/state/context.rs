@@ -1,5 +1,7 @@
-//! What a resource can read and do while it handles a call. It has no clock, no I/O, and only random numbers
-//! that are the same on every replica.
+//! The contexts through which a resource interacts with the cluster while it handles a call.
+//!
+//! A resource must be deterministic, so a context offers no system clock and no I/O. Its time and random
+//! numbers come from the log, and are the same on every server.
 
 use std::cell::Cell;
 use std::fmt;
@@ -23,13 +25,13 @@ use crate::state::audit_log;
 use crate::state::delegation::Absence;
 use crate::state::fencing::TokenCheck;
 
-/// The receivers of an event.
+/// The recipients of an event.
 type Instances = Vec<(SessionId, InstanceId)>;
 
-/// The context of the session layer, as a trait object.
+/// The session layer's context for one log entry, as a trait object.
 ///
-/// Without this trait, [`Context`] would need a second lifetime parameter for [`atomix_session::Context`].
-/// Authors of resources would have to write it.
+/// Without this trait, [`Context`] would need a second lifetime parameter for [`atomix_session::Context`],
+/// and every resource author would have to write it out.
 pub(crate) trait AnyEntryContext: fmt::Debug {
     fn index(&self) -> Index;
     fn time(&self) -> ClusterTime;
@@ -40,7 +42,8 @@ pub(crate) trait AnyEntryContext: fmt::Debug {
     fn publish_optional(&mut self, to: Instances, body: Bytes) -> Instances;
     fn backlog_bytes(&self, session: SessionId) -> u64;
     fn is_congested(&self, session: SessionId) -> bool;
-    /// Returns the bytes of all events of the entry. Zero before the level [`EVENT_ROOM`].
+    /// Returns the total size of the events that this log entry has published so far, in bytes. Returns zero
+    /// until the [`EVENT_ROOM`] feature is enabled.
     fn entry_event_bytes(&mut self) -> u64;
     fn hold_reply(&mut self);
     fn intervene(&mut self, intervention: atomix_session::Intervention);
@@ -106,12 +109,13 @@ impl AnyEntryContext for atomix_session::Context<'_> {
     }
 }
 
-/// Work of one call of a resource, as far as [`Deadlines`](crate::parts::Deadlines) limits it.
+/// The work done so far in one call to a resource. [`Deadlines`](crate::parts::Deadlines) uses these counters
+/// to decide when to stop expiring keys.
 #[derive(Debug, Default)]
 pub(crate) struct Work {
-    /// Number of deadlines that were due.
+    /// The number of keys that expired during the call.
     pub(crate) deadlines: usize,
-    /// Size of the published events.
+    /// The total size of the events that the call published, in bytes.
     pub(crate) event_bytes: usize,
 }
 
@@ -119,44 +123,47 @@ pub(crate) struct Work {
 ///
 /// The context provides the time, timers, events and random numbers. Unlike the system's clock and random
 /// numbers, everything that it returns is the same on every server.
-// A replay of a call has empty surroundings. So each answer that depends on them must pass the recorder.
+// When a call is replayed (M9), the fields that refer to the registry are empty. Any method that returns a
+// value based on those fields must therefore pass the value through `recorder`.
 #[derive(Debug)]
 pub struct Context<'a> {
     pub(crate) entry: &'a mut dyn AnyEntryContext,
-    /// Encoding of the resource's kind.
+    /// The encoding of this resource's type.
     pub(crate) encoding: Encoding,
-    /// Whether a reply or an event may be too deep for its client to read.
+    /// Whether to encode responses and events that are nested too deeply for clients to decode. If this is
+    /// `true`, the client reports the error. Otherwise, encoding such a value panics.
     pub(crate) allows_oversize: bool,
-    /// The revision of the kind on which all servers have agreed.
+    /// The code revision of this resource's type that all servers agreed on.
     pub(crate) revision: u16,
-    /// Records the answers of this context, or gives those of the call that is repeated. `None` for Atomix's
-    /// own kinds.
+    /// Records the values that this context returns, or plays them back during a replay. `None` for built-in
+    /// resource types, whose calls are never replayed.
     pub(crate) recorder: Option<&'a Recorder>,
-    /// What this call of the resource has done so far.
     pub(crate) work: Work,
     pub(crate) resource: ResourceId,
-    /// Path of the resource, for the audit log. Empty in a replay, which logs nothing.
+    /// The resource's path, for the audit log. Empty during a replay, which logs nothing.
     pub(crate) path: &'a str,
-    /// Ids of all resources that exist.
+    /// The IDs of all existing resources.
     pub(crate) alive: &'a OrdSet<ResourceId>,
     /// The resource that set each pending timer.
     pub(crate) timers: &'a mut OrdMap<TimerId, ResourceId>,
-    /// Sessions that have ended and are not cleaned up yet.
+    /// The sessions that have ended but aren't fully cleaned up yet.
     pub(crate) ending: &'a OrdMap<SessionId, Option<ResourceId>>,
-    /// Knows the sessions that are expelled.
+    /// Used to check whether a session was expelled.
     pub(crate) revocations: &'a Revocations,
-    /// Knows the requests that are absent.
+    /// Used to check whether a delegated session's request is absent.
     pub(crate) delegations: &'a Delegations,
-    /// Set to `true` if the resource is to be deleted after this call.
+    /// Set to `true` to have the registry delete the resource after this call.
     pub(crate) finished: &'a mut bool,
-    /// Set to `true` if the resource grants a fencing token in this call.
+    /// Set to `true` when the resource issues a fencing token during this call.
     pub(crate) has_granted: &'a mut bool,
-    /// The holders that must give revoked grants back, each with the greatest token of those.
+    /// The sessions whose revocation the resource asked to enforce during this call, each with its highest
+    /// revoked token.
     pub(crate) overdue: &'a mut Vec<(SessionId, Index)>,
-    /// The requests that the present transaction completes, if it takes effect.
+    /// The requests that the current transaction will complete if it commits.
     pub(crate) completions: &'a [Caller],
     pub(crate) garbage: &'a mut Garbage,
-    /// The lock's answer about the token of the command, if the registry has asked.
+    /// The result of checking the command's fencing token with its lock, or `None` if the registry didn't
+    /// check it.
     pub(crate) checked: Option<TokenCheck>,
 }
 
@@ -178,6 +185,8 @@ impl Context<'_> {
         self.revision
     }
 
+    /// Passes a value through the recorder, so that a replay of this call sees the same value as the
+    /// original.
     fn recorded(&self, present: u64) -> u64 {
         self.recorder.map_or(present, |recorder| recorder.number(present))
     }
@@ -237,9 +246,11 @@ impl Context<'_> {
         }
     }
 
-    /// Publishes an event that slow clients may miss (E7). Returns the instances whose session has no room
-    /// for it. Each of them gets an empty event instead, which its handle reports as
-    /// [`ResourceError::Lagged`](crate::ResourceError::Lagged).
+    /// Publishes an event that slow clients are allowed to miss (E7), and returns the instances that missed
+    /// it.
+    ///
+    /// An instance misses the event if its session's outbox has no space for it. The instance gets an empty
+    /// event instead, which its handle reports as [`ResourceError::Lagged`](crate::ResourceError::Lagged).
     pub(crate) fn publish_optional<E: Serialize>(
         &mut self,
         to: impl IntoIterator<Item = Caller>,
@@ -293,9 +304,10 @@ impl Context<'_> {
         self.recorded_flag(self.entry.is_congested(session))
     }
 
-    /// Returns the size of the events that count against the limit of [`Deadlines`](crate::parts::Deadlines).
-    /// From the level [`EVENT_ROOM`] on, these include the events of other resources in this entry, because a
-    /// client gets them all in one frame.
+    /// Returns the size of the events that count toward the limit of [`Deadlines`](crate::parts::Deadlines).
+    ///
+    /// Once the [`EVENT_ROOM`] feature is enabled, this includes the events that other resources published in
+    /// the same log entry, because a client receives all of an entry's events in one frame.
     pub(crate) fn event_bytes(&mut self) -> usize {
         let of_entry = self.entry.entry_event_bytes();
         let of_entry = usize::try_from(self.recorded(of_entry)).unwrap_or(usize::MAX);
@@ -394,7 +406,8 @@ impl Context<'_> {
         self.entry.timeout_of(session)
     }
 
-    /// Returns the absence of a waiting request. `None` if it can use a grant.
+    /// Returns `Some` if a waiting request is absent (L31), and `None` if the request can be granted as
+    /// usual.
     pub(crate) fn absence(&self, request: Caller) -> Option<Absence> {
         let absence = self.delegations.absence(request.session, request.instance)?;
         self.is_on(Feature::AbsentCallers).then_some(absence)
@@ -421,7 +434,7 @@ impl Context<'_> {
     }
 }
 
-/// Returns the instances of the callers, each once.
+/// Returns the distinct instances that the callers belong to.
 fn instances(callers: impl IntoIterator<Item = Caller>) -> Instances {
     let mut instances: Vec<_> = callers.into_iter().map(|caller| (caller.session, caller.instance)).collect();
     instances.sort_unstable();
@@ -536,13 +549,13 @@ impl QueryContext {
 }
 
 thread_local! {
-    /// The revision for the query that this thread answers. It can't be a field of [`QueryContext`], because
-    /// released programs may build that struct from its four fields.
+    /// The code revision for queries that run on this thread. This can't be a field of [`QueryContext`],
+    /// because existing applications may construct that struct from its four public fields.
     static QUERY_REVISION: Cell<u16> = const { Cell::new(u16::MAX) };
 }
 
-/// Calls code of a resource with this revision in each [`QueryContext`]. A command may build one too, to
-/// reuse a query.
+/// Runs `call` with `QueryContext::revision` returning `revision`. Commands need this too, because a command
+/// may construct a [`QueryContext`] to reuse a query's code.
 pub(crate) fn with_query_revision<T>(revision: u16, call: impl FnOnce() -> T) -> T {
     struct Outer(u16);
 

@@ -1,17 +1,21 @@
-//! What a kind tells the registry about the grants of [delegated sessions](crate::delegation).
+//! The interface through which a resource type lets [delegated sessions](crate::delegation) hold its locks,
+//! permits or tasks.
 
 use atomix_protocol::{ClusterTime, Index};
 use bytes::Bytes;
 
 use crate::state::context::Caller;
 
-/// The time between two polls of a request. The request gets no grant meanwhile.
+/// Marks a delegated session's waiting request as *absent*, which means that no poll is currently waiting for
+/// it. An absent request isn't granted anything (L31).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Absence {
-    /// The caller may have skipped its turn, so all requests pass it.
+    /// The request is absent for the first time. Its caller may never return, so any later request can
+    /// overtake it.
     First,
-    /// The caller polls in a loop, so requests pass it only while what it wants is free. Otherwise new readers
-    /// would enter between any two polls of a writer, and starve it.
+    /// The request was absent before, so its caller is polling in a loop. Later requests can overtake it only
+    /// while the capacity that it wants is free. Otherwise, new readers could starve a writer by acquiring
+    /// the lock between the writer's polls.
     Repeated,
 }
 

@@ -1,4 +1,4 @@
-//! The [fenced](crate::fencing) form of an operation, and the tokens that a guarded resource stores.
+//! The [fenced](crate::fencing) form of a command, and the record of tokens that a protected resource keeps.
 
 use atomix_protocol::{Index, ResourceId};
 use imbl::OrdMap;
@@ -8,7 +8,7 @@ use crate::state::context::{CommandContext, Context};
 use crate::state::operation::{Apply, Operation};
 use crate::wire::fencing::{FenceRefusal, FencingToken};
 
-/// Maximum number of locks whose tokens one resource stores.
+/// The maximum number of locks for which one resource records tokens.
 const MAX_LOCKS: usize = 1_024;
 
 /// A command that also has a [`Fenced`] form. [`operations!`](crate::operations) implements this trait for
@@ -58,8 +58,8 @@ impl<S: Guarded + Apply<O>, O: Fenceable> Apply<Fenced<O>> for S {
 /// Keep this in the state of the resource that the locks protect, and return it from [`Guarded::fences`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fences {
-    /// Invariant: the token of a lock never decreases. A deleted lock may be missing, because all its tokens
-    /// are refused.
+    /// Invariant: a lock's token never decreases. The entry of a deleted lock can be removed, because all of
+    /// that lock's tokens are rejected anyway.
     #[serde(with = "crate::state::ordered")]
     greatest: OrdMap<ResourceId, Index>,
 }
@@ -105,8 +105,8 @@ impl Fences {
         Ok(())
     }
 
-    /// Records a token that the lock has confirmed. A greater one may be here: from another present holder,
-    /// or from a command that did not ask the lock.
+    /// Records a token that its lock already accepted, unless a higher token is recorded. The higher token
+    /// may come from another current holder, or from a command that wasn't checked with the lock.
     fn record(
         &mut self,
         cx: &Context<'_>,
@@ -121,6 +121,8 @@ impl Fences {
         Ok(())
     }
 
+    /// Checks that there is space for another lock's token. At the limit, first removes the tokens of deleted
+    /// locks.
     fn ensure_capacity(&mut self, cx: &Context<'_>) -> Result<(), FenceRefusal> {
         if self.greatest.len() >= MAX_LOCKS {
             self.greatest =
@@ -130,7 +132,7 @@ impl Fences {
     }
 }
 
-/// The answer of a lock about the token of the command that is being applied.
+/// The result of checking the current command's fencing token with the lock that issued it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct TokenCheck {
     pub(crate) token: FencingToken,
@@ -138,7 +140,7 @@ pub(crate) struct TokenCheck {
 }
 
 impl TokenCheck {
-    /// Returns the answer for a token that is held.
+    /// Creates the result for a token that is known to be held.
     pub(crate) fn passed(token: FencingToken) -> Self {
         TokenCheck { token, answer: Ok(()) }
     }

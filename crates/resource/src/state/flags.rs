@@ -1,4 +1,5 @@
-//! The flags of operations. [`operations!`](crate::operations) turns them into lists of numbers, at compile time.
+//! Operation flags. At compile time, [`operations!`](crate::operations) turns each flag into a list of the
+//! operation numbers that have it.
 
 /// A flag that can follow an operation in [`operations!`](crate::operations). Each variant is spelled exactly
 /// as it is in the macro.
@@ -68,7 +69,8 @@ pub const fn select<const N: usize>(rows: &[(u16, &[Flag])], fenced: &[(u16, u16
     numbers
 }
 
-/// Writes the numbers with a flag, as far as they fit, and returns their count.
+/// Fills `numbers` with as many of the flagged operation numbers as fit, and returns how many there are in
+/// total.
 const fn collect(rows: &[(u16, &[Flag])], fenced: &[(u16, u16)], flag: Flag, numbers: &mut [u16]) -> usize {
     let mut found = 0;
     let mut at = 0;

@@ -110,12 +110,13 @@ pub enum Precondition {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Influence {
     None,
-    /// It does, unless the presence of the key is this one before the write.
+    /// The write changes the result, unless the key's presence before the write equals `is_present`.
     Unless {
         key: Bytes,
         is_present: bool,
     },
-    /// The client can't tell, so it refuses nothing: the program may rely on this write being harmless.
+    /// The client can't predict the outcome. It doesn't reject such a write, because the application may rely
+    /// on the write being harmless.
     Unknown,
     Possible,
     Certain,
@@ -131,7 +132,7 @@ impl KeysWritten {
         }
     }
 
-    /// Returns the bytes of the keys.
+    /// Returns the size of the keys or the value that this description holds, in bytes.
     pub(crate) fn bytes(&self) -> usize {
         match self {
             KeysWritten::Nothing | KeysWritten::Unknown => 0,
@@ -143,7 +144,8 @@ impl KeysWritten {
         }
     }
 
-    /// Predicts the effect on a read of the same resource. Without `read`, the query may depend on anything.
+    /// Predicts whether this write changes the result of a read of the same resource. If `read` is `None`,
+    /// the query may depend on any part of the state.
     pub(crate) fn influence_on(&self, read: Option<&KeysRead>) -> Influence {
         let (keys, condition, is_removal, read) = match (self, read) {
             (KeysWritten::Nothing, _) => return Influence::None,

@@ -1,19 +1,22 @@
-//! Large values that an entry has removed. Freeing them takes long, so a server leaves that to another thread.
+//! Collects the large values that a log entry removed from the state. Freeing them is slow, so the server
+//! does it on another thread.
 
 use std::fmt;
 
-/// Size of a state from which freeing it takes longer than waking a thread.
+/// The size in bytes at which freeing a value takes longer than waking another thread to do it.
 const LARGE: u64 = 64 << 10;
 
-/// The large values that the current entry has removed.
+/// The large values that were removed from the state and are waiting to be freed.
 #[derive(Default)]
 pub(crate) struct Garbage(
-    /// `None` until a server has taken garbage for the first time. Other users of a registry never do.
+    /// `None` until the first call to `take`. Only servers call `take`, so other users of a registry drop
+    /// values immediately instead of accumulating them.
     Option<Vec<Box<dyn Send + Sync>>>,
 );
 
 impl Garbage {
-    /// Keeps a value of about this many bytes, or drops a small one.
+    /// Queues a value to be freed later, or drops it now if it is small. `bytes` is the value's approximate
+    /// size.
     pub(crate) fn add(&mut self, bytes: u64, value: impl Send + Sync + 'static) {
         if let Some(values) = self.0.as_mut().filter(|_| bytes >= LARGE) {
             values.push(Box::new(value));
@@ -26,7 +29,7 @@ impl Garbage {
     }
 }
 
-/// A snapshot must keep no garbage alive.
+/// A clone starts out empty, so that a snapshot of the state doesn't keep garbage alive.
 impl Clone for Garbage {
     fn clone(&self) -> Self {
         Garbage::default()

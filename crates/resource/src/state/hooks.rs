@@ -1,4 +1,4 @@
-//! What only Atomix's own kinds tell the registry and their handles.
+//! Extra callbacks that only built-in resource types provide to the registry and to handles.
 
 use std::io::Read;
 
@@ -14,20 +14,20 @@ use crate::state::delegation::Holdable;
 use crate::state::footprint::{KeysRead, KeysWritten};
 use crate::wire::fencing::FenceRefusal;
 
-/// Returns what the reply of a query depends on, from its number, its body and perhaps its reply. `None` stands
-/// for the whole state.
+/// Returns the keys that a query's response depends on, given the query's number, its body and its response
+/// if known. `None` stands for the whole state.
 pub(crate) type KeysReadBy = fn(u16, &Bytes, Option<&[u8]>) -> Option<KeysRead>;
 
-/// Decides about a token. `None` leaves that to [`Resource::held_tokens`].
+/// Accepts or rejects a fencing token. `None` leaves the decision to [`Resource::held_tokens`].
 type JudgeToken<R> = fn(&R, Index) -> Option<Result<(), FenceRefusal>>;
 
-/// Takes a configuration. The last argument tells which features are on.
+/// Applies a new configuration to the state. The last argument reports whether a feature is enabled.
 type Reconfigure<R> = fn(&mut R, <R as Resource>::Configuration, &dyn Fn(Feature) -> bool);
 
-/// Predicts the effect of a command on the size, from its caller, its number and its body.
+/// Predicts how a command would change the state's size, given the command's caller, number and body.
 type PredictChange<R> = fn(&R, Measure, Caller, u16, &Bytes) -> Option<SizeChange>;
 
-/// Reads a state of this many bytes.
+/// Decodes a state from a stream, given the state's length in bytes.
 type ReadInPieces<R> = fn(&mut dyn Read, u64) -> Result<R, &'static str>;
 
 /// Optional callbacks through which a built-in resource type supports additional features of the registry and

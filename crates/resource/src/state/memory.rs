@@ -7,7 +7,7 @@
 //! were inserted in ascending order. `cargo xtask bench quota` compares the estimates with the memory use of
 //! real servers.
 
-/// Items in a node of an [`OrdMap`](imbl::OrdMap) or an [`OrdSet`](imbl::OrdSet).
+/// The number of items in one node of an [`OrdMap`](imbl::OrdMap) or an [`OrdSet`](imbl::OrdSet).
 const NODE_ITEMS: usize = 16;
 
 /// The overhead of one allocation in bytes, which covers the allocator's header and rounding.
@@ -22,7 +22,7 @@ pub const REQUEST: usize = 256;
 /// allocations.
 #[must_use]
 pub const fn item<T>() -> usize {
-    // Branches repeat some keys.
+    // Half-full leaves double the size of each item, and branch nodes store copies of some keys.
     size_of::<T>() * 9 / 4 + 8
 }
 

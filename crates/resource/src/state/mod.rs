@@ -1,7 +1,8 @@
-//! Runs on servers: what the replicated state of one resource is written with.
+//! The traits and building blocks for writing a resource's replicated state, which runs on the servers.
 //!
-//! A state implements [`Resource`](crate::Resource) and its [operations](operation). It sees the cluster only
-//! through a [`Context`](crate::Context). The registry in `server` hosts such states.
+//! A state implements [`Resource`](crate::Resource) and its [operations](operation), and interacts with the
+//! cluster only through a [`Context`](crate::Context). The registry in the `server` module hosts the states
+//! of all resources.
 
 pub(crate) mod audit_log;
 pub(crate) mod context;

@@ -131,7 +131,8 @@ impl Reply {
         Reply(codec::to_bytes(&(OperationStatus::Ok, reply)))
     }
 
-    /// As [`Reply::ok`], in the encoding of a kind.
+    /// Like [`Reply::ok`], but uses the resource type's encoding. If `has_any_depth` is set, a
+    /// self-describing response has no nesting limit.
     fn encoded<L: Operations<S>, S>(reply: &impl Serialize, has_any_depth: bool) -> Self {
         if Codec::<L, S>::IS_POSTCARD {
             Reply::ok(reply)
@@ -147,7 +148,7 @@ impl Reply {
         Reply(codec::to_bytes(&status))
     }
 
-    /// Creates the reply to an operation of a resource that has stopped.
+    /// Creates the response that a stopped resource returns for every operation.
     pub(crate) fn stopped(reason: &str) -> Self {
         Reply(stopped_reply(reason))
     }

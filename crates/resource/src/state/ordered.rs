@@ -64,7 +64,7 @@ where
     }
 }
 
-/// A map that is written and read by this module.
+/// Wraps an `OrdMap` so that it is serialized and deserialized by this module.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Ordered<K: Ord + Clone, V: Clone>(
     #[serde(with = "self", bound(serialize = "K: Serialize, V: Serialize"))]

@@ -1,4 +1,4 @@
-//! The replicated rules and tokens.
+//! The built-in resource that stores the cluster's ACL rules and access tokens (A1).
 
 use std::collections::BTreeMap;
 
@@ -22,21 +22,22 @@ use crate::wire::permissions::{
 /// permissions at any other path.
 pub const PATH: &str = "/.atomix/permissions";
 
-/// Maximum number of rules, and of tokens. So a [`Listing`] fits into one frame.
+/// The maximum number of rules, and separately of tokens. The limit ensures that a [`Listing`] fits in one
+/// frame.
 const MAX_ENTRIES: usize = 4_096;
-/// Maximum length of the name of a client.
+/// The maximum length of a client name, in bytes.
 const NAME_BYTES: usize = 128;
-/// About the bytes of a rule or a token in a snapshot.
+/// The approximate size of one rule or token in a snapshot, in bytes.
 const ENTRY_BYTES: usize = 64;
 
 /// The replicated state that stores a cluster's ACL rules and access tokens.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Permissions {
-    /// Invariant: sorted, without duplicates. If there are rules, one of them gives `manage` at `/`.
+    /// Invariant: the rules are sorted and unique. Unless the list is empty, some rule gives `manage` at `/`.
     rules: Vec<Rule>,
-    /// The tokens, by their hashes.
+    /// The access tokens, keyed by their hashes.
     tokens: BTreeMap<[u8; 32], TokenInfo>,
-    /// Index of the last change.
+    /// The log index of the last change, which serves as the version of the permissions.
     pub(crate) changed: Index,
 }
 
@@ -90,13 +91,14 @@ impl Permissions {
         &from[..from.partition_point(|rule| rule.client == client)]
     }
 
-    /// Returns the shortest prefix at which a client has a right that covers a path.
+    /// Returns the shortest prefix of the rules that give `client` the `needed` permission at `path`, or
+    /// `None` if the client doesn't have that permission.
     pub(crate) fn prefix_for(&self, client: &str, needed: Right, path: &str) -> Option<&str> {
         let covers = |rule: &&Rule| rule.right.includes(needed) && is_below(path, &rule.prefix);
         self.rules_of(client).iter().find(covers).map(|rule| rule.prefix.as_str())
     }
 
-    /// Returns whether some client may read a path, but not write it.
+    /// Returns whether any client has permission to read `path` but not to write it.
     pub(crate) fn has_reader_of(&self, path: &str) -> bool {
         let mut covering = self.rules.iter().filter(|rule| is_below(path, &rule.prefix));
         covering.any(|rule| self.prefix_for(&rule.client, Right::Write, path).is_none())
@@ -128,7 +130,7 @@ impl Permissions {
         Ok(self.tokens.entry(hash).or_insert(TokenInfo { id: index.0, client: client.into() }).id)
     }
 
-    /// Replaces the rules by a sorted list. Returns whether that has changed them.
+    /// Replaces the rules with `rules`, which must be sorted and unique. Returns whether anything changed.
     fn replace(&mut self, index: Index, rules: Vec<Rule>) -> Result<bool, PermissionRefusal> {
         if rules == self.rules {
             return Ok(false);
@@ -152,7 +154,7 @@ fn check_name(name: &str) -> Result<(), PermissionRefusal> {
     if is_valid { Ok(()) } else { Err(PermissionRefusal::BadName) }
 }
 
-/// Reports a command for the audit log. `outcome` is whether it has changed something.
+/// Writes an audit log record for a command. An `Ok` outcome says whether the command changed anything.
 fn audit(
     cx: &mut CommandContext<'_>,
     act: &'static str,

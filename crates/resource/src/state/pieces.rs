@@ -1,4 +1,5 @@
-//! Decodes a state while it is read. So a start needs no memory for its bytes beside the state itself.
+//! Decodes a state incrementally from a stream, so that restoring it doesn't require holding all of its
+//! encoded bytes in memory as well.
 
 use std::io::{self, Read};
 
@@ -10,14 +11,16 @@ use serde::de::DeserializeOwned;
 
 use super::snapshot::{NOT_AS_WRITTEN, UNDECODABLE, write_value};
 
-/// Bytes of one read, unless a single value is longer.
+/// The number of bytes to read at a time, unless a single value needs more.
 const WINDOW_BYTES: u64 = 64 << 10;
 
-/// Reads a value that takes up `length` bytes of postcard. Its type must not nest without a bound, and must ask
-/// for owned bytes and strings.
+/// Decodes a postcard value that takes up the next `length` bytes of `input`.
+///
+/// `T` must not be able to nest arbitrarily deep, because this decoder has no depth limit. It must also
+/// deserialize strings and bytes as owned values.
 ///
 /// # Errors
-/// If the bytes hold no such value, or if no replica would write them.
+/// Fails if the bytes aren't a valid `T`, or if encoding the value again would produce different bytes.
 pub(super) fn read_in_pieces<T: Serialize + DeserializeOwned>(
     input: &mut dyn Read,
     length: u64,
@@ -33,12 +36,13 @@ pub(super) fn read_in_pieces<T: Serialize + DeserializeOwned>(
     if is_as_written { Ok(value) } else { Err(NOT_AS_WRITTEN) }
 }
 
+/// A postcard input that buffers only the part of the stream that is being decoded.
 struct Window<'a> {
     input: io::Take<&'a mut dyn Read>,
     bytes: Vec<u8>,
-    /// Number of these bytes that are decoded.
+    /// The number of bytes at the start of `bytes` that were already decoded.
     used: usize,
-    /// Checksum of all bytes that were read.
+    /// The checksum of everything read from `input` so far.
     crc: u32,
 }
 
@@ -47,7 +51,7 @@ impl Window<'_> {
         self.input.limit() + (self.bytes.len() - self.used) as u64
     }
 
-    /// Reads until the window has this many unused bytes.
+    /// Reads from the input until the window holds at least `count` undecoded bytes.
     #[cold]
     fn fill(&mut self, count: usize) -> postcard::Result<()> {
         if count as u64 > self.left() {
@@ -56,7 +60,8 @@ impl Window<'_> {
         self.bytes.drain(..std::mem::take(&mut self.used));
         let kept = self.bytes.len();
         let wanted = WINDOW_BYTES.max((count - kept) as u64);
-        // A failed read leaves too few bytes, now or later.
+        // We can ignore an I/O error here, because it shows up as missing bytes, either below or in a later
+        // call.
         _ = Read::take(&mut self.input, wanted).read_to_end(&mut self.bytes);
         self.crc = crc32c::crc32c_append(self.crc, &self.bytes[kept..]);
         if self.bytes.len() < count { Err(Error::DeserializeUnexpectedEnd) } else { Ok(()) }
@@ -81,12 +86,13 @@ impl<'de, 'a: 'de> Flavor<'de> for &'de mut Window<'a> {
         self.take(1).map(|byte| byte[0])
     }
 
-    /// A length that the bytes can't hold makes no type allocate.
+    /// Reports how many bytes remain, so that a corrupt length can't make a collection preallocate more items
+    /// than that.
     fn size_hint(&self) -> Option<usize> {
         usize::try_from(self.left()).ok()
     }
 
-    /// No bytes stay for as long as the value does.
+    /// Borrowing from the input isn't supported, because the window's buffer is reused.
     fn try_take_n(&mut self, _: usize) -> postcard::Result<&'de [u8]> {
         Err(Error::WontImplement)
     }

@@ -1,4 +1,4 @@
-//! Lets a kind change the reply that a [receipt](crate::receipts) keeps.
+//! Helps a resource type change the response that is stored in an [idempotency record](crate::receipts).
 
 use bytes::Bytes;
 use serde::Serialize;

@@ -1,22 +1,25 @@
-//! The answers that a [`Context`](crate::Context) gave during one call. A replay of the call gets them again,
-//! although the cluster has gone on since (M9).
+//! Records the values that a [`Context`](crate::Context) returns during one call to a custom resource.
+//!
+//! These values are called *answers*. When the call is replayed later (M9), it gets the same answers, even
+//! though the rest of the cluster's state has changed in the meantime.
 
 use std::cell::{Cell, RefCell};
 
 use atomix_protocol::{InstanceId, SessionId};
 use rand::rngs::Xoshiro256PlusPlus;
 
-/// What one call has learned from its context, beside index, time and revision.
+/// Everything that one call got from its context, other than the log index, the time and the code revision.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Answers {
-    /// All answers in order, as numbers.
+    /// The answers in the order in which they were returned, each converted to one or more numbers.
     numbers: Vec<u64>,
-    /// The generator at its first use. Earlier calls of the same entry may have advanced it.
+    /// The state of the random number generator when the call first used it. The seed isn't enough, because
+    /// earlier calls in the same log entry may have advanced the generator.
     random: Option<Box<Xoshiro256PlusPlus>>,
 }
 
 impl Answers {
-    /// Returns the bytes that the answers take on the heap.
+    /// Returns the heap memory that the answers use, in bytes.
     pub(crate) fn heap_bytes(&self) -> usize {
         self.numbers.capacity() * size_of::<u64>() + self.random.as_deref().map_or(0, size_of_val)
     }
@@ -26,7 +29,7 @@ impl Answers {
 #[derive(Debug, Default)]
 pub(crate) struct Recorder {
     answers: RefCell<Answers>,
-    /// Number of answers that a replay has asked for. `None` during the original call.
+    /// The number of answers that the replay has requested so far. `None` while recording the original call.
     played: Option<Cell<usize>>,
 }
 
@@ -39,12 +42,12 @@ impl Recorder {
         self.answers.into_inner()
     }
 
-    /// Returns whether a replay has asked exactly as often as the original call.
+    /// Returns whether this is a replay that requested exactly as many answers as the original call.
     pub(crate) fn is_at_end(&self) -> bool {
         self.played.as_ref().is_some_and(|played| played.get() == self.answers.borrow().numbers.len())
     }
 
-    /// Records the current answer and returns it. In a replay, returns the recorded one instead.
+    /// Records `present` and returns it. During a replay, returns the next recorded answer instead.
     pub(crate) fn number(&self, present: u64) -> u64 {
         let mut answers = self.answers.borrow_mut();
         match &self.played {
@@ -56,10 +59,11 @@ impl Recorder {
         }
     }
 
-    /// As [`Recorder::number`], for a list of instances.
+    /// Like [`Recorder::number`], but for a list of instances.
     pub(crate) fn instances(&self, present: &[(SessionId, InstanceId)]) -> Vec<(SessionId, InstanceId)> {
         let count = self.number(present.len() as u64);
-        // A replay that has gone astray may take another answer for the length.
+        // A replay that diverged from the original call may read an unrelated answer as the length, so cap
+        // it.
         let max = present.len().max(self.answers.borrow().numbers.len());
         let instance = |place| {
             let (session, instance) = present.get(place).copied().unwrap_or((SessionId(0), InstanceId(0)));
@@ -68,7 +72,8 @@ impl Recorder {
         (0..max.min(count as usize)).map(instance).collect()
     }
 
-    /// Records the generator at its first use. In a replay, sets it to the recorded state then.
+    /// Saves the generator's state the first time that the call uses it. During a replay, restores the saved
+    /// state at that point instead.
     pub(crate) fn random(&self, present: &mut Xoshiro256PlusPlus) {
         let recorded = &mut self.answers.borrow_mut().random;
         if self.played.is_none() {

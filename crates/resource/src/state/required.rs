@@ -1,8 +1,8 @@
-//! Configurations of `#[create]` that have no `Default`.
+//! Support for `#[create]` methods whose configuration type doesn't implement `Default`.
 //!
-//! [`Resource::Configuration`](crate::Resource::Configuration) demands `Default`, and a macro can't see
-//! whether a type has it. So the written code asks the compiler through [`Probe`], and wraps a type without
-//! it in [`Required`].
+//! [`Resource::Configuration`](crate::Resource::Configuration) requires `Default`, but a macro can't tell
+//! whether a type implements it. The generated code therefore uses [`Probe`] to find out at compile time, and
+//! wraps the type in [`Required`] if it doesn't.
 
 use std::marker::PhantomData;
 
@@ -108,7 +108,7 @@ impl<C: Serialize + DeserializeOwned> Form<C> for HasDefault<false> {
     type Configuration = Required<C>;
 
     fn send<T>(written: &C, open: impl FnOnce(&Required<C>) -> T) -> Result<T, ResourceError> {
-        // `C` need not be `Clone`.
+        // Copy the configuration by encoding and decoding it, because `C` may not implement `Clone`.
         let copy = Opaque::new(written)?.read().map_err(ResourceError::Refused)?;
         Ok(open(&Required(Some(copy))))
     }

@@ -1,4 +1,4 @@
-//! The trait that authors of resources implement.
+//! The `Resource` trait, which the state of every resource implements.
 
 use atomix_protocol::access::Right;
 use atomix_protocol::{Index, SessionId};
@@ -265,11 +265,11 @@ pub trait Resource: Clone + Serialize + DeserializeOwned + Send + Sync + 'static
     }
 }
 
-/// Encoder and decoder of a kind.
+/// The encoder and decoder for the resource type `R`.
 pub(crate) type CodecOf<R> = Codec<<R as Resource>::Operations, R>;
 
-/// Returns the name of a kind as users see it. The prefix `std/` only keeps Atomix' own kinds apart from
-/// those of programs, so it is removed.
+/// Returns the name of a resource type as it is shown to users. The `std/` prefix is removed, because it only
+/// serves to keep built-in names from colliding with custom ones.
 pub(crate) fn kind_name(kind: &str) -> &str {
     kind.strip_prefix("std/").unwrap_or(kind)
 }
@@ -294,15 +294,17 @@ pub enum NoEvent {}
 #[error("the configuration is invalid")]
 pub struct BadConfiguration;
 
-/// Returns whether a panic in the code of this kind stops only the resource. Atomix's own kinds lack this
-/// protection, because it costs a second copy of the state, and a journal of calls.
+/// Returns whether `kind` is a custom resource type rather than a built-in one.
+///
+/// A panic in a custom resource stops only that resource (M5). Built-in types don't have this protection,
+/// because it costs a second copy of the state and a journal of calls.
 #[inline]
 pub(crate) fn is_user_defined(kind: &str) -> bool {
-    // Each command asks several times. Patterns need no call of `memcmp`.
+    // This runs several times per command. Matching on bytes avoids a call to `memcmp`.
     !matches!(kind.as_bytes(), [b's', b't', b'd', b'/', ..] | b"map" | b"lock")
 }
 
-/// Returns how a command changes the size of the state.
+/// Classifies a command by how it can affect the size of the state.
 pub(crate) fn growth<R: Resource>(number: u16, body: &Bytes) -> Growth {
     let closes = R::Operations::CLOSE == Some(number);
     if closes || R::COMMANDS_THAT_FREE.contains(&number) || (R::HOOKS.is_removal)(number, body) {

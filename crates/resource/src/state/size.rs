@@ -1,4 +1,4 @@
-//! The size of a resource's state: counted by the resource itself, or measured by encoding it.
+//! The size of a resource's state. A resource either reports its own size, or is *measured* by encoding it.
 
 use std::fmt::{self, Display};
 
@@ -9,13 +9,14 @@ use serde::ser::{self, Serialize, Serializer};
 use super::memory;
 use crate::state::fencing::{Fenceable, Fenced};
 
-/// About the bytes of one holder, waiter or watcher in a snapshot.
+/// The approximate size of one holder, waiter or watcher in a snapshot, in bytes.
 const REQUEST_BYTES: usize = 32;
-/// Memory of an item in a state that is measured, beside its bytes.
+/// The assumed memory overhead of each item in a measured state, in addition to its encoded size.
 const MEASURED_ITEM: u64 = 256;
-/// Maximum memory for each byte of such an item. So the numbers of a list don't count like the entries of a map.
+/// Caps the overhead of a measured state at this many bytes per encoded byte, not counting each item's first
+/// byte. The cap keeps tiny items, such as the numbers in a list, from being charged like map entries.
 const MEASURED_BYTE: u64 = 24;
-/// Deepest level of structs, variants and options at which collections are looked for.
+/// How many levels of structs, tuples, variants and options `count_entries` searches for collections.
 const DEPTH: u8 = 8;
 
 /// The size of a resource's state, as reported by a built-in resource type.
@@ -23,7 +24,7 @@ const DEPTH: u8 = 8;
 pub struct StateSize {
     pub(crate) entries: u64,
     pub(crate) bytes: u64,
-    /// Memory beside the state's own struct.
+    /// The estimated memory use in bytes, excluding the state's own struct.
     pub(crate) memory: u64,
 }
 
@@ -35,7 +36,8 @@ impl StateSize {
         StateSize { entries: entries as u64, bytes: bytes as u64, memory: bytes as u64 }
     }
 
-    /// Creates the size of a state that was encoded. Its layout in memory is unknown, so that is a guess.
+    /// Creates the size of a state that was measured by encoding it. The memory use is only a guess, because
+    /// the state's layout in memory is unknown.
     pub(crate) fn measured(entries: u64, bytes: u64) -> Self {
         let items = entries.saturating_mul(MEASURED_ITEM);
         let overhead = items.min(bytes.saturating_sub(entries).saturating_mul(MEASURED_BYTE));
@@ -114,12 +116,12 @@ pub fn decode_as<O: Fenceable + DeserializeOwned>(number: u16, body: &Bytes) -> 
 /// Returns the number of items in the outermost lists, sets and maps of a state.
 pub(crate) fn count_entries(state: &impl Serialize) -> u64 {
     let mut counter = EntryCounter { entries: 0, depth: 0 };
-    // A state that can't be written is reported when a snapshot is due.
+    // Ignore errors here. If the state can't be serialized, the next snapshot reports that.
     let _ = state.serialize(&mut counter);
     counter.entries
 }
 
-/// A serializer that counts the items of collections, and does not look into them.
+/// A serializer that counts the items of each collection without descending into them.
 struct EntryCounter {
     entries: u64,
     depth: u8,
@@ -156,7 +158,7 @@ impl EntryCounter {
     }
 }
 
-/// Writes methods of a serializer that ignore their arguments.
+/// Generates `Serializer` methods that ignore their arguments.
 macro_rules! ignore {
     ($result:ty, |$this:ident| $value:expr; $($method:ident($($argument:ty),*))*) => {
         $(fn $method($this, $(_: $argument),*) -> Result<$result, Unwritable> {
@@ -214,7 +216,7 @@ impl Serializer for &mut EntryCounter {
     }
 }
 
-/// Implements the traits for the fields of a compound value.
+/// Implements serde's traits for tuples, structs and variants so that they search each field for collections.
 macro_rules! look_into_fields {
     ($($compound:ident::$method:ident($($name:ty)?))*) => {
         $(impl ser::$compound for &mut EntryCounter {

@@ -1,7 +1,8 @@
-//! Encoding of states in snapshots (M4): a stream of parts, each with its length, name and version.
+//! The encoding of states in snapshots (M4). A snapshot is a sequence of *parts*, each with a length, a name
+//! and a version.
 //!
-//! The length comes first, so each part is encoded twice: once to count its bytes, and once to write them.
-//! This needs no second copy of a large state in memory.
+//! Because the length comes first, each part is encoded twice: once to count its bytes, and once to write
+//! them. This avoids keeping an encoded copy of a large postcard state in memory.
 
 use std::io::{self, BufWriter, Write};
 
@@ -34,7 +35,7 @@ pub(crate) fn write_part(
     body(out)
 }
 
-/// Writes a value in its postcard form.
+/// Writes a value as postcard.
 pub(crate) fn write_value<T: Serialize + ?Sized>(value: &T, out: &mut dyn Write) -> io::Result<()> {
     let mut sink = Sink { out: BufWriter::new(out), failed: None };
     match postcard::serialize_with_flavor(value, &mut sink) {
@@ -43,8 +44,8 @@ pub(crate) fn write_value<T: Serialize + ?Sized>(value: &T, out: &mut dyn Write)
     }
 }
 
-/// Reads a value that takes up all of `bytes`. The value must encode to exactly these bytes again, so bytes
-/// that no replica writes are refused.
+/// Decodes a postcard value that takes up all of `bytes`. Fails unless the value encodes back to exactly the
+/// same bytes, which rejects input that no server would have written.
 pub(crate) fn read_exact<T: Serialize + DeserializeOwned>(bytes: &Bytes) -> Result<T, &'static str> {
     let value: T = compact::decode(bytes, Bounds::STORED).map_err(|_| UNDECODABLE)?;
     let mut rest = Comparison(bytes);
@@ -54,8 +55,9 @@ pub(crate) fn read_exact<T: Serialize + DeserializeOwned>(bytes: &Bytes) -> Resu
     }
 }
 
-/// Writes the state of a resource. `room` is the number of bytes after which `out` fails. The self-describing
-/// form is built in memory first, so its encoder must know where to give up.
+/// Writes a resource's state to `out`, which can accept at most `room` bytes.
+///
+/// A self-describing state is encoded in memory first, so its encoder needs `room` in order to fail early.
 pub(crate) fn write_state<R: Resource>(state: &R, out: &mut dyn Write, room: usize) -> io::Result<()> {
     if CodecOf::<R>::IS_POSTCARD {
         write_value(state, out)
@@ -64,8 +66,8 @@ pub(crate) fn write_state<R: Resource>(state: &R, out: &mut dyn Write, room: usi
     }
 }
 
-/// Reads the state of a resource. In the self-describing form, fields that have a default may be missing.
-/// Nothing that the bytes hold may be missing in the state.
+/// Decodes a resource's state. In the self-describing encoding, fields that have a default may be missing,
+/// but decoding fails if it would drop any stored data.
 pub(crate) fn read_state<R: Resource>(bytes: &Bytes) -> Result<R, EncodingError> {
     if CodecOf::<R>::IS_POSTCARD {
         read_exact(bytes).map_err(EncodingError::new)
@@ -117,7 +119,7 @@ impl Flavor for &mut Sink<'_> {
     }
 
     fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
-        // Each level of a value writes a byte.
+        // Every level of a recursive value writes at least one byte, so this checks the stack at each level.
         let written = if stack::is_nearly_full() {
             Err(io::Error::other("it is nested too deep for the stack"))
         } else {

@@ -1,4 +1,5 @@
-//! Reads a stored state without restoring it. An export needs only a window of memory for a state of any size.
+//! Reads a stored state piece by piece without restoring it, so that an export needs only a small buffer for
+//! a state of any size.
 
 use std::io;
 use std::marker::PhantomData;
@@ -8,10 +9,10 @@ use std::sync::Arc;
 use atomix_session::RestoreError;
 use serde::de::DeserializeOwned;
 
-/// Minimum bytes of one read.
+/// The minimum number of bytes to read at a time.
 const WINDOW_BYTES: usize = 32 << 10;
 
-/// Fills a buffer with the bytes at an offset.
+/// A function that fills a buffer with the bytes at the given offset.
 type ReadAt = dyn Fn(u64, &mut [u8]) -> io::Result<()> + Send + Sync;
 
 /// A reader that decodes postcard values one at a time from a range of stored bytes.
@@ -21,7 +22,8 @@ type ReadAt = dyn Fn(u64, &mut [u8]) -> io::Result<()> + Send + Sync;
 #[derive(Clone)]
 pub struct Stored {
     read_at: Arc<ReadAt>,
-    /// The bytes before `unread`, of which `used` are decoded.
+    /// The buffered bytes, which come just before `unread` in the source. The first `used` of them were
+    /// already decoded.
     window: Vec<u8>,
     used: usize,
     unread: Range<u64>,
@@ -111,7 +113,7 @@ impl Stored {
         StoredList { rest: self.at(0..0), element: PhantomData }
     }
 
-    /// Moves past this many bytes, and returns them.
+    /// Skips the next `length` bytes, and returns a separate reader for them.
     pub(crate) fn split_off_front(&mut self, length: u64) -> Result<Self, RestoreError> {
         let Range { start, end } = self.range();
         let middle = start.checked_add(length).filter(|middle| *middle <= end);
@@ -120,7 +122,8 @@ impl Stored {
         Ok(self.at(start..middle))
     }
 
-    /// At least doubles the bytes that are not decoded, so a long value is decoded only a few times.
+    /// Reads more of the source into the window. Each call at least doubles the undecoded bytes, if that many
+    /// remain, so that decoding a long value takes only a few attempts.
     fn widen(&mut self) -> Result<(), RestoreError> {
         self.window.drain(..std::mem::take(&mut self.used));
         let kept = self.window.len();

@@ -1,4 +1,5 @@
-//! Runs on servers: the queues for turns, as a part of a resource's state.
+//! The replicated queues in which clients reserve contended keys. The code calls an active reservation a
+//! *turn*.
 
 use std::time::Duration;
 
@@ -11,13 +12,14 @@ use crate::state::context::{Caller, CommandContext, Context};
 use crate::state::parts::Deadlines;
 use crate::wire::turns::{KeyHash, Turn, TurnRequest};
 
-/// Maximum number of requests at one resource. Their events fit into the outbox of one session.
+/// The maximum number of reservations at one resource. The limit ensures that their events fit in a single
+/// session's outbox.
 const MAX_REQUESTS: usize = 4_096;
-/// Maximum duration of a turn.
+/// The maximum time for which a reservation stays active, in milliseconds.
 pub(crate) const MAX_HOLD_MS: u32 = 16_000;
-/// Maximum number of requests of an ended session that one log entry removes.
+/// The maximum number of an ended session's reservations to remove in one log entry.
 const PER_SLICE: usize = 128;
-/// The smallest caller.
+/// The lowest possible `Caller`, for use as the start of a range.
 const FIRST: Caller = Caller { session: SessionId(0), instance: InstanceId(0), sequence: Sequence::ZERO };
 
 /// The part of a resource's replicated state in which clients queue to update a contended key. A place in a
@@ -27,15 +29,16 @@ const FIRST: Caller = Caller { session: SessionId(0), instance: InstanceId(0), s
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "SnapshotForm", into = "SnapshotForm")]
 pub struct Turns {
-    /// Each request with the index of its command.
+    /// All reservations, each with the log index of the command that requested it.
     requests: OrdMap<Caller, (Index, TurnRequest)>,
-    /// Invariant: derived from `requests`.
+    /// The reservations ordered by key and then by arrival. Invariant: derived from `requests`.
     queues: OrdSet<(KeyHash, Index, Caller)>,
-    /// When each turn ends. Invariant: has exactly the keys of `queues`.
+    /// When the active reservation for each key expires. Invariant: has exactly the keys that are in
+    /// `queues`.
     ends: Deadlines<KeyHash>,
 }
 
-/// [`Turns`] in a snapshot.
+/// The serialized form of [`Turns`], which omits the derived `queues`.
 #[derive(Serialize, Deserialize)]
 struct SnapshotForm {
     #[serde(with = "crate::state::ordered")]

@@ -1,4 +1,4 @@
-//! What can be granted at the same time.
+//! Capacities, which decide what a lock-like resource can grant at the same time.
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

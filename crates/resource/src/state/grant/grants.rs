@@ -1,4 +1,5 @@
-//! The replicated state of what a resource has granted.
+//! The replicated holders and waiters of a lock-like resource. A *grant* is what a request holds, such as a
+//! lock or some permits.
 
 use std::marker::PhantomData;
 use std::time::Duration;
@@ -15,7 +16,8 @@ use crate::state::parts::WaitQueue;
 use crate::state::resource::Deletion;
 use crate::wire::grant::{GrantEvent, Refusal, Verdict, Wait};
 
-/// How many requests are granted, and grants of an ended session removed, with one entry of the log.
+/// The maximum number of requests that one call to `serve` grants, and of grants that one call to
+/// `end_session` releases. This bounds the work per log entry.
 const PER_ENTRY: usize = 1_024;
 
 /// Implements the [`Resource`](crate::Resource) methods that a state with a [`Grants`] field needs.
@@ -84,16 +86,20 @@ macro_rules! serve_grants {
 #[serde(bound = "C: Capacity")]
 pub struct Grants<C: Capacity, E = GrantEvent<()>> {
     capacity: C,
-    /// All grants by request, each with its index.
+    /// The granted requests, each with its fencing token and what it holds.
     #[serde(with = "crate::state::ordered")]
     held: OrdMap<Caller, (Index, C::Wants)>,
-    /// Grants up to this index are revoked, and not given back yet.
+    /// The log index of the last call to `revoke`. Any grant in `held` whose token is at most this index was
+    /// revoked, but hasn't been released yet.
     revoked: Index,
-    /// Invariant: the first request that is not passed over does not fit beside `held`, unless `rest` is set.
+    /// Invariant: unless `rest` is set, the first request that is eligible for a grant doesn't fit in the
+    /// free capacity.
     queue: WaitQueue<C::Wants>,
-    /// Set if more requests fit than one entry grants: fires at once, to go on.
+    /// A timer that is due immediately, so that the next log entry continues granting. Set when `serve`
+    /// reaches its limit.
     rest: Option<TimerId>,
-    /// Set by a forced deletion: nothing is granted any more, and the resource goes with the last grant.
+    /// Set by a forced deletion. No more requests are granted, and the resource is deleted when the last
+    /// grant is released.
     deleting: bool,
     #[serde(skip)]
     event: PhantomData<fn() -> E>,
@@ -169,8 +175,8 @@ impl<C: Capacity, E: From<GrantEvent<()>> + Serialize> Grants<C, E> {
         }
         let waits = self.queue.end_session(cx, session);
         let slice = if ended.len() < PER_ENTRY { waits } else { Slice::More };
-        // `serve` removes all requests of the session that are first in the queue. That is too much for one
-        // slice.
+        // `serve` drops all of an ended session's requests from the front of the queue, which could be too
+        // much work for one slice. Call it only if capacity was freed or the cleanup is finished.
         if !ended.is_empty() || slice == Slice::Done {
             self.serve(cx);
         }

@@ -1,4 +1,4 @@
-//! Runs on servers: the grants of a resource, and the requests that wait.
+//! The server side of lock-like resources: their capacity, their holders and their waiting requests.
 
 pub(crate) mod capacity;
 pub(crate) mod grants;

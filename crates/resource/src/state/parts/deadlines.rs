@@ -1,4 +1,4 @@
-//! Keys with a deadline.
+//! Expires keys at individual deadlines, using a single timer.
 
 use std::time::Duration;
 
@@ -9,9 +9,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::state::context::Context;
 
-/// Maximum number of deadlines that one entry of the log handles.
+/// The maximum number of keys that expire in one timer callback.
 const PER_ENTRY: usize = 8;
-/// Size of the events after which an entry handles no further deadline.
+/// No more keys expire in a log entry once it has published this many bytes of events.
 const EVENT_BYTES_PER_ENTRY: usize = 256 << 10;
 
 /// A set of keys that each expire at their own deadline, for use in a resource's state.
@@ -48,15 +48,15 @@ const EVENT_BYTES_PER_ENTRY: usize = 256 << 10;
 #[serde(from = "SnapshotForm<K>", into = "SnapshotForm<K>")]
 pub struct Deadlines<K: Ord + Clone> {
     deadlines: OrdMap<K, ClusterTime>,
-    /// Invariant: derived from `deadlines`.
+    /// The keys ordered by deadline. Invariant: derived from `deadlines`.
     by_time: OrdSet<(ClusterTime, K)>,
-    /// The pending timer. Invariant: its time is the earliest deadline.
+    /// The pending timer and its time. Invariant: that time is the earliest deadline.
     timer: Option<(TimerId, ClusterTime)>,
-    /// The timer whose keys are being taken.
+    /// The timer that just fired, until `next_due` returns `None` for it.
     fired: Option<TimerId>,
 }
 
-/// [`Deadlines`] in a snapshot.
+/// The serialized form of [`Deadlines`], which omits the derived `by_time`.
 #[derive(Serialize, Deserialize)]
 #[serde(bound(serialize = "K: Ord + Clone + Serialize", deserialize = "K: Ord + Clone + Deserialize<'de>"))]
 #[serde(rename = "Written")]
@@ -162,7 +162,8 @@ impl<K: Ord + Clone> Deadlines<K> {
         self.deadlines.is_empty()
     }
 
-    /// Makes the timer fire at the earliest deadline.
+    /// Sets or moves the timer so that it fires at the earliest deadline, or cancels it if there are no
+    /// deadlines.
     fn set_timer(&mut self, cx: &mut Context<'_>) {
         let earliest = self.by_time.get_min().map(|(deadline, _)| *deadline);
         if self.timer.map(|(_, time)| time) == earliest {

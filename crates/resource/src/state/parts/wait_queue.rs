@@ -1,4 +1,4 @@
-//! Commands that wait for a grant.
+//! A queue of commands that are waiting for something, such as a lock or permits.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::state::context::{Caller, Context};
 use crate::state::delegation::{Absence, Standing};
 
-/// How many waiting commands of an ended session are removed with one entry of the log.
+/// The maximum number of an ended session's commands to remove in one log entry.
 const PER_SLICE: usize = 128;
 
 /// A first-come, first-served queue of commands that are waiting for something, such as a lock or permits.
@@ -32,28 +32,31 @@ const PER_SLICE: usize = 128;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(bound(serialize = "T: Clone + Serialize", deserialize = "T: Clone + Deserialize<'de>"))]
 pub struct WaitQueue<T: Clone> {
-    /// Waiting commands in the order in which they are served.
+    /// The waiting commands, keyed by position. A command's position starts out as its log index, but
+    /// `promote` and `demote` reassign positions.
     #[serde(with = "crate::state::ordered")]
     queue: OrdMap<Index, (Caller, T)>,
-    /// Place in the queue of each command, and the timer of its timeout. Invariant: one to one with
-    /// `queue`.
+    /// Each command's position in `queue`, and its timeout timer if it has one. Invariant: has exactly the
+    /// commands that are in `queue`.
     #[serde(with = "crate::state::ordered")]
     places: OrdMap<Caller, (Index, Option<TimerId>)>,
-    /// Commands with a timeout. Invariant: one to one with the timers in `places`.
+    /// The command that each timeout timer belongs to. Invariant: has exactly the timers that are in
+    /// `places`.
     #[serde(with = "crate::state::ordered")]
     limited: OrdMap<TimerId, Caller>,
     #[serde(skip)]
     arrivals: Arrivals,
 }
 
-/// When the commands that have changed their places began to wait. For the others, that is their place.
+/// The log index at which each reordered command started waiting. For any other command, that index is its
+/// position.
 ///
-/// Only operators see this. It is no part of the replicated state, because released snapshots have no room for
-/// it.
+/// This is only shown to operators. It isn't part of the replicated state, because the released snapshot
+/// format has no field for it.
 #[derive(Clone, Default)]
 struct Arrivals(OrdMap<Caller, Index>);
 
-/// Shows no content, so that equal states print alike.
+/// Omits the contents, so that equal states have the same debug output.
 impl std::fmt::Debug for Arrivals {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_tuple("Arrivals").finish_non_exhaustive()
@@ -110,7 +113,7 @@ impl<T: Clone> WaitQueue<T> {
         let Some((place, _)) = self.places.get(&command).copied() else { return false };
         let places: Vec<Index> = self.queue.range(..=place).map(|(place, _)| *place).collect();
         let mut moving = self.queue.get(&place).cloned();
-        // Each command up to there takes the place of the next one.
+        // Put the command in the first position, and shift each command that was ahead of it back by one.
         for place in places {
             if let Some((command, wants)) = moving {
                 if let Some((before, _)) = self.places.get_mut(&command) {
@@ -150,9 +153,11 @@ impl<T: Clone> WaitQueue<T> {
         self.next_holder_from(cx, &mut Index(0), |_| true)
     }
 
-    /// As [`WaitQueue::next_holder`]. The commands before `place` were passed over already. It advances, so a
-    /// series of grants looks at each absent command once. An absent command is returned only if `fits` is
-    /// false for it.
+    /// Like [`WaitQueue::next_holder`], but resumes the search at `place` and advances it. A series of grants
+    /// therefore doesn't rescan the absent commands that it already skipped.
+    ///
+    /// An absent command is returned only if it was absent before and `fits` returns `false` for it. Such a
+    /// command can't be granted, but it blocks the commands behind it.
     pub(crate) fn next_holder_from(
         &mut self,
         cx: &mut Context<'_>,
@@ -167,12 +172,13 @@ impl<T: Clone> WaitQueue<T> {
         self.first_contender(cx, place, fits)
     }
 
-    /// Returns whether a command waits that a new one must not pass.
+    /// Returns whether any waiting command takes precedence over a new one.
     pub(crate) fn has_contender(&mut self, cx: &mut Context<'_>, fits: impl Fn(&T) -> bool) -> bool {
         self.first(cx).is_some() && self.first_contender(cx, &mut Index(0), fits).is_some()
     }
 
-    /// Returns the first command. If that is absent, returns the first one from `place` on that is not passed over.
+    /// Returns the command at the front of the queue. If that command is absent, returns the first command at
+    /// or after `place` that must not be overtaken, and moves `place` to it.
     fn first_contender(
         &self,
         cx: &Context<'_>,
@@ -257,14 +263,15 @@ impl<T: Clone> WaitQueue<T> {
     /// describe in a few words what a command is waiting for.
     pub fn list_in<D: AsRef<str>>(&self, list: &mut Participants, detail: impl Fn(&T) -> D) {
         for (place, (command, wants)) in &self.queue {
-            // A command follows the opening of its instance, even if it has changed its place.
+            // After a restore, `arrivals` is empty and a reordered command's position may be too early. The
+            // command can't be older than its instance, whose ID is the log index at which it was opened.
             let since =
                 self.arrivals.0.get(command).copied().unwrap_or(*place).max(Index(command.instance.0));
             list.waiter(command.session).detail(detail(wants)).since_entry(since);
         }
     }
 
-    /// All waiting commands in their order, each with what it wants.
+    /// Returns the waiting commands in queue order, each with what it is waiting for.
     pub(crate) fn wants(&self) -> impl Iterator<Item = (Caller, &T)> {
         self.queue.values().map(|(command, wants)| (*command, wants))
     }

@@ -1,4 +1,4 @@
-//! Clients that watch a resource for changes.
+//! Tracks the clients that watch a resource for changes.
 
 use atomix_protocol::{InstanceId, Sequence, SessionId};
 use atomix_session::{Participants, Slice};
@@ -8,10 +8,10 @@ use serde::{Deserialize, Serialize};
 use crate::state::context::{Caller, Context};
 use crate::state::ordered::Ordered;
 
-/// Maximum number of watches of an ended session that one log entry removes.
+/// The maximum number of an ended session's watches to remove in one log entry.
 const PER_SLICE: usize = 128;
 
-/// The smallest caller.
+/// The lowest possible `Caller`, for use as the start of a range.
 const FIRST: Caller = Caller { session: SessionId(0), instance: InstanceId(0), sequence: Sequence::ZERO };
 
 /// Tracks which clients watch a resource for changes, and publishes events to them.
@@ -34,9 +34,9 @@ const FIRST: Caller = Caller { session: SessionId(0), instance: InstanceId(0), s
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "Ordered<Caller, S>", into = "Ordered<Caller, S>")]
 pub struct Watchers<S: Ord + Clone> {
-    /// The scope of each watch, by the command that registered it.
+    /// The scope of each watch, keyed by the command that started the watch.
     scopes: OrdMap<Caller, S>,
-    /// The watches of each scope. Invariant: derived from `scopes`.
+    /// The watches ordered by scope. Invariant: derived from `scopes`.
     by_scope: OrdSet<(S, Caller)>,
 }
 
