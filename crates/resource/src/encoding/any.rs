@@ -1,4 +1,4 @@
-//! A value of any type, for tools that don't know the program's types.
+//! A dynamically typed value, for tools that don't know the application's types.
 
 use std::fmt::{self, Write as _};
 
@@ -50,11 +50,13 @@ pub enum Any {
     Map(Vec<(Any, Any)>),
 }
 
-/// The name of a newtype struct whose content is written and read exactly as it is. The entries of a map keep
-/// their order, also in a key, because it can be a struct. Bytes are not read as a list.
+/// A special newtype name that tells our serializer and deserializer to leave the contents as they are.
+///
+/// A map's entries keep their order even inside a key, because the map may represent a struct. Bytes are
+/// decoded as bytes instead of as a list.
 pub(super) const AS_WRITTEN: &str = "atomix::as_written";
 
-/// The entries of a map.
+/// Serializes a slice of pairs as a map.
 struct Entries<'a>(&'a [(Any, Any)]);
 
 impl Serialize for Entries<'_> {
@@ -66,7 +68,8 @@ impl Serialize for Entries<'_> {
 impl Serialize for Any {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         if !serializer.is_human_readable() && !matches!(self, Any::Text(_)) {
-            // A map of the first release: the value would be read as some text.
+            // This is postcard, as used by maps from Atomix 0.1.0. Any other value would be misread as a
+            // string.
             return Err(ser::Error::custom(
                 "a map that was created by Atomix 0.1.0 only accepts a string here",
             ));
@@ -75,7 +78,7 @@ impl Serialize for Any {
             Any::Null => serializer.serialize_none(),
             Any::Some(value) => serializer.serialize_some(value),
             Any::Bool(value) => serializer.serialize_bool(*value),
-            // Some serializers know no 128 bits, so that they are used only for what needs them.
+            // Some serializers don't support 128-bit integers, so use them only when necessary.
             Any::Unsigned(value) => match u64::try_from(*value) {
                 Ok(value) => serializer.serialize_u64(value),
                 Err(_) => serializer.serialize_u128(*value),
@@ -97,7 +100,8 @@ impl Serialize for Any {
 impl<'de> Deserialize<'de> for Any {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         if !deserializer.is_human_readable() {
-            // Maps of the first release store bytes without their type. Tools have always read them as text.
+            // Maps from Atomix 0.1.0 store postcard, which has no type information. Tools have always read
+            // that data as strings.
             return String::deserialize(deserializer).map(Any::Text);
         }
         deserializer.deserialize_newtype_struct(AS_WRITTEN, AnyVisitor)
@@ -189,7 +193,7 @@ impl<'de> Visitor<'de> for AnyVisitor {
     }
 }
 
-/// Levels of keys inside keys that are quoted. Each doubles the backslashes of all that it contains.
+/// How many levels of nested map keys are quoted. Each level of quoting doubles the backslashes inside it.
 const QUOTED_KEYS: u8 = 3;
 
 /// Formats the value as JSON.

@@ -1,4 +1,4 @@
-//! The encoding of a kind of resource.
+//! The choice between postcard and the self-describing format, which each resource type makes.
 
 use std::marker::PhantomData;
 
@@ -11,8 +11,8 @@ use super::error::EncodingError;
 use super::{decode_value, deserializer, encode_state, encode_value, serializer, token, value};
 use crate::Operations;
 
-/// Maximum number of levels of lists and maps in what a client sends. A reply that contains it stays below the limit of
-/// values.
+/// The maximum nesting depth of lists and maps in self-describing data that a client sends. It is half the
+/// usual limit, so that a response can contain that data and still be within the limit.
 const CLIENT_DEPTH: u32 = token::DEPTH / 2;
 
 /// The format in which a resource type encodes its operations, responses, events, configuration and
@@ -39,8 +39,8 @@ pub enum Encoding {
 }
 
 impl Encoding {
-    /// Encodes a reply or an event. With `has_any_depth`, the client refuses one that is too deep, and not
-    /// the server.
+    /// Encodes a response or an event. If `has_any_depth` is set, the self-describing format skips its depth
+    /// limit, so a value that is too deep fails on the client instead of on the server.
     pub(crate) fn encode<T: Serialize>(self, value: &T, has_any_depth: bool) -> Result<Bytes, EncodingError> {
         match self {
             Encoding::Postcard => postcard::to_allocvec(value)
@@ -52,10 +52,10 @@ impl Encoding {
     }
 }
 
-/// The encoding of the operations `O` of the state `S`, as a type.
+/// Encodes and decodes in the format that the operations `O` of the state `S` use.
 ///
-/// Its methods branch on a constant, so the compiler generates code for one encoding only. A `match` on an
-/// [`Encoding`] would compile both decoders for each type, in each program.
+/// The methods branch on a constant, so the compiler generates code for only one format. Matching on an
+/// [`Encoding`] at run time would compile both decoders for every type in every application.
 pub(crate) struct Codec<O, S>(PhantomData<(O, S)>);
 
 impl<O: Operations<S>, S> Codec<O, S> {
@@ -64,12 +64,13 @@ impl<O: Operations<S>, S> Codec<O, S> {
         Encoding::SelfDescribing => false,
     };
 
-    /// Decodes a reply or an event.
+    /// Decodes a response or an event.
     pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, EncodingError> {
         if Self::IS_POSTCARD { compact::decode(bytes, Bounds::REPLY) } else { decode_value(bytes) }
     }
 
-    /// Encodes what a client sends, behind `head`. Stops at `max` bytes.
+    /// Encodes a value that a client sends, and prefixes it with `head`. Fails as soon as the output exceeds
+    /// `max` bytes. Only postcard counts `head` toward that limit.
     pub(crate) fn encode_request<T: Serialize>(
         head: &[u8],
         value: &T,
@@ -82,7 +83,7 @@ impl<O: Operations<S>, S> Codec<O, S> {
         }
     }
 
-    /// Decodes what a client has sent. `bounds` are those of postcard.
+    /// Decodes a value that a client sent. `bounds` applies only to postcard.
     pub(crate) fn decode_request<T: DeserializeOwned>(
         bytes: &[u8],
         bounds: Bounds,
@@ -91,13 +92,13 @@ impl<O: Operations<S>, S> Codec<O, S> {
     }
 }
 
-/// Decodes what a client has sent to a kind with [`Encoding::SelfDescribing`].
+/// Decodes a value that a client sent to a resource type that uses [`Encoding::SelfDescribing`].
 pub(crate) fn decode_self_describing_request<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, EncodingError> {
     deserializer::decode_request::<value::Value, T>(bytes, CLIENT_DEPTH)
 }
 
-/// Returns whether postcard from a client exceeds a limit, so that a leader must not log it. Other malformed
-/// bytes do no harm.
+/// Returns whether postcard data from a client exceeds a decoding limit, in which case the leader must not
+/// log it. Data that is merely malformed is harmless, so this returns `false` for it.
 pub(crate) fn exceeds_limits<T: DeserializeOwned>(bytes: &[u8]) -> bool {
     compact::decode::<T>(bytes, Bounds::REQUEST).is_err_and(|error| error.is_beyond_limit())
 }

@@ -1,5 +1,5 @@
-//! The deserializer of both byte forms. Serde's rules hold: fields and variants are found by name, in any
-//! order.
+//! The serde deserializer for both the key format and the value format. Fields and variants are matched by
+//! name, so their order doesn't matter.
 
 use std::borrow::Cow;
 use std::marker::PhantomData;
@@ -17,17 +17,19 @@ use super::stack;
 use super::stack::{MAX_STACK_BYTES, StackBudget};
 use super::token::{Input, Integer, Read, Token};
 
-/// Maximum number of options and newtypes around one token. A type such as `struct Chain(Option<Box<Chain>>)` would
-/// otherwise wrap a token that is not `None` without end. The bytes can hold 255 options, each with some
-/// newtypes.
+/// The maximum number of options and newtypes around a single token.
+///
+/// Without this limit, decoding anything but `None` as `struct Chain(Option<Box<Chain>>)` would recurse
+/// forever. The limit allows for the 255 nested options that the formats can represent, with several newtypes
+/// each.
 const WRAPPERS: u16 = 4_096;
 
-/// Decodes a value from exactly these bytes. Lists and maps may be `limit` levels deep.
+/// Decodes a value that takes up all of `bytes`. Lists and maps may be nested up to `limit` levels deep.
 pub(super) fn decode<F: Read, T: DeserializeOwned>(bytes: &[u8], limit: u32) -> Result<T> {
     decode_as::<F, T>(bytes, limit, false)
 }
 
-/// As [`decode`], for what a client has sent to a server.
+/// Like [`decode`], but for data that a client sent to a server.
 pub(super) fn decode_request<F: Read, T: DeserializeOwned>(bytes: &[u8], limit: u32) -> Result<T> {
     decode_as::<F, T>(bytes, limit, true)
 }
@@ -54,22 +56,24 @@ fn decode_as<F: Read, T: DeserializeOwned>(bytes: &[u8], limit: u32, is_request:
     })
 }
 
-/// Reads one value after the other.
+/// A deserializer that reads tokens in the format `F`.
 struct Decoder<'d, F> {
     input: Input<'d>,
-    /// A token that was read and not used yet.
+    /// A token that was read from the input but not consumed yet.
     peeked: Option<Token<'d>>,
-    /// How many more levels of lists and maps may follow.
+    /// The number of additional levels that lists and maps may nest.
     depth: u32,
     limit: u32,
-    /// Options and newtypes that were begun since a token was read.
+    /// The number of options and newtypes entered since the last token was read.
     wrappers: u16,
     stack_budget: &'d StackBudget,
-    /// Whether the value is the key of a map. JSON has only text there, so text is read as a number or bool.
+    /// Whether the current value is a map key. JSON allows only strings as keys, so a string there can also
+    /// be decoded as a number or boolean.
     is_key: bool,
-    /// Whether bytes are given as bytes, and not as the list that most types expect.
+    /// Whether to pass bytes to the visitor as bytes, instead of as the list that most types expect.
     as_written: bool,
-    /// Whether the bytes can be part of a log entry, whose result must never change.
+    /// Whether the input came from a client and may be part of a log entry. If so, the result of decoding it
+    /// must never change between releases.
     is_request: bool,
     form: PhantomData<F>,
 }
@@ -83,7 +87,7 @@ impl<'d, F: Read> Decoder<'d, F> {
         F::token(&mut self.input)
     }
 
-    /// Begins an option or a newtype. Neither reads bytes.
+    /// Enters an option or a newtype. Neither consumes any input, so this limits how many can nest.
     fn wrap(&mut self) -> Result<()> {
         if self.wrappers == WRAPPERS {
             return Err(EncodingError::new(
@@ -94,9 +98,10 @@ impl<'d, F: Read> Decoder<'d, F> {
         self.check_stack()
     }
 
-    /// Reads an integer as a float whose fraction has so many bits.
+    /// Converts an integer to a float whose significand has `bits` bits.
     fn float_of(&self, value: Integer, bits: u32) -> Result<f64> {
-        // Released servers refuse such a command, and all servers must apply an entry alike.
+        // Released servers reject the integer 0 here. We must too, because all servers have to apply a log
+        // entry in the same way.
         if self.is_request && matches!(value, Integer::Positive(0)) {
             return Err(EncodingError::new("an argument can't have the integer 0 for a float: send 0.0"));
         }
@@ -141,7 +146,7 @@ impl<'d, F: Read> Decoder<'d, F> {
         }
     }
 
-    /// Reads a list or map, all of it.
+    /// Decodes a list or map with `read`, and fails if `read` leaves any elements unread.
     fn group<T>(
         &mut self,
         length: Option<usize>,
@@ -159,7 +164,8 @@ impl<'d, F: Read> Decoder<'d, F> {
         Ok(value)
     }
 
-    /// The next token; if it is text in the place of a map's key, what `parse` makes of it.
+    /// Returns the next token. If the token is a string in the position of a map key, first tries to convert
+    /// it with `parse`.
     fn parsed(&mut self, parse: impl FnOnce(&str) -> Option<Token<'static>>) -> Result<Token<'d>> {
         let token = self.token()?;
         let parsed = match &token {
@@ -170,15 +176,15 @@ impl<'d, F: Read> Decoder<'d, F> {
     }
 }
 
-/// The elements of a list, or the entries of a map, that are still to be read.
+/// The remaining elements of a list, or the remaining entries of a map.
 struct Elements<'a, 'd, F> {
     decoder: &'a mut Decoder<'d, F>,
-    /// How many. `None`: up to the end mark.
+    /// The number of remaining elements, or `None` if they continue until an end marker.
     left: Option<usize>,
 }
 
 impl<F: Read> Elements<'_, '_, F> {
-    /// Whether there is another one, which must be read then.
+    /// Returns whether there is another element. If there is, the caller must read it next.
     fn next(&mut self) -> bool {
         match &mut self.left {
             Some(0) => false,
@@ -194,7 +200,8 @@ impl<F: Read> Elements<'_, '_, F> {
         }
     }
 
-    /// How many elements the bytes can hold at most: a length alone never makes a type allocate.
+    /// Returns the number of remaining elements, capped at the number of remaining bytes so that a corrupt
+    /// length can't cause a huge allocation.
     fn size_hint(&self) -> Option<usize> {
         self.left.map(|left| left.min(self.decoder.input.0.len()))
     }
@@ -264,8 +271,7 @@ impl<'d, F: Read> Deserializer<'d> for &mut Decoder<'d, F> {
     fn deserialize_f32<V: Visitor<'d>>(self, visitor: V) -> Result<V::Value> {
         match self.parsed(float)? {
             Token::Integer(value) => visitor.visit_f32(self.float_of(value, 24)? as f32),
-            // A float that was written with more digits is rounded. One that is out of range would become
-            // infinite.
+            // Rounding an `f64` to an `f32` is fine, but a value that is out of range would become infinite.
             Token::F64(value) if value.is_finite() && (value as f32).is_infinite() => {
                 Err(EncodingError::new(format!("the number {value:e} is beyond the range of an f32")))
             }
@@ -315,7 +321,8 @@ impl<'d, F: Read> Deserializer<'d> for &mut Decoder<'d, F> {
         visitor: V,
     ) -> Result<V::Value> {
         match self.token()? {
-            // Serde would take its elements for the fields in their current order.
+            // Reject a list, because serde would assign its elements to the fields by position, and the
+            // fields may have been reordered.
             Token::List(_) => Err(EncodingError::invalid_type(Unexpected::Seq, &visitor)),
             token => self.visit(token, visitor),
         }
@@ -333,7 +340,7 @@ impl<'d, F: Read> Deserializer<'d> for &mut Decoder<'d, F> {
                 true => visitor.visit_enum(Variant(variant.decoder)),
                 false => Err(EncodingError::invalid_type(Unexpected::Map, &visitor)),
             }),
-            // The visitor of an enum accepts nothing else, and returns a clear error.
+            // An enum's visitor rejects any other token with a clear error.
             token => self.visit(token, visitor),
         }
     }
@@ -348,7 +355,7 @@ impl<'d, F: Read> Deserializer<'d> for &mut Decoder<'d, F> {
     }
 }
 
-/// A variant with content, at its name.
+/// Reads an enum variant that has data. The decoder is positioned at the variant's name.
 struct Variant<'a, 'd, F>(&'a mut Decoder<'d, F>);
 
 impl<'d, F: Read> de::EnumAccess<'d> for Variant<'_, 'd, F> {
@@ -390,8 +397,8 @@ fn float(text: &str) -> Option<Token<'static>> {
     text.parse().ok().map(Token::F64)
 }
 
-/// An integer as a float whose fraction has so many bits. It is refused if the float can't hold it: an
-/// identifier would silently become its neighbour.
+/// Converts an integer to a float whose significand has `bits` bits. Fails if the conversion would round,
+/// because that could silently turn one ID into another.
 fn exact(value: Integer, bits: u32) -> Result<f64> {
     let (magnitude, float) = match value {
         Integer::Positive(value) => (value, value as f64),

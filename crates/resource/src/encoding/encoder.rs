@@ -1,4 +1,4 @@
-//! Encoding of what a handle sends.
+//! Size-limited encoding of the keys and values that a handle sends.
 
 use std::any::type_name;
 use std::collections::BTreeMap;
@@ -68,7 +68,8 @@ impl Encoder {
         }
         let read: T = decode_value(&bytes).map_err(EncodingError::on_reading_back)?;
         let again = Self::UNLIMITED.value(&read)?;
-        // Less is what the type itself gives up, such as a field that it skips.
+        // The round trip may lose data, because a type can drop some on purpose, for example by skipping a
+        // field. It must not add any.
         if again != bytes
             && (again.len() > bytes.len() || has_more(&decode_value(&again)?, &decode_value(&bytes)?))
         {
@@ -140,14 +141,18 @@ impl EncodingError {
         }
     }
 
-    /// As [`EncodingError::not_sent`], for a whole operation.
+    /// Like [`EncodingError::not_sent`], but for a whole operation. An error that wasn't caused by a limit
+    /// becomes `ResourceError::Unencodable`.
     pub(crate) fn of_operation(self) -> ResourceError {
         if self.is_beyond_limit() { self.not_sent() } else { ResourceError::Unencodable }
     }
 }
 
-/// Returns whether each `Q` is read back as an equal `T`, so that no check is needed. The types need not be
-/// `'static`, so this compares their names. Those of a program's types begin with its crate.
+/// Returns whether a `Q` is known to always decode as an equal `T`, so that the round-trip check can be
+/// skipped.
+///
+/// This compares type names, because `TypeId` would require the types to be `'static`. An application's types
+/// can't match by accident, since their names start with the name of their crate.
 #[inline]
 fn is_read_back_unchanged<T, Q: ?Sized>() -> bool {
     macro_rules! is_any {
@@ -168,8 +173,8 @@ fn is_read_back_unchanged<T, Q: ?Sized>() -> bool {
     }
 }
 
-/// Whether the value that was read back has an entry or an element that the written one lacks. Entries of a
-/// flattened hash map come in another order each time.
+/// Returns whether `read` has an entry or element that `written` doesn't, or `written` has a duplicate key.
+/// Map entries are matched by key, because a flattened hash map serializes in a different order each time.
 fn has_more(read: &Any, written: &Any) -> bool {
     match (read, written) {
         (Any::Some(read), Any::Some(written)) => has_more(read, written),
@@ -180,7 +185,8 @@ fn has_more(read: &Any, written: &Any) -> bool {
         (Any::Map(read), Any::Map(entries)) => {
             let written: BTreeMap<_, _> =
                 entries.iter().map(|(key, value)| (Encoder::UNLIMITED.value(key).ok(), value)).collect();
-            // Two flattened maps can have one key with two values. Only one of these can be read.
+            // Two flattened maps can write the same key with different values, and only one of them can be
+            // read back.
             let is_repeated = written.len() < entries.len();
             is_repeated
                 || read.iter().any(|(key, value)| {

@@ -1,4 +1,4 @@
-//! Why a value has no bytes, or bytes have no value.
+//! The error type for encoding and decoding.
 
 use std::fmt::{self, Display};
 
@@ -23,11 +23,11 @@ pub struct EncodingError {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Cause {
-    /// The type, or the bytes.
+    /// The value or the input is invalid for its type.
     Content,
-    /// A limit of levels or items.
+    /// The value is nested too deeply or has too many empty items.
     Shape,
-    /// The limit of bytes. The value has at least this many.
+    /// The value exceeds the size limit. Its encoding is at least this many bytes long.
     Length(u32),
 }
 
@@ -80,12 +80,12 @@ impl EncodingError {
         Self::caused(cause, format_args!("it is too large: the limit is {max} bytes"))
     }
 
-    /// Returns whether a limit has refused the value, and not its type.
+    /// Returns whether the error was caused by a limit, rather than by invalid content.
     pub(crate) fn is_beyond_limit(&self) -> bool {
         self.cause != Cause::Content
     }
 
-    /// The reason why a value is refused that could be written.
+    /// Rewords a decoding error for a value that was encoded successfully but failed the round-trip check.
     pub(super) fn on_reading_back(self) -> Self {
         Self::caused(self.cause, format_args!("it could not be read back: {self}"))
     }

@@ -1,23 +1,25 @@
-//! The byte form of keys: the bytes of two keys of one type compare as the keys do.
+//! The key format, in which the encoded bytes of two keys of the same type sort in the same order as the
+//! keys.
 //!
-//! The first byte names the type. Numbers are big-endian, so that a greater one has greater bytes; those
-//! below zero are inverted. Text, lists and maps end with a zero byte, so that a beginning sorts before what
-//! continues it. A zero byte in text is written as `00 ff`.
+//! The first byte identifies the type. Numbers are big-endian, and negative numbers have their bits inverted,
+//! so that greater numbers sort later. Strings, lists and maps end with a zero byte, so that a prefix sorts
+//! before anything that extends it. A zero byte inside a string is escaped as `00 ff`.
 //!
-//! Numbers of one value have the same bytes in all types: `5u8` and `5i64`, `0.0` and `-0.0`. Bytes are a
-//! list of numbers, so `[1, 2]`, `vec![1u8, 2]` and the JSON `[1,2]` are one key.
+//! Equal integers have the same encoding regardless of their type, as do equal floats. For example, `5u8` and
+//! `5i64` are the same key, and so are `0.0` and `-0.0`. Bytes are encoded as a list of numbers, so `[1, 2]`,
+//! `vec![1u8, 2]` and the JSON `[1,2]` are also the same key.
 
 use std::borrow::Cow;
 
 use super::error::EncodingError;
 use super::token::{END, Group, Input, Integer, Read, Token, Write, text};
 
-/// The form.
+/// Selects the key format for the serializer and deserializer.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Key;
 
-/// First bytes. Those of integers are around [`ZERO`](code::ZERO): it is 2 above it for a positive one of 2
-/// bytes, 2 below it for a negative one.
+/// The first byte of each token. For an integer, this byte also gives the sign and the length: it is
+/// [`ZERO`](code::ZERO) plus `n` for a positive integer of `n` bytes, and minus `n` for a negative one.
 mod code {
     pub(super) const NULL: u8 = 0x01;
     pub(super) const NULL_INSIDE_SOME: u8 = 0x02;
@@ -32,9 +34,9 @@ mod code {
     pub(super) const MAP: u8 = 0x61;
 }
 
-/// Follows a zero byte that is part of text.
+/// Follows a zero byte inside a string, to distinguish that byte from the end marker.
 const ESCAPED: u8 = 0xff;
-/// The first bit of a float.
+/// The sign bit of an `f64`.
 const SIGN: u64 = 1 << 63;
 
 impl Write for Key {
@@ -53,7 +55,7 @@ impl Write for Key {
                 out.extend_from_slice(&bytes[first..]);
             }
             Token::Integer(Integer::Negative(value)) => {
-                // The inverted magnitude is greater for a number nearer to zero.
+                // Invert the magnitude, so that numbers closer to zero sort later.
                 let magnitude = value.unsigned_abs();
                 let bytes = (!magnitude).to_be_bytes();
                 let first = magnitude.leading_zeros() as usize / 8;
@@ -99,7 +101,7 @@ fn float(out: &mut Vec<u8>, value: f64) -> Result<(), EncodingError> {
     if value.is_nan() {
         return Err(EncodingError::new("a key can't contain NaN, because NaN is not equal to itself"));
     }
-    // The sum of both zeros is the positive one.
+    // Adding 0.0 turns -0.0 into 0.0, so that both are the same key.
     let bits = (value + 0.0).to_bits();
     out.push(code::FLOAT);
     out.extend(if bits & SIGN == 0 { bits | SIGN } else { !bits }.to_be_bytes());
@@ -141,7 +143,7 @@ impl Read for Key {
     }
 }
 
-/// Reads text up to its end mark.
+/// Reads a string's bytes up to its end marker, and unescapes any zero bytes.
 fn unescaped<'d>(input: &mut Input<'d>) -> Result<Cow<'d, [u8]>, EncodingError> {
     let mut text = Cow::Borrowed(&[][..]);
     loop {

@@ -1,4 +1,4 @@
-//! Reading a value without losing a part of it.
+//! Encodes and decodes self-describing resource states, and detects when decoding would lose stored data.
 
 use std::fmt;
 
@@ -11,12 +11,13 @@ use super::error::EncodingError;
 use super::value::Value;
 use super::{deserializer, serializer};
 
-/// Encodes the state of a resource. It may have any depth, because shallow commands can build a deep state.
+/// Encodes a resource's state. There is no depth limit, because a series of shallow commands can build a
+/// deeply nested state.
 pub(crate) fn encode_state<T: Serialize>(state: &T) -> Result<Bytes, EncodingError> {
     encode_state_within(state, usize::MAX)
 }
 
-/// As [`encode_state`], but fails as soon as the state exceeds `max` bytes.
+/// Like [`encode_state`], but fails as soon as the output exceeds `max` bytes.
 pub(crate) fn encode_state_within<T: Serialize>(state: &T, max: usize) -> Result<Bytes, EncodingError> {
     serializer::encode::<Value, T>(state, u32::MAX, max)
 }
@@ -25,11 +26,12 @@ fn decode_state<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, EncodingError> {
     deserializer::decode::<Value, T>(bytes, u32::MAX)
 }
 
-/// Decodes a value that holds everything that the bytes hold. Fields that have a default may be missing in
-/// the bytes.
+/// Decodes a value, and verifies that it retains all of the data in `bytes`. Fields that have a default may
+/// be missing from the input.
 ///
 /// # Errors
-/// If the bytes hold no `T`, or if a part of them would get lost. The reason names that part.
+/// Fails if the bytes aren't a valid `T`, or if decoding would lose data. In that case, the error identifies
+/// the field that would be lost.
 pub(crate) fn decode_all<T: Serialize + DeserializeOwned>(bytes: &Bytes) -> Result<T, EncodingError> {
     let value: T = decode_state(bytes)?;
     let again = encode_state(&value)?;
@@ -44,19 +46,20 @@ pub(crate) fn decode_all<T: Serialize + DeserializeOwned>(bytes: &Bytes) -> Resu
     Ok(value)
 }
 
-/// Encodes a state again as a `T`, which drops the fields that `T` lacks.
+/// Decodes the bytes as a `T` and encodes them again, which drops any fields that `T` doesn't have.
 pub(crate) fn without_unknown_fields<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Option<Bytes> {
     encode_state(&decode_state::<T>(bytes).ok()?).ok()
 }
 
-/// Returns the path to the first part in which two encoded states differ.
+/// Returns the path of the first field in which two encoded states differ.
 pub(crate) fn first_difference(a: &[u8], b: &[u8]) -> Option<String> {
     let a = decode_state(a).ok()?;
     let b = decode_state(b).ok()?;
     lost(&a, &b).or_else(|| lost(&b, &a))
 }
 
-/// Path to the first part of `held` that `read` lacks.
+/// Returns the path of the first part of `held` that is missing or different in `read`. The path is empty if
+/// the top-level values themselves differ.
 fn lost(held: &Any, read: &Any) -> Option<String> {
     match (held, read) {
         (Any::Some(held), Any::Some(read)) => lost(held, read),
@@ -65,7 +68,7 @@ fn lost(held: &Any, read: &Any) -> Option<String> {
             lost.map(|lost| joined(place, &lost))
         }),
         (Any::Map(held), Any::Map(read)) => {
-            // Entries mostly have the same order, so each search begins behind the last hit.
+            // The entries are usually in the same order, so start each search just after the previous match.
             let mut next = 0;
             held.iter().find_map(|(key, held)| {
                 let place = (next..read.len()).chain(0..next).find(|place| same(&read[*place].0, key));
@@ -86,13 +89,13 @@ fn lost(held: &Any, read: &Any) -> Option<String> {
     }
 }
 
-/// A path such as `seats.7.name`.
+/// Prepends a segment to a path such as `seats.7.name`.
 fn joined(first: impl fmt::Display, rest: &str) -> String {
     if rest.is_empty() { first.to_string() } else { format!("{first}.{rest}") }
 }
 
-/// Whether two values are equal. Unlike `==`, it finds NaN equal to itself, and a float equal to the same one
-/// with more bits.
+/// Returns whether two values are equal. Unlike `==`, this treats NaN as equal to itself, and an `f32` as
+/// equal to an `f64` with the same value.
 fn same(a: &Any, b: &Any) -> bool {
     let float = |any: &Any| match any {
         Any::F32(value) => Some(f64::from(*value)),

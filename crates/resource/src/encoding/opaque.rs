@@ -1,4 +1,4 @@
-//! Values that a state only keeps.
+//! Values that a resource stores without decoding them.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -10,7 +10,8 @@ use serde::{Deserialize, Serialize};
 use crate::encoding::{Encoder, EncodingError, decode_value};
 use crate::error::ResourceError;
 
-/// No client is known yet whose limit would apply. None can queue a longer command for a connection.
+/// An `Opaque` is created without a client, so no client's size limit applies yet. This limit rejects only
+/// values that are too large for any client to queue on a connection.
 const ENCODER: Encoder = Encoder::new(32 << 20);
 
 /// An encoded value that a resource stores without ever reading it. Only clients encode and decode the value.

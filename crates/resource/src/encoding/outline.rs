@@ -1,9 +1,12 @@
-//! The fields and variants of types, as `serde` sees them. A test compares them with those of the released
-//! program.
+//! Describes the fields and variants of types as serde sees them, so that an application's tests can detect
+//! incompatible changes since its last release.
 //!
-//! Each type is deserialized from made-up values, several times, so that an enum gets each of its variants.
-//! The names of all fields and variants are always listed. What they contain is listed up to a field that
-//! contains its own type, or refuses made-up values, as an IP address does.
+//! We discover a type's structure by deserializing it from dummy values. This is repeated many times, with a
+//! different variant of each enum each time.
+//!
+//! Once a struct or enum is reached, the names of all its fields or variants are listed. A pass stops at a
+//! field that is recursive or rejects the dummy value, as an IP address does, so the types of later fields
+//! may be missing.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -14,10 +17,12 @@ use serde::de::{
     SeqAccess, VariantAccess, Visitor,
 };
 
-/// How often a type is read. Each time, an enum gets its next variant.
+/// The number of times to deserialize each type. An enum advances to its next variant each time it is
+/// reached.
 const PASSES: usize = 256;
 
-/// Name of a type, and names of its fields or variants. Types of two modules can have the same name.
+/// Identifies a type by its name and the names of its fields or variants. The name alone isn't enough,
+/// because types in different modules can share it.
 type Key = (&'static str, &'static [&'static str]);
 
 /// A description of the structs and enums that appear in the arguments and responses of a resource's
@@ -27,16 +32,17 @@ type Key = (&'static str, &'static [&'static str]);
 #[derive(Debug, Default)]
 pub struct Outline {
     types: BTreeMap<Key, NamedType>,
-    /// The types that are being read, from the outermost to the innermost.
+    /// The names of the types that are currently being deserialized, from outermost to innermost.
     open: Vec<&'static str>,
 }
 
 #[derive(Debug)]
 struct NamedType {
     is_enum: bool,
-    /// Name and content of each field or variant. The content is empty until it was read.
+    /// The name and type description of each field or variant. A description is empty until a pass reaches
+    /// it.
     members: Vec<(&'static str, String)>,
-    /// Number of values that were made up.
+    /// For an enum, the number of times that it was deserialized, which selects the next variant.
     reads: usize,
 }
 
@@ -45,7 +51,7 @@ impl Outline {
     #[must_use]
     pub fn with<T: DeserializeOwned>(mut self) -> Self {
         for _ in 0..PASSES {
-            // An error ends only this pass.
+            // Ignore errors, because the next pass may get further with different variants.
             self.open.clear();
             let _ = T::deserialize(Probe { outline: &mut self, content: &mut String::new() });
         }
@@ -56,7 +62,7 @@ impl Outline {
     #[must_use]
     pub fn lines(&self) -> String {
         let mut lines = String::new();
-        // The line of an operation has the types of its result.
+        // Skip `Result`, because each operation's own line already shows its type arguments.
         for ((name, _), NamedType { is_enum, members, .. }) in
             self.types.iter().filter(|((name, _), _)| *name != "Result")
         {
@@ -76,7 +82,7 @@ impl Outline {
         self.types.entry(key).or_insert_with(|| NamedType { is_enum, members: members(), reads: 0 })
     }
 
-    /// Notes what a field or variant contains.
+    /// Records the type description of a field or variant, unless it already has one.
     fn note(&mut self, key: Key, member: usize, content: String) {
         let member = self.types.get_mut(&key).and_then(|named| named.members.get_mut(member));
         if let Some((_, known)) = member.filter(|(_, known)| known.is_empty()) {
@@ -85,16 +91,16 @@ impl Outline {
     }
 }
 
-/// Makes up one value, and describes its type in `content`.
+/// A deserializer that produces one dummy value, and appends a description of its type to `content`.
 struct Probe<'a> {
     outline: &'a mut Outline,
     content: &'a mut String,
 }
 
-/// Makes up the elements of a list or the fields of a struct.
+/// Produces dummy values for the elements of a list, tuple or map, or for the fields of a struct.
 struct Elements<'a> {
     probe: Probe<'a>,
-    /// The struct whose fields these are.
+    /// The struct that these fields belong to, if any.
     of: Option<Key>,
     next: usize,
     length: usize,
@@ -109,7 +115,8 @@ impl<'a> Probe<'a> {
         Elements { probe: self, of, next: 0, length }
     }
 
-    /// Reads a type with a name, unless it is inside itself.
+    /// Deserializes a named type with `read`. Fails if the type is nested inside itself, to prevent infinite
+    /// recursion.
     fn enter<T>(
         mut self,
         name: &'static str,
@@ -160,7 +167,7 @@ impl<'d> MapAccess<'d> for Elements<'_> {
     }
 }
 
-/// Makes up a variant of an enum.
+/// Produces a dummy value for the enum variant at `index`.
 struct Variant<'a> {
     probe: Probe<'a>,
     key: Key,

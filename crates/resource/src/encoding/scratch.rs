@@ -1,30 +1,32 @@
-//! One buffer for each thread, in which the encoders write. A short result then costs one allocation of its
-//! exact size, where a new buffer would need several.
+//! A reusable per-thread buffer for the encoders. With it, a short result costs one allocation of exactly the
+//! right size, whereas a new buffer would have to grow several times.
 
 use std::cell::Cell;
 
 use bytes::Bytes;
 
-/// A larger buffer becomes the result, and is not copied.
+/// The largest capacity of a buffer that is kept for reuse. A larger buffer becomes the result instead of
+/// being copied.
 const KEPT_BYTES: usize = 8 << 10;
 
 thread_local! {
     static SCRATCH: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
 }
 
-/// Returns an empty buffer. A value whose `Serialize` encodes another one gets a new buffer for that.
+/// Takes this thread's empty buffer. If it is already in use, because a `Serialize` implementation encodes
+/// another value, this returns a new one.
 pub(super) fn take() -> Vec<u8> {
     SCRATCH.try_with(Cell::take).unwrap_or_default()
 }
 
-/// Returns the content of a buffer, and keeps the buffer for the next value.
+/// Returns the buffer's contents, and keeps the buffer for the next value unless it is large.
 pub(super) fn finish(mut buffer: Vec<u8>) -> Bytes {
     if buffer.capacity() > KEPT_BYTES {
         return buffer.into();
     }
     let bytes = Bytes::copy_from_slice(&buffer);
     buffer.clear();
-    // A destructor may encode a value while its thread ends.
+    // The thread-local may already be gone if a destructor encodes a value while its thread exits.
     _ = SCRATCH.try_with(|scratch| scratch.set(buffer));
     bytes
 }

@@ -1,4 +1,4 @@
-//! The serializer of both byte forms.
+//! The serde serializer for both the key format and the value format.
 
 use std::any::type_name;
 use std::borrow::Cow;
@@ -13,7 +13,8 @@ use super::stack::{MAX_STACK_BYTES, StackBudget};
 use super::token::{Group, Integer, Token, Write};
 use super::{scratch, stack};
 
-/// Encodes a value with at most this many levels of lists and maps, and this many bytes.
+/// Encodes a value in the format `F`. Fails if lists and maps are nested more than `levels` deep, or if the
+/// output is longer than `bytes`.
 pub(super) fn encode<F: Write, T: Serialize + ?Sized>(value: &T, levels: u32, bytes: usize) -> Result<Bytes> {
     stack::with_budget(MAX_STACK_BYTES, |stack_budget| {
         let mut out = scratch::take();
@@ -24,7 +25,7 @@ pub(super) fn encode<F: Write, T: Serialize + ?Sized>(value: &T, levels: u32, by
     })
 }
 
-/// Limits of the whole value.
+/// The limits that apply to the top-level value.
 struct Limits<'a> {
     levels: u32,
     bytes: usize,
@@ -37,7 +38,7 @@ impl Limits<'_> {
         if length > self.bytes { Err(EncodingError::too_large(length, self.bytes)) } else { Ok(()) }
     }
 
-    /// Returns the levels that are left inside one more list or map.
+    /// Enters a list or map, and returns how many more levels may be nested inside it.
     fn deeper(&self, depth: u32) -> Result<u32> {
         if self.stack_budget.is_used_up() {
             return Err(EncodingError::too_deep_for_stack());
@@ -46,15 +47,15 @@ impl Limits<'_> {
     }
 }
 
-/// Writes one value.
+/// A serializer that writes one value in the format `F`.
 pub(super) struct Encoder<'a, F> {
     out: &'a mut Vec<u8>,
-    /// How many `Some` are around the value.
+    /// The number of `Some` wrappers around the value.
     somes: u8,
-    /// How many more levels of lists and maps may follow.
+    /// The number of additional levels that lists and maps may nest.
     depth: u32,
     limits: &'a Limits<'a>,
-    /// Whether a map keeps the order in which its entries come, also in a key.
+    /// Whether a map keeps the order of its entries even inside a key, where it would normally be sorted.
     as_written: bool,
     form: PhantomData<F>,
 }
@@ -66,9 +67,9 @@ pub(super) struct Elements<'a, F> {
     length: usize,
     depth: u32,
     limits: &'a Limits<'a>,
-    /// Where each element or entry begins, if they are to be sorted.
+    /// The offset of each element or entry in `out`, or `None` if they don't need to be sorted.
     starts: Option<Vec<usize>>,
-    /// The map around the content of an enum's variant.
+    /// If these are the fields of an enum variant, the enclosing map that holds the variant's name.
     variant: Option<Group>,
     form: PhantomData<F>,
 }
@@ -105,7 +106,8 @@ impl<'a, F: Write> Encoder<'a, F> {
         })
     }
 
-    /// Begins a variant with content: a map with one entry, from its name to the content.
+    /// Starts an enum variant that has data. It is encoded as a map with one entry, from the variant's name
+    /// to its data.
     fn variant(&mut self, name: &'static str) -> Result<Group> {
         self.depth = self.limits.deeper(self.depth)?;
         let variant = F::begin(self.out, true, Some(1));
@@ -115,7 +117,7 @@ impl<'a, F: Write> Encoder<'a, F> {
 }
 
 impl<F: Write> Elements<'_, F> {
-    /// An element, or the key of an entry.
+    /// Writes the next list element, or the key of the next map entry.
     fn next<T: Serialize + ?Sized>(&mut self, element: &T) -> Result<()> {
         self.length += 1;
         if let Some(starts) = &mut self.starts {
@@ -140,7 +142,7 @@ impl<F: Write> Elements<'_, F> {
     }
 }
 
-/// Sorts the last elements of `out`, which begin at `starts`.
+/// Sorts the encoded elements at the end of `out` by their bytes. `starts` holds the offset of each element.
 fn sort(out: &mut Vec<u8>, starts: &[usize]) {
     let Some(first) = starts.first() else { return };
     let ends = starts[1..].iter().copied().chain([out.len()]);
@@ -153,11 +155,12 @@ fn sort(out: &mut Vec<u8>, starts: &[usize]) {
     }
 }
 
-/// The name of a type without its path, parameters and references: `HashSet` for
-/// `&std::collections::HashSet<u8>`.
+/// Returns a type's name without its path, type parameters or references. For example,
+/// `&std::collections::HashSet<u8>` becomes `HashSet`.
 ///
-/// The standard library's hash sets and hash maps are recognised by this name, because serde treats a hash
-/// set like a list. Tests with golden bytes would notice a Rust version that names them differently.
+/// We use this name to recognize hash sets and hash maps, which have to be sorted, because serde doesn't
+/// distinguish a hash set from a list. The golden-byte tests would fail if a Rust release changed these
+/// names.
 fn name_of<T: ?Sized>() -> &'static str {
     let name = type_name::<T>().trim_start_matches(['&', ' ']);
     let name = name.split('<').next().unwrap_or(name);
@@ -413,7 +416,7 @@ impl<F: Write> ser::SerializeMap for Elements<'_, F> {
     }
 }
 
-/// Takes the numbers of a list of `u8` as plain bytes.
+/// A format that writes each element of a list of `u8` as a single raw byte.
 struct Octets;
 
 impl Write for Octets {
@@ -430,7 +433,7 @@ impl Write for Octets {
     }
 
     fn begin(_: &mut Vec<u8>, is_map: bool, announced: Option<usize>) -> Group {
-        // It has no depth left, so that no list or map can begin.
+        // This is never reached, because `Octets` is used with a depth limit of zero.
         Group { is_map, start: 0, announced }
     }
 

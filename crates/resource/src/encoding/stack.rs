@@ -1,37 +1,41 @@
-//! Stacks for deeply nested values.
+//! Runs code on larger stacks when a value is deeply nested.
 //!
-//! Serde, `Clone` and `Drop` use stack for each level of a value, and an overflow aborts the process. The
-//! stack of a thread may hold only a few thousand levels. So deep values are handled on larger stacks. The
-//! system provides their memory only as far as it is used.
+//! Serde, `Clone` and `Drop` recurse for each level of a value, and a stack overflow aborts the process. A
+//! thread's own stack may have space for only a few thousand levels, so we switch to a larger stack for deep
+//! values. The operating system only commits memory for the part of a stack that is actually used.
 
 use std::cell::Cell;
 use std::sync::{Mutex, PoisonError};
 
 use self::system::{CAN_SWITCH, Stack};
 
-/// Bytes that an encoder or decoder may use of its caller's stack.
+/// The number of bytes of the caller's own stack that an encoder or decoder may use before it switches
+/// stacks.
 const FIRST_STACK_BYTES: usize = 128 << 10;
-/// Bytes of a stack beyond its budget. They hold the frames between two checks.
+/// Extra bytes at the end of each stack, beyond its budget, for the frames that are pushed between two
+/// checks.
 const RESERVE: usize = 4 << 20;
-/// Maximum bytes of stack for one value. A command of 1 MiB needs less, even in an unoptimized build.
+/// The maximum stack size for one value, in bytes. A 1 MiB command needs less than this, even in a debug
+/// build.
 pub(crate) const MAX_STACK_BYTES: usize = 2 << 30;
-/// Sizes of the stack for the code of a program's own resource, in the order in which they are tried.
+/// The stack sizes to try, in order, for running a custom resource's code.
 const LARGE_SIZES: [usize; 4] = [1 << 30, 256 << 20, 64 << 20, 16 << 20];
 
-/// Large stacks that no thread uses now. There are at most as many as threads have used at one time.
+/// A pool of idle large stacks. It never holds more stacks than were in use at the same time.
 static UNUSED: Mutex<Vec<Stack>> = Mutex::new(Vec::new());
 
 thread_local! {
-    /// Address at which the reserve of the current stack begins. Zero on the thread's own stack.
+    /// The address at which the current stack's `RESERVE` starts, or zero while the thread is on its own
+    /// stack.
     static FLOOR: Cell<usize> = const { Cell::new(0) };
 }
 
-/// The part of a stack that one attempt to encode or decode may use.
+/// Limits how much stack one attempt at encoding or decoding may use.
 #[derive(Debug)]
 pub(crate) struct StackBudget {
     floor: usize,
     is_used_up: Cell<bool>,
-    /// Whether no larger budget is allowed.
+    /// Whether this is the largest allowed budget, so that running out of it is final.
     is_largest: bool,
 }
 
@@ -42,13 +46,14 @@ impl StackBudget {
         StackBudget { floor, is_used_up: Cell::new(false), is_largest }
     }
 
-    /// Returns whether the attempt that has just ended counts: it had enough stack, or can't get more.
+    /// Returns whether the result of the finished attempt is final, because the attempt either had enough
+    /// stack or can't get more.
     #[inline]
     fn is_last_attempt(&self) -> bool {
         !self.is_used_up.get() || self.is_largest
     }
 
-    /// Returns whether the attempt must fail now. Call this at each level of a value.
+    /// Returns whether the attempt is out of stack and must fail. Call this at every level of a value.
     #[inline]
     pub(crate) fn is_used_up(&self) -> bool {
         if position() < self.floor {
@@ -58,11 +63,11 @@ impl StackBudget {
     }
 }
 
-/// Calls `attempt`. While it uses up its budget, calls it again on a larger stack, up to `max` bytes.
+/// Calls `attempt`, and retries it on a larger stack each time it runs out of budget, up to `max` bytes.
 ///
 /// # Panics
-/// If the system has no memory for a stack. An error could give a command another result on this server than
-/// on the others.
+/// Panics if a stack can't be allocated. Returning an error instead could make a command's result on this
+/// server differ from its result on the others.
 pub(crate) fn with_budget<T>(max: usize, mut attempt: impl FnMut(&StackBudget) -> T) -> T {
     let budget = StackBudget::below_here(FIRST_STACK_BYTES, FIRST_STACK_BYTES >= max);
     if let Some(value) = Some(attempt(&budget)).filter(|_| budget.is_last_attempt()) {
@@ -70,13 +75,15 @@ pub(crate) fn with_budget<T>(max: usize, mut attempt: impl FnMut(&StackBudget) -
     }
     let mut result = None;
     repeat_until_it_fits(max, &mut |budget| {
-        // A discarded result can be as deep as the stack that built it. Only that stack can drop it.
+        // Drop a discarded result here, on the stack that built it. It may be too deep to drop on a smaller
+        // one.
         result = Some(attempt(budget)).filter(|_| budget.is_last_attempt());
     });
     result.expect("the last attempt keeps its result")
 }
 
-/// The loop of [`with_budget`]. It has no type parameter, so that it is compiled once and not for each value.
+/// The retry loop of [`with_budget`]. It isn't generic, so that it is compiled once instead of for every
+/// type.
 #[cold]
 fn repeat_until_it_fits(max: usize, attempt: &mut dyn FnMut(&StackBudget)) {
     let mut bytes = FIRST_STACK_BYTES;
@@ -92,8 +99,8 @@ fn repeat_until_it_fits(max: usize, attempt: &mut dyn FnMut(&StackBudget)) {
     }
 }
 
-/// Runs code on a stack that holds millions of levels. This is for code that can't be interrupted or
-/// repeated, such as `Drop`.
+/// Runs `call` on a stack that is large enough for millions of levels, if one is available. Use this for code
+/// that can't be interrupted or retried, such as `Drop`.
 pub(crate) fn on_large_stack<T>(call: impl FnOnce() -> T) -> T {
     let mut call = Some(call);
     let mut result = None;
@@ -101,7 +108,7 @@ pub(crate) fn on_large_stack<T>(call: impl FnOnce() -> T) -> T {
     result.expect("the code has run")
 }
 
-/// The body of [`on_large_stack`]. It has no type parameter, so that it is compiled once.
+/// The body of [`on_large_stack`]. It isn't generic, so that it is compiled only once.
 fn call_on_large_stack(call: &mut dyn FnMut()) {
     let unused = || UNUSED.lock().unwrap_or_else(PoisonError::into_inner);
     if !CAN_SWITCH || FLOOR.get() != 0 {
@@ -113,21 +120,22 @@ fn call_on_large_stack(call: &mut dyn FnMut()) {
     unused().push(stack);
 }
 
-/// Returns whether code that [`on_large_stack`] runs must stop descending.
+/// Returns whether code running under [`on_large_stack`] is about to run out of stack and must stop
+/// recursing.
 #[inline]
 pub(crate) fn is_nearly_full() -> bool {
     position() < FLOOR.get()
 }
 
-/// Creates a stack of at most a quarter of what the system grants, so that a process with little address
-/// space keeps most of it.
+/// Allocates the largest of the `LARGE_SIZES` for which the system could provide four times as much. A
+/// process with limited address space therefore keeps most of that space.
 fn large_stack() -> Option<Stack> {
     let is_modest = |size: &usize| size.checked_mul(4).and_then(Stack::new).is_some();
     LARGE_SIZES.into_iter().find(is_modest).and_then(Stack::new)
 }
 
 fn run(stack: &mut Stack, call: &mut dyn FnMut()) {
-    /// Restores the floor of the outer stack, also after a panic.
+    /// Restores the outer stack's `FLOOR` when dropped, even after a panic.
     struct Outer(usize);
 
     impl Drop for Outer {
@@ -170,7 +178,8 @@ mod system {
     }
 }
 
-/// On other platforms, all code runs on the stack of its thread. Only the limits of levels apply.
+/// Other platforms can't switch stacks, so all code runs on the thread's own stack and only the depth limits
+/// apply.
 #[cfg(not(all(unix, any(target_arch = "x86_64", target_arch = "aarch64"))))]
 mod system {
     pub(super) const CAN_SWITCH: bool = false;

@@ -1,17 +1,17 @@
-//! Tokens: what the serializer writes and the deserializer reads. The two byte forms differ only in the bytes
-//! of a token.
+//! Tokens are the units that the serializer writes and the deserializer reads. The key format and the value
+//! format share that code, and each defines how a token is represented as bytes.
 
 use std::borrow::Cow;
 
 use super::error::EncodingError;
 
-/// Maximum number of levels of lists and maps inside each other.
+/// The maximum nesting depth of lists and maps.
 pub(super) const DEPTH: u32 = 128;
 
-/// One scalar, or the beginning of a list or map.
+/// A scalar, or the start of a list or map.
 #[derive(Debug)]
 pub(super) enum Token<'a> {
-    /// `None` or `()`, inside this number of `Some`.
+    /// `None` or `()`, wrapped in this many `Some`s.
     Null(u8),
     Bool(bool),
     Integer(Integer),
@@ -19,16 +19,17 @@ pub(super) enum Token<'a> {
     F64(f64),
     Text(Cow<'a, str>),
     Bytes(Cow<'a, [u8]>),
-    /// A list of this length. `None` if an end mark follows its last element.
+    /// The start of a list with this many elements. The length is `None` if the list has an end marker
+    /// instead.
     List(Option<usize>),
-    /// A map with this number of entries. `None` if an end mark follows its last entry.
+    /// The start of a map with this many entries. The length is `None` if the map has an end marker instead.
     Map(Option<usize>),
 }
 
 /// An integer of any Rust type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Integer {
-    /// Zero or more.
+    /// Zero or greater.
     Positive(u128),
     /// Less than zero.
     Negative(i128),
@@ -50,34 +51,34 @@ impl From<i128> for Integer {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Group {
     pub(super) is_map: bool,
-    /// Position of its first byte.
+    /// The offset of the group's first byte in the output.
     pub(super) start: usize,
-    /// Length that its type announced.
+    /// The length that the `Serialize` implementation declared in advance, if any.
     pub(super) announced: Option<usize>,
 }
 
-/// How a byte form writes.
+/// Defines how a format writes tokens.
 pub(super) trait Write {
-    /// Whether the form is for keys. Equal keys have equal bytes, and bytes sort as the keys do.
+    /// Whether this is the key format, in which equal keys must have equal bytes, and the bytes must sort
+    /// like the keys.
     const IS_KEY: bool;
 
-    /// Writes a scalar.
     fn scalar(out: &mut Vec<u8>, token: Token<'_>) -> Result<(), EncodingError>;
 
-    /// Begins a list or map.
+    /// Starts a list or map.
     fn begin(out: &mut Vec<u8>, is_map: bool, announced: Option<usize>) -> Group;
 
-    /// Ends a list or map that has got this number of elements or entries.
+    /// Finishes a list or map. `length` is the number of elements or entries that were actually written.
     fn end(out: &mut Vec<u8>, group: Group, length: usize);
 }
 
-/// How a byte form is read.
+/// Defines how a format reads tokens.
 pub(super) trait Read {
     /// Reads the next token.
     fn token<'d>(input: &mut Input<'d>) -> Result<Token<'d>, EncodingError>;
 }
 
-/// Bytes that are still to be read.
+/// The input that hasn't been read yet.
 #[derive(Debug)]
 pub(super) struct Input<'d>(pub(super) &'d [u8]);
 
@@ -93,17 +94,17 @@ impl<'d> Input<'d> {
         self.take(1).map(|byte| byte[0])
     }
 
-    /// Reads a big-endian number of this many bytes, at most 8.
+    /// Reads a big-endian number that is `bytes` bytes long, up to 8.
     pub(super) fn number(&mut self, bytes: usize) -> Result<u64, EncodingError> {
         Ok(self.take(bytes)?.iter().fold(0, |number, byte| number << 8 | u64::from(*byte)))
     }
 
-    /// Reads a big-endian number of this many bytes, at most 16.
+    /// Reads a big-endian number that is `bytes` bytes long, up to 16.
     pub(super) fn long_number(&mut self, bytes: usize) -> Result<u128, EncodingError> {
         Ok(self.take(bytes)?.iter().fold(0, |number, byte| number << 8 | u128::from(*byte)))
     }
 
-    /// Takes the end mark of a list or map, if it is there.
+    /// Consumes the end marker of a list or map if it comes next, and returns whether it did.
     pub(super) fn take_end(&mut self) -> bool {
         let rest = self.0.strip_prefix(&[END]);
         self.0 = rest.unwrap_or(self.0);
@@ -111,10 +112,10 @@ impl<'d> Input<'d> {
     }
 }
 
-/// Ends text, lists and maps in the form for keys.
+/// The end marker of strings, lists and maps in the key format.
 pub(super) const END: u8 = 0;
 
-/// Text from bytes.
+/// Converts bytes to a string, and fails if they aren't valid UTF-8.
 pub(super) fn text(bytes: Cow<'_, [u8]>) -> Result<Cow<'_, str>, EncodingError> {
     let not_utf8 = |_| EncodingError::new("text is not UTF-8");
     Ok(match bytes {

@@ -1,18 +1,21 @@
-//! The byte form of values: MessagePack, each number and length in its shortest form.
+//! The value format, which is MessagePack with every integer and length in its shortest form.
 //!
-//! It has three extension types. 1 is `None` or `()` inside `Some`; its byte counts the `Some`. 2 is a
-//! positive integer above 64 bits, 3 a negative one; both have 16 bytes.
+//! We add three extension types:
+//!
+//! - Type 1 is `None` or `()` wrapped in `Some`. Its single byte is the number of `Some` wrappers.
+//! - Type 2 is a positive integer that doesn't fit in a `u64`, stored in 16 bytes.
+//! - Type 3 is a negative integer that doesn't fit in an `i64`, stored in 16 bytes.
 
 use std::borrow::Cow;
 
 use super::error::EncodingError;
 use super::token::{Group, Input, Integer, Read, Token, Write, text};
 
-/// The form.
+/// Selects the value format for the serializer and deserializer.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Value;
 
-/// Codes of MessagePack. A range of codes is named by its first.
+/// MessagePack's type codes. Where a type has a range of codes, the constant is the first one.
 mod code {
     pub(super) const SHORT_MAP: u8 = 0x80;
     pub(super) const SHORT_LIST: u8 = 0x90;
@@ -20,21 +23,21 @@ mod code {
     pub(super) const NULL: u8 = 0xc0;
     pub(super) const FALSE: u8 = 0xc2;
     pub(super) const TRUE: u8 = 0xc3;
-    /// Three codes: the length has 1, 2 or 4 bytes.
+    /// The first of three codes, for a length field of 1, 2 or 4 bytes.
     pub(super) const BYTES: u8 = 0xc4;
     pub(super) const F32: u8 = 0xca;
     pub(super) const F64: u8 = 0xcb;
-    /// Four codes: 1, 2, 4 or 8 bytes.
+    /// The first of four codes, for an integer of 1, 2, 4 or 8 bytes.
     pub(super) const UNSIGNED: u8 = 0xcc;
-    /// Four codes: 1, 2, 4 or 8 bytes.
+    /// The first of four codes, for an integer of 1, 2, 4 or 8 bytes.
     pub(super) const SIGNED: u8 = 0xd0;
     pub(super) const EXTENSION_1: u8 = 0xd4;
     pub(super) const EXTENSION_16: u8 = 0xd8;
-    /// Three codes: the length has 1, 2 or 4 bytes.
+    /// The first of three codes, for a length field of 1, 2 or 4 bytes.
     pub(super) const TEXT: u8 = 0xd9;
-    /// Two codes: the length has 2 or 4 bytes.
+    /// The first of two codes, for a length field of 2 or 4 bytes.
     pub(super) const LIST: u8 = 0xdc;
-    /// Two codes: the length has 2 or 4 bytes.
+    /// The first of two codes, for a length field of 2 or 4 bytes.
     pub(super) const MAP: u8 = 0xde;
 }
 
@@ -100,7 +103,7 @@ impl Write for Value {
     }
 }
 
-/// Writes the head of text or bytes, whose length has 1, 2 or 4 bytes.
+/// Writes the header of a string or byte string, using a length field of 1, 2 or 4 bytes.
 fn long_head(out: &mut Vec<u8>, code: u8, length: usize) -> Result<(), EncodingError> {
     let [.., third, fourth] = length.to_be_bytes();
     match length {
@@ -115,10 +118,11 @@ fn long_head(out: &mut Vec<u8>, code: u8, length: usize) -> Result<(), EncodingE
     Ok(())
 }
 
-/// The head of a list or map, and how many of these bytes it has.
+/// Returns the header of a list or map as a padded array, along with the number of bytes that are used.
 fn group_head(is_map: bool, length: usize) -> ([u8; 5], usize) {
     let (short, long) = if is_map { (code::SHORT_MAP, code::MAP) } else { (code::SHORT_LIST, code::LIST) };
-    // More than 4 billion elements don't fit into memory: each was written before this is called.
+    // We assume that no value in memory has more than 4 billion elements. If a declared length is wrong,
+    // `end` rewrites the header.
     let [first, second, third, fourth] = u32::try_from(length).unwrap_or(u32::MAX).to_be_bytes();
     match length {
         0..16 => ([short | fourth, 0, 0, 0, 0], 1),
@@ -192,7 +196,7 @@ impl Read for Value {
             }
             code::SIGNED..=0xd3 => {
                 let bytes = 1 << (code - code::SIGNED);
-                // The sign is in the first bit of its bytes: it is moved to that of an `i64` and back.
+                // Sign-extend the number by shifting its top bit into the sign bit of an `i64` and back.
                 let unused = 64 - 8 * bytes as u32;
                 let value = (input.number(bytes)? << unused).cast_signed() >> unused;
                 Token::Integer(i128::from(value).into())

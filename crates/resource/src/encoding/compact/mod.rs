@@ -1,8 +1,9 @@
-//! Postcard with limits.
+//! Postcard encoding and decoding with limits on nesting depth and on empty items.
 //!
-//! Postcard itself follows any depth until the stack overflows, and counts through any claimed number of
-//! items without bytes. The writer and the reader here leave scalars to postcard, and handle all that nests.
-//! The bytes are the same.
+//! Postcard on its own recurses until the stack overflows. It also iterates over as many zero-byte items,
+//! such as `()`, as the input claims to contain. This module's reader and writer handle all nested types
+//! themselves in order to enforce limits, and leave scalars to postcard. The encoded bytes are the same as
+//! postcard's.
 
 mod reader;
 mod writer;
@@ -19,37 +20,39 @@ use super::error::{EncodingError, Result};
 use super::stack;
 use super::stack::{MAX_STACK_BYTES, StackBudget};
 
-/// Limits of one value.
+/// The limits for encoding or decoding one value.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Bounds {
-    /// Maximum number of levels of options, lists, maps and variants with content.
+    /// The maximum nesting depth of options, lists, maps and enum variants that have data.
     depth: usize,
-    /// Maximum number of items of lists and maps that have no bytes, such as `()`.
+    /// The maximum total number of list and map items that encode to zero bytes, such as `()`.
     empty_items: u64,
-    /// Maximum bytes of stack.
+    /// The maximum stack usage, in bytes.
     stack: usize,
 }
 
 impl Bounds {
-    /// For what a client sends, and a leader logs.
+    /// The limits for data that a client sends, and for what the leader accepts into the log.
     pub(crate) const REQUEST: Bounds =
         Bounds { depth: limits::NESTING, empty_items: limits::EMPTY_ITEMS, stack: MAX_STACK_BYTES };
 
-    /// For what a client reads. The program drops the value on the stack of its own thread. That takes a
-    /// small part of the stack that decoding takes.
+    /// The limits for data that a client reads. The stack limit is lower, because the application will drop
+    /// the value on its own thread's stack. Dropping needs only a fraction of the stack that decoding does.
     pub(crate) const REPLY: Bounds = Bounds { stack: 8 << 20, ..Bounds::REQUEST };
 
-    /// For what is in the log or in a snapshot. Earlier releases had no limits, and an entry keeps its
-    /// result. So only a number of empty items is refused at which those servers stood still.
+    /// The limits for data that is already in the log or a snapshot.
+    ///
+    /// Older releases had no limits, and the result of a log entry must never change. These bounds therefore
+    /// allow any depth, and reject empty items only in numbers that would have stalled those releases.
     pub(crate) const STORED: Bounds =
         Bounds { depth: usize::MAX, empty_items: 1 << 32, stack: MAX_STACK_BYTES };
 }
 
-/// What one attempt has left of its [`Bounds`].
+/// Tracks how much of its [`Bounds`] one encoding or decoding attempt has left.
 struct Budget<'a> {
     left: Bounds,
     stack_budget: &'a StackBudget,
-    /// The limit that was exceeded. Postcard's error type can't hold it.
+    /// The limit that was exceeded, if any. It is stored here because postcard's error type can't carry it.
     exceeded: Option<Limit>,
 }
 
@@ -70,7 +73,8 @@ impl<'a> Budget<'a> {
         Err(Error::WontImplement)
     }
 
-    /// Begins a struct or tuple. It is no level, because the bytes don't decide how deep it goes.
+    /// Checks the stack without counting a nesting level. Structs and tuples call only this method, because
+    /// their depth is fixed by the type and not by the input.
     #[inline]
     fn check_stack(&mut self) -> postcard::Result<()> {
         if self.stack_budget.is_used_up() { self.exceed(Limit::Stack) } else { Ok(()) }
@@ -88,7 +92,8 @@ impl<'a> Budget<'a> {
         self.left.depth += 1;
     }
 
-    /// Counts an item without bytes. `following` more are announced, and all of them must fit.
+    /// Counts an item that takes up zero bytes. Fails early if the `following` items of the same collection
+    /// would also exceed the limit.
     fn count_empty(&mut self, following: usize) -> postcard::Result<()> {
         if following as u64 >= self.left.empty_items {
             return self.exceed(Limit::EmptyItems);
@@ -109,7 +114,7 @@ impl<'a> Budget<'a> {
     }
 }
 
-/// Appends a value to `head`. Stops as soon as both together exceed `max` bytes.
+/// Encodes a value and prefixes it with `head`. Fails as soon as the two together exceed `max` bytes.
 pub(crate) fn encode<T: Serialize + ?Sized>(
     head: &[u8],
     value: &T,
@@ -119,7 +124,7 @@ pub(crate) fn encode<T: Serialize + ?Sized>(
     encode_with(head, max, bounds, &|writer| value.serialize(writer))
 }
 
-/// The body of [`encode`]. It has no type parameter, so that it is compiled once.
+/// The body of [`encode`]. It isn't generic, so that it is compiled only once.
 fn encode_with(
     head: &[u8],
     max: usize,
@@ -137,11 +142,12 @@ fn encode_with(
     })
 }
 
-/// Decodes a value from exactly these bytes.
+/// Decodes a value that takes up all of `bytes`.
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8], bounds: Bounds) -> Result<T> {
     let mut decoded = None;
     decode_with(bytes, bounds, &mut |reader| {
-        // A refused value can be as deep as the stack that built it. Only that stack can drop it.
+        // Drop a rejected value here, on the stack that built it. It may be too deep to drop on a smaller
+        // one.
         if let Ok(value) = T::deserialize(&mut *reader)
             && reader.is_complete()
         {
@@ -152,8 +158,8 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8], bounds: Bounds) -> Resul
     Ok(decoded.expect("the last attempt has kept its value"))
 }
 
-/// The body of [`decode`]. It has no type parameter, so that it is compiled once. `read` returns whether it
-/// has kept a value.
+/// The body of [`decode`]. It isn't generic, so that it is compiled only once. `read` returns whether it
+/// decoded a value successfully.
 fn decode_with(
     bytes: &[u8],
     bounds: Bounds,
@@ -169,7 +175,7 @@ fn decode_with(
 }
 
 impl Reader<'_, '_> {
-    /// Returns whether the reader has used all bytes, and has exceeded no limit.
+    /// Returns whether the reader consumed all of its input without exceeding a limit.
     fn is_complete(&self) -> bool {
         self.rest.is_empty() && self.budget.exceeded.is_none()
     }

@@ -1,4 +1,4 @@
-//! Reads postcard within a budget.
+//! A postcard deserializer that enforces the limits of a `Budget`.
 
 use postcard::{Error, Result};
 use serde::de::{self, Deserialize, DeserializeSeed, Deserializer, IntoDeserializer, Visitor};
@@ -35,7 +35,8 @@ macro_rules! scalars {
     };
 }
 
-/// Evaluates an expression one level deeper. A closure would take further frames of the stack for each level.
+/// Evaluates `$read` one nesting level deeper. This is a macro because a closure would add stack frames at
+/// every level.
 macro_rules! deeper {
     ($reader:ident, $read:expr) => {{
         $reader.budget.enter()?;
@@ -120,13 +121,14 @@ impl<'d> Deserializer<'d> for &mut Reader<'d, '_> {
     }
 }
 
-/// The fields, elements or entries that are still to be read.
+/// The remaining fields, elements or entries of a compound value.
 struct Items<'r, 'd, 'a> {
     reader: &'r mut Reader<'d, 'a>,
     left: usize,
-    /// Whether the bytes state the number, and not the type.
+    /// Whether the number of items comes from the input, as for a list, instead of from the type, as for a
+    /// struct.
     is_claimed: bool,
-    /// Number of unread bytes before the current item.
+    /// The length of the remaining input at the start of the current item. Used to detect empty items.
     before: usize,
 }
 
@@ -135,7 +137,7 @@ impl<'r, 'd, 'a> Items<'r, 'd, 'a> {
         Items { reader, left, is_claimed, before: 0 }
     }
 
-    /// Begins the next item, if there is one.
+    /// Starts the next item, or returns `false` if there are no more.
     #[inline]
     fn begin(&mut self) -> bool {
         let Some(left) = self.left.checked_sub(1) else { return false };
@@ -165,7 +167,8 @@ impl<'d> de::SeqAccess<'d> for Items<'_, 'd, '_> {
         self.end().map(|()| Some(element))
     }
 
-    /// A length that the bytes can't hold makes no type allocate.
+    /// Returns `None` if the claimed length exceeds the remaining input, so that a corrupt length can't cause
+    /// a huge allocation.
     fn size_hint(&self) -> Option<usize> {
         Some(self.left).filter(|left| *left <= self.reader.rest.len())
     }

@@ -1,4 +1,4 @@
-//! Writes postcard within a budget.
+//! A postcard serializer that enforces the limits of a `Budget`.
 
 use std::fmt::Display;
 
@@ -15,11 +15,11 @@ pub(super) struct Writer<'a> {
     pub(super) budget: Budget<'a>,
 }
 
-/// Bytes with a limit.
+/// An output buffer that rejects writes beyond `max` bytes.
 struct Buffer {
     bytes: Vec<u8>,
     max: usize,
-    /// The length that the first refused write would have reached.
+    /// The length that the buffer would have had after the first rejected write.
     refused: Option<usize>,
 }
 
@@ -39,11 +39,12 @@ impl Flavor for Buffer {
             return Err(Error::SerializeBufferFull);
         }
         if length > self.bytes.capacity() {
-            // Short fields usually follow a long one. Without room for them, the buffer would double again.
+            // A long field is usually followed by short ones. Reserve space for them too, or the buffer would
+            // double again.
             self.bytes.reserve(bytes.len() + 32);
         }
         match bytes {
-            // Most numbers have one byte, which is not worth a call of `memcpy`.
+            // Most numbers are a single byte, which isn't worth a call to `memcpy`.
             [byte] => self.bytes.push(*byte),
             _ => self.bytes.extend_from_slice(bytes),
         }
@@ -72,7 +73,7 @@ impl<'a> Writer<'a> {
         self.postcard.output.bytes.len()
     }
 
-    /// Writes the number that begins a level, and the one value in it.
+    /// Writes the tag of a `Some` or a newtype variant, and then writes its value one nesting level deeper.
     fn wrapped<T: Serialize + ?Sized>(&mut self, number: u32, value: &T) -> Result<()> {
         self.postcard.serialize_u32(number)?;
         self.budget.enter()?;
@@ -86,7 +87,7 @@ impl<'a> Writer<'a> {
         Ok(Items { writer: self, is_nested: false, before: 0 })
     }
 
-    /// Begins a level with the number of its variant, or of its items.
+    /// Writes a variant's tag or a collection's length, and enters a new nesting level.
     fn nested(&mut self, number: Option<usize>) -> Result<Items<'_, 'a>> {
         self.postcard.serialize_u64(number.ok_or(Error::SerializeSeqLengthUnknown)? as u64)?;
         self.budget.enter()?;
@@ -205,7 +206,7 @@ impl<'w, 'a> Serializer for &'w mut Writer<'a> {
 pub(super) struct Items<'w, 'a> {
     writer: &'w mut Writer<'a>,
     is_nested: bool,
-    /// Number of bytes before the current element or entry.
+    /// The length of the output at the start of the current element or entry. Used to detect empty items.
     before: usize,
 }
 

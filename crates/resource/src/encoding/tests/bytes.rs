@@ -1,4 +1,5 @@
-//! Golden bytes: data on disk has this form, so that no line of these tables may ever change.
+//! Golden-byte tests for keys and values. Stored data uses these encodings, so the expected bytes must never
+//! change.
 
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 

@@ -1,4 +1,4 @@
-//! What a program's next release reads, after it has changed its types.
+//! Tests how an application decodes existing data after a new release changes its types.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;

@@ -1,4 +1,4 @@
-//! Equal keys have equal bytes, and the bytes sort as the keys do.
+//! Tests that equal keys have equal bytes, and that the bytes sort in the same order as the keys.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fmt::Debug;

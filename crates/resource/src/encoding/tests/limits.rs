@@ -1,4 +1,4 @@
-//! Values that are deep, long or endless.
+//! Tests the limits on values that are deeply nested, very long or infinitely recursive.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! Tables of values, of changed types, and of bytes that must never change.
+//! Tests of the key and value encodings, covering round trips, type changes, limits and golden bytes.
 
 #![expect(clippy::disallowed_types, reason = "programs have hash maps in their keys and values")]
 

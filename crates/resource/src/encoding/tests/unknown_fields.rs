@@ -1,4 +1,5 @@
-//! Which fields count as erased when an application writes back a value that another release stored.
+//! Tests which fields are reported as erased when an application writes back a value that another release
+//! stored.
 
 use std::collections::{BTreeMap, HashMap};
 

@@ -1,4 +1,4 @@
-//! Values of all of serde's types, of its attributes, and of types that many programs use.
+//! Tests round trips for all of serde's data types, for its attributes, and for commonly used types.
 
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
