@@ -1,4 +1,4 @@
-//! Decoding is total (M2).
+//! Tests that every input has a defined result (M2), including malformed operations and corrupt snapshots.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Handles.
+//! Tests how a handle orders commands, opens existing resources and reports errors.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Opening (M1).
+//! Tests opening resources (M1).
 
 use super::*;
 

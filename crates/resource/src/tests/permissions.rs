@@ -1,3 +1,5 @@
+//! Tests adding and removing ACL rules and access tokens.
+
 use atomix_protocol::codec;
 use atomix_testkit::loopback::{Loopback, ready};
 

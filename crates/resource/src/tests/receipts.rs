@@ -1,4 +1,4 @@
-//! Commands with an idempotency key.
+//! Tests commands that have an idempotency key (M11).
 
 use atomix_session::{Access, Action};
 

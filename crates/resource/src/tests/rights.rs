@@ -1,4 +1,5 @@
-//! The rights that each request needs, for all combinations of a client's rights at two paths.
+//! Tests which permissions each request needs, using every combination of a client's permissions at two
+//! paths.
 
 use atomix_protocol::overview::{ListParticipants, Position, Selection};
 use atomix_protocol::trouble::FindTroubles;

@@ -1,4 +1,4 @@
-//! The end of a session (S9).
+//! Tests how resources are cleaned up after a session ends (S9).
 
 use super::*;
 

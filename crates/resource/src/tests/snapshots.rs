@@ -1,4 +1,4 @@
-//! Snapshots (M4).
+//! Tests writing and restoring the registry's snapshots (M4).
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Timers (T2) and random numbers.
+//! Tests the timers (T2) and random numbers that a resource gets from its context.
 
 use super::*;
 

@@ -1,4 +1,5 @@
-//! The commands of delegated sessions, and their answers. Wire format: a released variant never changes.
+//! The commands of delegated sessions (L31), and their responses. These types are part of the wire format, so
+//! a released variant must never change.
 
 use atomix_protocol::envelope::OpenReply;
 use atomix_protocol::tags::DELEGATION;
@@ -16,9 +17,10 @@ pub const REQUEST: Sequence = Sequence(1);
 /// The [`Action::End`] code for a task that was completed. A transaction that completes the task records the
 /// same code.
 pub const DONE: u8 = 1;
-/// Maximum bytes of the key of a take, and of each call that a holding keeps.
+/// The maximum size of a request's idempotency key, and of each command body that the session stores for
+/// later, in bytes.
 const KEPT_BYTES: usize = 255;
-/// The bit of a [`wake_address`].
+/// The bit that distinguishes a [`wake_address`] from a real instance ID.
 const WAKE: u64 = 1 << 61;
 
 /// Returns a 16-byte hash of a list of byte strings.
@@ -27,7 +29,7 @@ pub fn digest(parts: &[&[u8]]) -> [u8; 16] {
     hash(parts)
 }
 
-/// Returns the address of the event that wakes a poll. No instance has that id.
+/// Returns the instance ID to which the event that wakes a poll is addressed. No real instance has this ID.
 pub(crate) fn wake_address(poll: u64) -> InstanceId {
     InstanceId(WAKE | (poll % WAKE))
 }
@@ -275,7 +277,8 @@ pub struct Loss {
 }
 
 impl Command {
-    /// Returns the path of the resource that the command concerns.
+    /// Returns the path of the resource that the command applies to, or `None` if it applies to the whole
+    /// session.
     pub(crate) fn path(&self) -> Option<&str> {
         let Command::Act(_, action) = self else { return None };
         match action {
@@ -293,7 +296,8 @@ impl Command {
         codec::tagged(DELEGATION, self, &[])
     }
 
-    /// Refuses a request that would make the session keep more than a few bytes. No quota counts those.
+    /// Decodes a command. Rejects a request that would make the session store more than a small amount of
+    /// data, because no quota covers that data.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
         let command = codec::from_bytes(bytes.strip_prefix(&[DELEGATION])?).ok()?;
         let Command::Act(_, Action::Ask(ask, _)) = &command else { return Some(command) };
@@ -302,7 +306,8 @@ impl Command {
         (is_valid_path(&name.path) && kept.iter().all(|bytes| *bytes <= KEPT_BYTES)).then_some(command)
     }
 
-    /// Returns whether the command only keeps or ends what the session has. No rate limit may delay it.
+    /// Returns whether the command only maintains or releases what the session already has. Such commands
+    /// have a separate rate limit (A4), so that a client's other traffic can't delay them.
     pub(crate) fn keeps_or_frees(&self) -> bool {
         !matches!(self, Command::Delegate(_) | Command::Act(_, Action::Ask(..)))
     }

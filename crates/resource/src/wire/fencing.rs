@@ -1,12 +1,15 @@
-//! Fencing tokens, their refusals, and the two forms of a command that asks the lock.
+//! Fencing tokens, the reasons for rejecting them, and the encoding of fenced commands (L16).
 //!
-//! **Marked.** A [`Fenced`](crate::fencing::Fenced) operation with a [mark](crate::wire::marks). Earlier servers
-//! apply it as the released operation. Later servers ask the lock first.
+//! A command can ask the servers to check its token with the lock in two ways:
 //!
-//! **Wrapped.** Any command inside the operation [`WRAPPER`]. Earlier servers refuse it.
+//! - A *marked* command is a [`Fenced`](crate::fencing::Fenced) operation with a [mark](crate::wire::marks).
+//!   Older servers ignore the mark and apply the operation as they always did. Newer servers check with the
+//!   lock first.
+//! - A *wrapped* command is any command inside the [`WRAPPER`] operation, which older servers reject.
 //!
-//! Both forms ask the lock only after an [`announcement`] is in the log. A server that lacks the feature stops
-//! at that entry (M2). Without it, such a server would apply a marked command that the others refuse.
+//! Servers check either form with the lock only after an [`announcement`] is in the log. A server that
+//! doesn't support the feature stops at that entry (M2). Otherwise, such a server could apply a marked
+//! command that the others reject.
 
 use atomix_protocol::envelope::{self, Envelope, OpenResource, OperationStatus, Sharing};
 use atomix_protocol::feature::Feature;
@@ -61,13 +64,13 @@ pub enum FenceRefusal {
     LockDoesNotTell,
 }
 
-/// Number of the operation that wraps a command. The operations of a kind begin at 1.
+/// The number of the operation that wraps a command. Resource types number their own operations from 1.
 pub(crate) const WRAPPER: u16 = 0;
-/// First byte of the reply to a wrapped command that was refused. Lower values belong to [`OperationStatus`]
-/// and to other refusals.
+/// The first byte of the response when a wrapped command's token is rejected. Lower values are used by
+/// [`OperationStatus`] and other rejections.
 const REFUSED: u8 = 32;
 
-/// Returns the token in the body of a [`Fenced`](crate::fencing::Fenced) operation.
+/// Extracts the token from the body of a [`Fenced`](crate::fencing::Fenced) operation.
 pub(crate) fn token_in(encoding: Encoding, body: &Bytes) -> Option<FencingToken> {
     #[derive(Deserialize)]
     struct Head {
@@ -79,7 +82,7 @@ pub(crate) fn token_in(encoding: Encoding, body: &Bytes) -> Option<FencingToken>
     }
 }
 
-/// Wraps an encoded operation.
+/// Wraps an encoded operation in a `WRAPPER` operation that carries `token`.
 pub(crate) fn wrap(token: FencingToken, command: &Bytes) -> Bytes {
     let Ok(Envelope::Operation(inner, body)) = Envelope::decode(command) else {
         unreachable!("a handle wraps only operations that it has encoded")
@@ -91,30 +94,30 @@ pub(crate) fn wrap(token: FencingToken, command: &Bytes) -> Bytes {
     [head.encode(), body].concat().into()
 }
 
-/// Returns the token, number and body of the command inside the body of a [`WRAPPER`].
+/// Splits the body of a [`WRAPPER`] into the token and the inner command's number and body.
 pub(crate) fn unwrap(body: &Bytes) -> Option<(FencingToken, u16, Bytes)> {
     codec::take_from_bytes(body).ok().map(|((token, number), body)| (token, number, body))
 }
 
-/// Returns the number and body that the resource will decode: those of the wrapped command, or the given
-/// ones.
+/// Returns the operation number and body that the resource will receive. A wrapped command is unwrapped, and
+/// anything else is returned unchanged.
 pub(crate) fn innermost(number: u16, body: Bytes) -> (u16, Bytes) {
     let wrapped = if number == WRAPPER { unwrap(&body) } else { None };
     wrapped.map_or((number, body), |(_, number, body)| (number, body))
 }
 
-/// Encodes the reply to a wrapped command that was refused.
+/// Encodes the response to a wrapped command whose token was rejected.
 pub(crate) fn refused(refusal: FenceRefusal) -> Bytes {
     codec::to_bytes(&(REFUSED, refusal))
 }
 
-/// Returns the refusal in a reply. `None` if it is another reply.
+/// Decodes the rejection of a wrapped command's token. Returns `None` for any other response.
 pub(crate) fn refusal_in(reply: &[u8]) -> Option<FenceRefusal> {
     codec::from_bytes(reply.strip_prefix(&[REFUSED])?).ok()
 }
 
-/// Encodes the announcement that a client will send commands that ask locks. `path` is any path that
-/// the client has open.
+/// Encodes the *announcement*, which tells the servers to start checking tokens with their locks. `path` can
+/// be any path that the client has open.
 pub(crate) fn announcement(path: &str) -> Bytes {
     let path = path.into();
     let kind = Feature::Fencing.name().into();
@@ -122,7 +125,7 @@ pub(crate) fn announcement(path: &str) -> Bytes {
         .encode()
 }
 
-/// Encodes the reply to an announcement that was accepted.
+/// Encodes the response to a successful announcement.
 pub(crate) fn accepted() -> Bytes {
     codec::to_bytes(&OperationStatus::Ok)
 }

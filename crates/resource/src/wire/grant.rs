@@ -1,4 +1,4 @@
-//! Replies and events of resources that grant something.
+//! The responses and events of resources that grant locks, permits and the like.
 
 use atomix_protocol::{Index, Sequence};
 use serde::{Deserialize, Serialize};

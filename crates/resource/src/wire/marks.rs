@@ -1,22 +1,23 @@
-//! One bit that a client adds to a released request, and that servers of earlier releases do not see.
+//! Adds a one-bit flag, called a *mark*, to an existing request format without older servers noticing.
 //!
-//! A *marked* request has a number that is written with one byte more than it needs. Postcard accepts such a
-//! number. So a client sends the same bytes to servers of any release, and its commands keep their order during
-//! an upgrade.
+//! A marked request encodes one of its varints with one more byte than necessary, which postcard decodes as
+//! the same number. A client can therefore send the same bytes to servers of any release, and its commands
+//! stay in order during an upgrade.
 
 use atomix_protocol::envelope::{Envelope, OpenResource};
 use bytes::Bytes;
 use postcard::ser_flavors::Size;
 
-/// The bit of a varint's byte that says that another byte follows.
+/// The continuation bit of a varint, which means that another byte follows.
 const MORE: u8 = 0x80;
 
-/// Returns the position of the instance's last byte in an encoded operation. The instance follows the tag.
+/// Returns the offset of the last byte of the instance ID in an encoded operation. The ID comes right after
+/// the one-byte tag.
 fn end_of_instance(command: &[u8]) -> Option<usize> {
     (1..command.len()).find(|at| command[*at] & MORE == 0)
 }
 
-/// Marks an encoded operation in its instance (L16).
+/// Marks an encoded operation by padding its instance ID (L16).
 pub(crate) fn marked_operation(command: Bytes) -> Bytes {
     let Some(end) = end_of_instance(&command) else { return command };
     [&command[..end], &[command[end] | MORE, 0], &command[end + 1..]].concat().into()
@@ -26,14 +27,15 @@ pub(crate) fn is_marked_operation(command: &[u8]) -> bool {
     end_of_instance(command).is_some_and(|end| end > 1 && command[end] == 0)
 }
 
-/// Encodes an opening with a mark in its last field, the sharing.
+/// Encodes an open request, and marks it by padding its last field, `sharing`.
 pub(crate) fn marked_opening(open: OpenResource) -> Bytes {
     let plain = Envelope::Open(open).encode();
     let Some((last, head)) = plain.split_last() else { return plain };
     [head, &[last | MORE, 0]].concat().into()
 }
 
-/// The configuration precedes the sharing and may end with any byte, so only the length tells.
+/// Returns whether an encoded open request is marked. We have to compare lengths instead of looking at the
+/// last bytes, because the configuration comes just before `sharing` and can end with any byte.
 pub(crate) fn is_marked_opening(command: &[u8], open: &OpenResource) -> bool {
     // The tag and the mark take one byte each.
     postcard::serialize_with_flavor(open, Size::default()).is_ok_and(|plain| command.len() == plain + 2)

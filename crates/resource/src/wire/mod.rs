@@ -1,6 +1,6 @@
-//! What clients and servers both know: requests, replies, and the values and limits in them.
+//! The wire format that clients and servers share: requests, responses, and the values and limits in them.
 //!
-//! Logs and the programs of earlier releases hold these bytes, so a released format never changes.
+//! These bytes are stored in logs and exchanged with older releases, so a released format must never change.
 
 pub(crate) mod delegation;
 pub(crate) mod fencing;
@@ -19,10 +19,10 @@ pub(crate) mod version;
 
 use std::time::Duration;
 
-/// Maximum length of the reason in an error, in characters.
+/// The maximum length of an error's reason or a panic message, in characters.
 pub(crate) const MAX_REASON_CHARS: usize = 1_000;
 
-/// Returns a duration in milliseconds, as requests and replies carry it.
+/// Converts a duration to the whole milliseconds that requests and responses use, saturating on overflow.
 pub(crate) fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

@@ -1,10 +1,11 @@
-//! Valid paths of resources.
+//! Validation and normalization of resource paths.
 
 use std::borrow::Cow;
 
 use atomix_protocol::limits;
 
-/// Bytes beyond which a path is cut off. It stays too long, but no command or error holds all of it.
+/// Paths are truncated just beyond this many bytes, so that commands and errors never contain a huge path. A
+/// truncated path is still too long to be valid.
 const KEPT_PATH_BYTES: usize = 2 * limits::PATH_BYTES;
 
 /// Returns `path` with a leading slash, so that `jobs` means the same as `/jobs`.
@@ -32,7 +33,7 @@ pub fn is_valid_path(path: &str) -> bool {
     path.len() <= limits::PATH_BYTES && names.split('/').all(|name| !name.is_empty())
 }
 
-/// Describes an invalid path and the rule that it breaks. A path that is too long isn't repeated.
+/// Explains which rule an invalid path breaks. The message quotes the path unless it is too long.
 pub(crate) fn why_invalid(path: &str) -> String {
     let limit = limits::PATH_BYTES;
     let problem = match path.len() {
@@ -57,8 +58,8 @@ pub fn is_below(path: &str, prefix: &str) -> bool {
     prefix == "/" || path.strip_prefix(prefix).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
-/// Returns the prefixes of a path below which the registry counts resources, shortest first. The bound on
-/// their number keeps long paths cheap.
+/// Returns the ancestors of a path for which the registry keeps a count of resources, shortest first. Only
+/// the first four are counted, which keeps deep paths cheap.
 pub(crate) fn counted_prefixes(path: &str) -> impl Iterator<Item = &str> {
     path.match_indices('/').skip(1).take(4).map(|(end, _)| &path[..end])
 }

@@ -51,7 +51,8 @@ impl Rule {
     #[must_use]
     pub fn new(client: &str, right: Right, prefix: &str) -> Self {
         let prefix = full_path(prefix);
-        // `//` stays malformed. A script with an empty variable must not give rights at `/`.
+        // Leave `//` invalid instead of shortening it to `/`. Otherwise, an empty variable in a script could
+        // grant permissions on every path.
         let prefix = prefix.strip_suffix('/').filter(|rest| rest.len() > 1).unwrap_or(&prefix);
         Rule { client: client.into(), prefix: prefix.into(), right }
     }

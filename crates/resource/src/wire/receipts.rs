@@ -1,7 +1,9 @@
-//! The wire format of commands with a key.
+//! The wire format of commands that have an idempotency key (M11). The code calls an idempotency record a
+//! *receipt*.
 //!
-//! A [`Keyed`] travels as the configuration of an opening of the pseudo kind [`LEVEL`]. So a leader refuses
-//! it until all servers have that level, and a server without it stops at the entry (M2).
+//! A [`Keyed`] command is sent as a request to open a resource, with the feature name [`LEVEL`] as the
+//! resource type and the command as the configuration. The leader therefore rejects it until all servers
+//! support the feature, and a server without the feature stops at the entry (M2).
 
 use std::time::Duration;
 
@@ -31,13 +33,14 @@ pub const LEVEL: &str = Feature::Receipts.name();
 /// The maximum size of the note that a gateway can store in an idempotency record, in bytes.
 pub const NOTE_BYTES: usize = 256 << 10;
 
-/// First byte of a [`Verdict`].
+/// The first byte of an encoded [`Verdict`].
 const VERDICT: u8 = 62;
 
-/// The first half of a SHA-256.
+/// A SHA-256 hash, truncated to its first 16 bytes.
 pub(crate) type Hash = [u8; 16];
 
-/// Hashes several parts. Each is preceded by its length, so bytes can't move from one part to the next.
+/// Hashes a sequence of byte strings. Each one is prefixed with its length, so that splitting the same bytes
+/// differently gives a different hash.
 pub(crate) fn hash(parts: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Hash {
     let mut hasher = Sha256::new();
     for part in parts {
@@ -48,20 +51,22 @@ pub(crate) fn hash(parts: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Hash {
     std::array::from_fn(|position| digest[position])
 }
 
-/// A command with a key.
+/// A command together with its idempotency key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Keyed {
     pub(crate) key: Hash,
-    /// Identifies the caller's request. The bytes of the command can't, because instances differ by session.
+    /// Identifies the caller's request, to detect when a key is reused for a different one. The command's
+    /// bytes can't be used for this, because they contain instance IDs, which differ between sessions.
     pub(crate) fingerprint: Hash,
-    /// Bytes that the receipt keeps for the gateway.
+    /// Opaque data that the idempotency record stores for the gateway.
     pub(crate) note: Bytes,
-    /// An operation, or the commit of a transaction. With `None`, the receipt has only the note.
+    /// An encoded operation or transaction commit. If this is `None`, the record stores only the note.
     pub(crate) command: Option<Bytes>,
 }
 
 impl Keyed {
-    /// Encodes the command. Without an inner command, the client needs the right to write at `path`.
+    /// Encodes this command as an open request for `path`. If there is no inner command, the client needs
+    /// write permission at `path`.
     pub(crate) fn encode(&self, path: &str) -> Bytes {
         let configuration = codec::to_bytes(self);
         let open =
@@ -69,7 +74,7 @@ impl Keyed {
         Envelope::Open(open).encode()
     }
 
-    /// Decodes the configuration of the opening.
+    /// Decodes the command from the configuration of an open request.
     pub(crate) fn decode(configuration: &[u8]) -> Option<Self> {
         let keyed: Self = codec::from_bytes(configuration).ok()?;
         let is_write = |command: &Bytes| {
@@ -79,24 +84,25 @@ impl Keyed {
     }
 }
 
-/// The beginning of the reply to a [`Keyed`]. The reply of the inner command follows, if there is one.
+/// The first part of the response to a [`Keyed`] command. The inner command's response follows, if there is
+/// one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Verdict {
-    /// The key is new, and has a receipt now.
+    /// The key was new, and now has an idempotency record.
     Recorded,
-    /// The command has changed nothing, and leaves no receipt. Its repeat may succeed.
+    /// The command changed nothing and left no record, so a retry may succeed.
     NotRecorded,
-    /// The command was applied at this index, with this note.
+    /// The command was already applied at this log index, and was recorded with this note.
     Replayed(Index, Bytes),
-    /// The key has a receipt without a command, with this note.
+    /// The key was already recorded without a command. The record holds this note.
     Noted(Bytes),
-    /// A note comes too late: the key has the receipt of a command.
+    /// The note wasn't stored, because a command with this key was already applied.
     Applied,
-    /// The key has the receipt of another request.
+    /// The key was already used for a different request.
     Reused,
-    /// The key is new, and the table of receipts is full.
+    /// The key is new, but there is no space for another of this client's records.
     Full,
-    /// A resource of the command was deleted.
+    /// A resource that the command uses was deleted.
     Deleted,
 }
 

@@ -1,10 +1,12 @@
-//! The one decoder of commands and queries.
+//! Decodes every type of command and query into a single enum.
 //!
-//! Each decision about a request matches all variants of [`Request`]: its effect, its right, and its cost. So
-//! the compiler asks for these decisions when a variant is added.
+//! Code that decides what a request does, which permission it needs or what it costs matches exhaustively on
+//! [`Request`]. When you add a variant, the compiler therefore points out each decision that you have to
+//! make.
 //!
-//! So that released servers and clients can take part, some commands have the form of an opening, and some
-//! have a [mark](marks). The engine's memory quota also tells those commands from real openings.
+//! For compatibility with older servers and clients, some commands are encoded as open requests, and some
+//! requests carry a [mark](marks). The engine's memory quota also has to distinguish those commands from real
+//! open requests.
 
 use atomix_protocol::envelope::{DeleteResource, Envelope, OpenResource, Operation};
 use atomix_protocol::feature::Feature;
@@ -24,16 +26,19 @@ use crate::wire::transaction::support::SupportQuery;
 
 /// A command or a query.
 ///
-/// The variants with an [`OpenResource`] but [`Request::Open`] travel as openings of their feature, as if that
-/// were a kind. So a leader refuses them until all servers have the feature, and a server of an earlier
-/// release stops at the entry (M2). The configuration of the opening holds their arguments.
+/// Except for [`Request::Open`], each variant that holds an [`OpenResource`] is encoded as a request to open
+/// a feature as if it were a resource type, with its arguments as the configuration. The leader therefore
+/// rejects it until all servers support the feature, and an older server stops at the entry (M2).
 pub(crate) enum Request {
-    /// Opens a resource. A marked opening comes from a client that can create the resource again.
+    /// Opens a resource. A mark means that the client can recreate the resource if it is removed while
+    /// unwritten. For resource types with the `opened_unused` hook, it means that the configuration must be
+    /// left as it is.
     Open {
         open: OpenResource,
         is_marked: bool,
     },
-    /// An operation of an open resource. A marked one asks the lock of its fencing token.
+    /// An operation on an open resource. A mark asks the servers to check the operation's fencing token with
+    /// its lock.
     Operation {
         operation: Operation,
         body: Bytes,
@@ -41,23 +46,23 @@ pub(crate) enum Request {
     },
     Delete(DeleteResource),
     Resume(Resume),
-    /// Makes fenced commands ask their locks from now on.
+    /// Makes the servers check fencing tokens with their locks from now on.
     AnnounceFencing(OpenResource),
-    /// Makes servers remove unwritten resources from now on.
+    /// Makes the servers remove unwritten resources from now on, once no session has them open.
     AnnounceRemovals(OpenResource),
-    /// An operator revokes grants, or ends a session.
+    /// An operator's command to revoke grants or expel a session.
     Order(OpenResource),
     /// Commits a transaction.
     Commit(OpenResource),
     /// A command with an idempotency key.
     Keyed(OpenResource),
-    /// Delegates a session, or acts in a delegated one.
+    /// Turns a session into a delegated session, or performs an action in one.
     Delegation(Box<Command>),
     Query(Query),
     Malformed,
 }
 
-/// A query that is no operation.
+/// A query that is answered by the registry or the engine instead of by a resource's own query.
 pub(crate) enum Query {
     Exists(String),
     List(List),
@@ -66,7 +71,7 @@ pub(crate) enum Query {
     Progress(Progress),
     Sizes(ListSizes),
     Troubles(FindTroubles),
-    /// The engine answers this and the following ones, but the registry decides on their rights.
+    /// The engine answers this query and the ones below it. The registry only checks their permissions.
     Delivered,
     Kind,
     Sessions,
@@ -94,7 +99,7 @@ impl Request {
         }
     }
 
-    /// Decodes a request for which the released [`Envelope`] has no variant.
+    /// Decodes the request types that have no variant in [`Envelope`].
     fn decode_by_tag(bytes: &Bytes) -> Option<Request> {
         let query = match *bytes.first()? {
             tags::RESUME => return Resume::decode(bytes).map(Request::Resume),

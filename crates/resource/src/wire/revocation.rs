@@ -1,7 +1,9 @@
-//! The commands of operators, their replies, and the query for their progress.
+//! The wire format for revoking grants and expelling sessions (L19). An operator's command to do either is
+//! called an *order*.
 //!
-//! A command has the form of an opening of the pseudo kind [`REVOCATIONS`]. A server that lacks this level
-//! stops at the entry (M2). It would ignore a command of another form, and its state would then differ.
+//! An order is encoded as a request to open the [`REVOCATIONS`] feature as if it were a resource type, so
+//! that a server without the feature stops at the entry (M2). Such a server would ignore a command in any
+//! other form, and its state would diverge.
 
 use atomix_protocol::envelope::{Envelope, OpenResource, Sharing};
 use atomix_protocol::expulsion::REVOCATIONS;
@@ -11,32 +13,34 @@ use atomix_protocol::{Index, InstanceId, SessionId, codec};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// Tag of an [`OrderReply`]. No reply to an opening begins with it.
+/// The first byte of an encoded [`OrderReply`]. No response to an open request starts with this byte.
 const ORDER_REPLY: u8 = 44;
-/// The bit of a [`notice_address`].
+/// The bit that distinguishes a [`notice_address`] from a real instance ID.
 const NOTICE: u64 = 1 << 62;
 
-/// The command of an operator.
+/// An operator's command to revoke grants or expel a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Order {
-    /// Revokes grants of the resource at the path.
+    /// Revokes grants of the resource at the request's path.
     Revoke(Selection),
-    /// Expels a session. The path is that of the permissions, which needs the right `manage` at `/`.
+    /// Expels a session. The request must use the path of the permissions resource, so that it requires the
+    /// `manage` permission.
     End(SessionId),
 }
 
-/// The holders that a revocation is meant for, and their grace period.
+/// Selects the holders whose grants are revoked, and sets their grace period.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Selection {
     pub(crate) session: Option<SessionId>,
     pub(crate) token: Option<Index>,
-    /// Whether several sessions may match.
+    /// Whether to proceed if more than one session matches.
     pub(crate) all: bool,
-    /// `None`: half of each holder's session timeout.
+    /// How long holders have to release their grants, in milliseconds. `None` means half of each holder's
+    /// session timeout.
     pub(crate) grace_ms: Option<u64>,
 }
 
-/// The reply to an [`Order`]. A later version may add a tail.
+/// The response to an [`Order`]. Decoding ignores trailing bytes, so that a future version can append fields.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum OrderReply {
     Revoked {
@@ -46,9 +50,9 @@ pub(crate) enum OrderReply {
     NotHeld,
     OtherHolder,
     SeveralHolders,
-    /// The resource, which is of this kind, has no grants that an operator can revoke.
+    /// The resource doesn't support revocation. The string is the name of its type.
     NotRevocable(String),
-    /// The resource has stopped, for this reason.
+    /// The resource is stopped. The string is the reason.
     Stopped(String),
     Ending {
         operator: Box<ClientInfo>,
@@ -60,23 +64,23 @@ pub(crate) enum OrderReply {
     Malformed,
 }
 
-/// The revoked grants of one session.
+/// Describes the grants that were revoked from one session.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Holding {
     pub(crate) session: SessionId,
     pub(crate) client: Option<ClientInfo>,
-    /// The greatest token among them.
+    /// The highest fencing token among the revoked grants.
     pub(crate) through: Index,
     pub(crate) grace_ms: u64,
     pub(crate) timeout_ms: u64,
 }
 
-/// Query whether an [`Order`] is complete.
+/// A query that asks whether an [`Order`] has completed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Progress {
-    /// Complete when the session has no grant up to this token at the path.
+    /// Complete once the session holds no grant at `path` whose token is at most `through`.
     Handover { path: String, session: SessionId, through: Index },
-    /// Complete when the expelled session has ended.
+    /// Complete once the expelled session has ended.
     Ending(SessionId),
 }
 
@@ -90,7 +94,7 @@ impl Order {
 }
 
 impl OrderReply {
-    /// Returns the result for the audit log.
+    /// Returns the result to record in the audit log.
     pub(crate) fn describe(&self) -> &'static str {
         match self {
             OrderReply::Revoked { .. } | OrderReply::Ending { .. } => crate::state::audit_log::DONE,
@@ -123,7 +127,7 @@ impl Progress {
         codec::from_bytes(query.strip_prefix(&[PROGRESS])?).ok()
     }
 
-    /// Returns the path at which the query needs the right `manage`.
+    /// Returns the path at which this query requires the `manage` permission.
     pub(crate) fn path(&self) -> &str {
         match self {
             Progress::Handover { path, .. } => path,
@@ -140,13 +144,15 @@ impl Progress {
     }
 }
 
-/// Returns the address of the event which tells an instance that a revocation is an operator's. The event
-/// has the greatest revoked token. No instance has that id, so clients of earlier versions ignore it.
+/// Returns the address for the event that tells `instance` that an operator revoked its grants.
+///
+/// The event contains the highest revoked token. No real instance has this ID, so older clients ignore the
+/// event.
 pub(crate) fn notice_address(instance: InstanceId) -> InstanceId {
     InstanceId(NOTICE | instance.0)
 }
 
-/// Returns the instance of a [`notice_address`]. `None` for another address.
+/// Returns the instance that a [`notice_address`] belongs to, or `None` for any other address.
 pub(crate) fn noticed_instance(address: InstanceId) -> Option<InstanceId> {
     (address.0 & NOTICE != 0).then_some(InstanceId(address.0 & !NOTICE))
 }

@@ -1,4 +1,4 @@
-//! The time to live of entries and values, in one vocabulary for maps, sets, multimaps and values.
+//! The time to live (TTL) types that maps, sets, multimaps and values share.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The request for a [turn](crate::turns), and its reply.
+//! The request for a [reservation](crate::turns) on a contended key, and its response.
 
 use atomix_protocol::InstanceId;
 use serde::{Deserialize, Serialize};
@@ -15,8 +15,8 @@ impl KeyHash {
         KeyHash(crc32c::crc32c(key))
     }
 
-    /// Returns the address of the events that begin the turns of an instance at this key. No instance has
-    /// that id, so the watches of the instance don't get these events.
+    /// Returns the address for the events that tell `instance` that its reservation on this key is active. No
+    /// real instance has this ID, so the instance's watches don't receive these events.
     pub(crate) fn address(self, instance: InstanceId) -> InstanceId {
         InstanceId((1 << 63) | (instance.0 << 32) | u64::from(self.0))
     }

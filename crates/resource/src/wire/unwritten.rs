@@ -1,29 +1,30 @@
-//! Resources that go with their last instance as long as they were never written: see
+//! The protocol for removing resources that were opened but never written. See
 //! [`Hooks::has_written`](crate::Hooks::has_written).
 //!
-//! A client that recovers must be able to create such a resource again, and clients of earlier versions
-//! can't. So:
+//! Such a resource is removed when its last instance closes. A client that recovers its session must then be
+//! able to create the resource again, which older clients can't do. The protocol therefore works as follows:
 //!
-//! - A client [marks](crate::wire::marks) its openings, which earlier servers ignore.
-//! - With the feature, a resource that a marked opening creates counts as *unwritten*. That ends with its
-//!   first write, or with an opening that is not marked.
-//! - A client that may only read can create nothing, so another one may open a resource for it in advance. A
-//!   resource at a path with such a client never counts as unwritten.
-//! - The reply to a marked opening of an unwritten resource has one further byte. After a recovery, this
-//!   client sends the resource's id as the configuration. It then gets whichever resource the path has, or a
-//!   new one, unless its resource was deleted.
-//! - Nothing is removed before an *announcement*, which the first such reply asks for. A server that lacks
-//!   the feature stops at that entry (M2). Without it, such a server would keep a resource that the others
-//!   remove.
+//! - A client that supports removal [marks](crate::wire::marks) its open requests. Older servers ignore the
+//!   mark.
+//! - Once the feature is enabled, a resource that a marked request creates is *unwritten*. It remains so
+//!   until its first write, or until a client opens it without a mark.
+//! - A read-only client can't create resources, so it may rely on another client to create one in advance. A
+//!   resource is therefore never unwritten if some client can read its path but not write it.
+//! - When a marked request opens an unwritten resource, the response has an extra byte, the `Note`. After
+//!   session recovery, the client reopens the path with the old resource's ID as the configuration. It gets
+//!   the resource that is now at the path, or a new one, unless the old resource was explicitly deleted.
+//! - Nothing is removed until the log contains an *announcement*, which a client sends when a `Note` asks for
+//!   it. A server without the feature stops at that entry (M2). Otherwise, such a server would keep resources
+//!   that the others remove.
 
 use serde::{Deserialize, Serialize};
 
-/// What follows the reply to a marked opening of an unwritten resource.
+/// The extra byte at the end of the response when a marked request opens an unwritten resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Note {
-    /// The resource may be removed.
+    /// The resource may be removed once no session has it open.
     Unwritten,
-    /// The same, and the servers still wait for an announcement.
+    /// The resource is unwritten, but removals aren't enabled yet. The client should send the announcement.
     Unannounced,
 }
 

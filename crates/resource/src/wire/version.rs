@@ -1,4 +1,4 @@
-//! Versions of writes, for compare-and-set.
+//! The versions of entries and values, which are used for compare-and-swap.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! Fixtures: two kinds of resources, and a registry to which tests apply log entries.
+//! Test fixtures: two resource types, and a registry to which tests can apply log entries.
 
 use super::*;
 

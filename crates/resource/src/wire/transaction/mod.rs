@@ -1,10 +1,12 @@
-//! The wire format of transactions.
+//! The wire format of transactions (M7, M8). A transaction consists of *conditions*, which must all hold, and
+//! *effects*, which are the commands that it applies.
 //!
-//! A [`Commit`] travels as the configuration of an opening of the pseudo kind [`LEVEL`]. So a leader refuses
-//! it until all servers have that level, and a server without it stops at the entry (M2). A [`Reading`] is a
-//! query, which earlier servers answer as malformed.
+//! A [`Commit`] is sent as a request to open a resource, with the feature name [`LEVEL`] as the resource type
+//! and the commit as the configuration. The leader therefore rejects it until all servers support the
+//! feature, and a server without the feature stops at the entry (M2). A [`Reading`] is a query, which older
+//! servers reject as malformed.
 //!
-//! All replicas must decide alike, so no limit in this file changes.
+//! The limits in this file must never change, because all servers have to reach the same decision.
 
 pub(crate) mod support;
 
@@ -17,7 +19,7 @@ use sha2::{Digest, Sha256};
 
 use crate::wire::fencing::FencingToken;
 
-/// The pseudo kind of transactions.
+/// The name of the transactions feature, which a commit uses in place of a resource type.
 pub(crate) const LEVEL: &str = atomix_session::TRANSACTIONS;
 /// The maximum total number of reads, conditions and writes in one transaction.
 #[doc(alias = "MAX_PARTS")]
@@ -27,41 +29,45 @@ pub const READ_BYTES: usize = 16 << 20;
 /// The maximum total size of the results in one reply to a transaction, in bytes.
 pub const RESULT_BYTES: usize = 3 << 20;
 
-/// Maximum bytes of changed replies in one answer, beside its results.
+/// The maximum total size of the changed responses that one `Reading` returns, in bytes. These don't count
+/// toward `RESULT_BYTES`.
 pub(crate) const CHANGED_BYTES: usize = 512 << 10;
 
-/// First byte of a [`Decision`].
+/// The first byte of an encoded [`Decision`].
 const DECISION: u8 = 61;
-/// Maximum size of a reply that an [`Expectation`] repeats. Of a longer one, it has the hash.
+/// The longest response that an [`Expectation`] repeats in full, in bytes. A longer response is represented
+/// by its hash.
 const SHORT_REPLY: usize = 48;
 
-/// An operation with its arguments.
+/// An operation together with its encoded arguments.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct EncodedOperation {
     pub(crate) operation: Operation,
     pub(crate) body: Bytes,
 }
 
-/// What the reply to an operation must be. A reply begins with its [`OperationStatus`].
+/// A requirement that an operation's encoded response must meet. The response includes the leading
+/// [`OperationStatus`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Expectation {
-    /// It begins with these bytes.
+    /// The response starts with these bytes.
     Prefix(Bytes),
-    /// It has this SHA-256.
+    /// The response has this SHA-256 hash.
     Hash([u8; 32]),
-    /// It is an [entry](entry_in) of this version.
+    /// The response is an [entry](entry_in) with this version.
     Version(Index),
-    /// It is an [entry](entry_in) with this value.
+    /// The response is an [entry](entry_in) with this value.
     Value(Bytes),
 }
 
 impl Expectation {
-    /// Expects that the operation reaches its resource, whose own reply begins with `prefix`.
+    /// Expects the operation to reach its resource, and the resource's own response to start with `prefix`.
     pub(crate) fn done(prefix: &[u8]) -> Self {
         Expectation::Prefix(codec::tagged(OperationStatus::Ok as u8, &(), prefix))
     }
 
-    /// Expects this reply again. No reply is the beginning of another one.
+    /// Expects exactly this response. Matching a prefix is enough for that, because no valid response is a
+    /// prefix of another.
     pub(crate) fn same(reply: &Bytes) -> Self {
         if reply.len() <= SHORT_REPLY {
             Expectation::Prefix(reply.clone())
@@ -82,7 +88,7 @@ impl Expectation {
     }
 }
 
-/// Returns the value and the version in a reply of a map's or a value's `Get`.
+/// Extracts the value and version from the response to a `Get` on a map or value resource.
 pub(crate) fn entry_in(reply: &[u8]) -> Option<(&[u8], Index)> {
     match postcard::from_bytes(reply) {
         Ok((OperationStatus::Ok, entry)) => entry,
@@ -90,30 +96,35 @@ pub(crate) fn entry_in(reply: &[u8]) -> Option<(&[u8], Index)> {
     }
 }
 
-/// What must hold before the first effect.
+/// A condition that must hold before a transaction's effects are applied.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Condition {
-    /// A query has the expected reply.
+    /// The query returns the expected response.
     Query(EncodedOperation, Expectation),
-    /// A token is held.
+    /// The fencing token is currently held.
     Held(FencingToken),
-    /// The request of a session has a grant with this token. Other grants may have the same token.
+    /// A specific request of this session holds a grant with this token. The token alone isn't enough,
+    /// because several grants can share one.
     Granted(FencingToken, SessionId, Sequence),
-    /// A delegated session has the task with this token. The first such condition belongs to the first effect that
-    /// completes a task, and so on. That effect acts for the session, and fails if there is none.
+    /// A delegated session holds the task with this token.
+    ///
+    /// These conditions are paired in order with the effects that complete tasks. Each such effect acts on
+    /// behalf of the delegated session, and fails if no delegated session holds the task.
     Delegated(Index),
 }
 
-/// A command of a transaction. Another reply than the expected one refuses the transaction.
+/// A command in a transaction. If its response doesn't meet the expectation, the whole transaction is
+/// rejected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Effect {
     pub(crate) call: EncodedOperation,
     pub(crate) expectation: Expectation,
-    /// Whether the client gets the reply.
+    /// Whether to return the command's response to the client.
     pub(crate) wants_reply: bool,
 }
 
-/// The command that applies a transaction. Its results are the replies that the client wants.
+/// The command that applies a transaction. Its results are the responses of the effects that set
+/// `wants_reply`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Commit {
     pub(crate) conditions: Vec<Condition>,
@@ -121,7 +132,7 @@ pub(crate) struct Commit {
 }
 
 impl Commit {
-    /// Encodes the command. `path` is any path that the client has open.
+    /// Encodes the commit as an open request. `path` can be any path that the client has open.
     pub(crate) fn encode(&self, path: &str) -> Bytes {
         let configuration = codec::to_bytes(self);
         let open =
@@ -129,7 +140,7 @@ impl Commit {
         Envelope::Open(open).encode()
     }
 
-    /// Decodes the configuration of the opening.
+    /// Decodes a commit from the configuration of an open request.
     pub(crate) fn decode(configuration: &[u8]) -> Option<Self> {
         let commit: Self = codec::from_bytes(configuration).ok()?;
         (commit.conditions.len() + commit.effects.len() <= MOST_PARTS).then_some(commit)
@@ -151,20 +162,24 @@ impl Commit {
         })
     }
 
-    /// Returns whether an effect acts for another session. A reader may only give back what it has itself, so all
-    /// commands then count as writes.
+    /// Returns whether any effect acts on behalf of another session.
+    ///
+    /// If so, all of the transaction's commands count as writes when checking permissions, because a
+    /// read-only client may release only what it holds itself.
     pub(crate) fn acts_for_others(&self) -> bool {
         self.delegated_tokens().next().is_some()
     }
 }
 
-/// The query that reads at one point in time. Its results are the replies that the client does not know.
-/// A changed reply is empty if it exceeds [`CHANGED_BYTES`]. A [`Note`](self::support::Note) follows the
-/// results, and earlier clients ignore it.
+/// A query that runs several reads against the same state (M8).
+///
+/// The results contain only the responses that are new to the client or have changed. A changed response is
+/// replaced by empty bytes if it doesn't fit in what remains of [`CHANGED_BYTES`]. The server appends a
+/// [`Note`](self::support::Note) as one extra result, which older clients ignore.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Reading {
     pub(crate) conditions: Vec<Condition>,
-    /// Queries, each with the reply that the client knows.
+    /// The queries to run, each with the response that the client already has, if any.
     pub(crate) reads: Vec<(EncodedOperation, Option<Expectation>)>,
 }
 
@@ -194,40 +209,42 @@ fn queries_of(conditions: &[Condition]) -> impl Iterator<Item = &EncodedOperatio
     })
 }
 
-/// The reply to a [`Commit`] or a [`Reading`]: a place for the result of each effect or read, or a failure.
+/// The response to a [`Commit`] or a [`Reading`]. On success, it has one optional result for each effect or
+/// read.
 pub(crate) type Decision = Result<Vec<Option<Bytes>>, Failure>;
 
 pub(crate) fn encode_decision(decision: &Decision) -> Bytes {
     codec::tagged(DECISION, decision, &[])
 }
 
-/// Returns `None` if the reply is that of a server without transactions.
+/// Decodes a decision. Returns `None` for any other response, such as one from a server that doesn't support
+/// transactions.
 pub(crate) fn decode_decision(reply: &[u8]) -> Option<Decision> {
     codec::from_bytes(reply.strip_prefix(&[DECISION])?).ok()
 }
 
-/// The first part that has failed. The transaction has changed nothing.
+/// Identifies the first condition, effect or read that failed. A failed transaction changes nothing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Failure {
-    /// Position of the part. The effects or reads follow the conditions.
+    /// The position of the part that failed, counting the conditions first and then the effects or reads.
     pub(crate) position: usize,
     pub(crate) cause: Cause,
 }
 
-/// Why a part has failed.
+/// The reason why a part of a transaction failed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Cause {
-    /// Its reply is not the expected one, or its token is not held.
+    /// The response wasn't the expected one, or the token isn't held.
     Unmet,
-    /// The same, with the reply.
+    /// The response wasn't the expected one. This variant includes the actual response.
     Reply(Bytes),
-    /// No transaction may have this operation.
+    /// The operation isn't allowed in transactions.
     NotAllowed,
-    /// It exceeds [`READ_BYTES`].
+    /// The transaction read more than [`READ_BYTES`].
     ReadTooMuch,
-    /// It exceeds [`RESULT_BYTES`].
+    /// The transaction's results exceed [`RESULT_BYTES`].
     ResultsTooLarge,
-    /// With its events, those of a session exceed a frame.
+    /// The transaction's events for one session don't fit in a frame.
     EventsTooLarge,
 }
 

@@ -1,5 +1,8 @@
-//! The queries for snapshots and turns. A client sends them only after a server's [`Note`]. A server of an
-//! earlier version answers them as malformed, and the client then goes on without.
+//! The queries for read snapshots and reservations, which help a transaction finish under contention (M17).
+//! The code calls a reservation a *turn*.
+//!
+//! A client sends these queries only after it has received a [`Note`] from a server. An older server rejects
+//! them as malformed, and the client then continues without them.
 
 use std::time::Duration;
 
@@ -10,39 +13,43 @@ use serde::{Deserialize, Serialize};
 
 use crate::wire::transaction::{EncodedOperation, MOST_PARTS, Reading};
 
-/// Maximum duration of a turn, and maximum wait of another closure.
+/// The longest time that a reservation lasts, which is also the longest that another transaction waits for
+/// it.
 pub(crate) const MAX_TURN: Duration = Duration::from_secs(4);
 
-/// Names a snapshot or a turn of one session.
+/// Identifies one of a session's read snapshots or reservations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Id {
-    /// The last applied entry at its beginning. So equal ids at two servers name the same state.
+    /// The server's applied index when the ID was issued. If two servers issue the same ID, it therefore
+    /// refers to the same state.
     pub(crate) index: Index,
     pub(crate) number: u64,
 }
 
-/// A query of a transaction that runs.
+/// A query with which a running transaction manages its read snapshots and reservations.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum SupportQuery {
-    /// Reads, and keeps the state of the answer. The answer is that of the [`Reading`].
+    /// Runs the reads, and keeps a snapshot of the state that they saw. The response is the same as for a
+    /// plain [`Reading`].
     TakeSnapshot(Reading),
-    /// Reads from a snapshot. The answer is a [`Decision`](crate::wire::transaction::Decision), or an
-    /// [`Answer::No`] if the snapshot is lost.
+    /// Reads from a snapshot. The response is a [`Decision`](crate::wire::transaction::Decision), or
+    /// [`Answer::No`] if the snapshot is lost or can't serve the reads.
     ReadSnapshot {
         snapshot: Id,
         reads: Vec<EncodedOperation>,
-        /// Whether the snapshot counts as lost once a resource has changed that was read from it.
+        /// Whether to treat the snapshot as lost if any resource that was read from it has changed since.
         must_be_current: bool,
     },
-    /// Takes a turn for what these queries read, or renews one. [`Answer::No`] if another turn overlaps.
+    /// Reserves the keys that these queries read, or renews a reservation. The response is [`Answer::No`] if
+    /// another reservation overlaps, or if the server has too many.
     TakeTurn { renews: Option<Id>, reads: Vec<EncodedOperation>, hold_ms: u32 },
-    /// Asks whether these commands would leave all turns undisturbed.
+    /// Asks whether these commands can run without writing to any reserved key.
     MayWrite(Vec<EncodedOperation>),
-    /// Ends a snapshot or a turn.
+    /// Releases a snapshot or a reservation.
     End(Id),
 }
 
-/// The answer to a [`SupportQuery`] that returns no results.
+/// The response to a [`SupportQuery`] when there are no read results to return.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Answer {
     No,
@@ -50,12 +57,13 @@ pub(crate) enum Answer {
     Turn(Id),
 }
 
-/// What a server tells a client after the results of a [`Reading`]. A later version may add a tail.
+/// Extra information that a server appends to the results of a [`Reading`]. Decoding ignores trailing bytes,
+/// so that a future version can add fields.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Note {
-    /// Whether a closure has a turn at a resource that the session has open.
+    /// Whether any resource that the session has open has a reservation.
     pub(crate) has_turns: bool,
-    /// The snapshot that the server has taken.
+    /// The ID of the snapshot, if the server took one.
     pub(crate) snapshot: Option<Id>,
 }
 
