@@ -1,10 +1,10 @@
-//! The arguments of the attribute.
+//! Parses the arguments of `#[resource(...)]`.
 
 use proc_macro2::Span;
 use syn::parse::{Parse, ParseStream};
 use syn::{Error, ExprArray, Ident, LitInt, LitStr, Result, Token, Type, Visibility};
 
-/// The arguments of the attribute.
+/// The parsed arguments of `#[resource(...)]`.
 pub(crate) struct Arguments {
     pub(crate) kind: LitStr,
     pub(crate) visibility: Visibility,

@@ -1,4 +1,4 @@
-//! The whole resource, and what must hold between its methods.
+//! Parses a whole `#[resource]` block, and checks the rules that involve more than one method.
 
 use proc_macro2::TokenStream;
 use quote::ToTokens;
@@ -8,12 +8,12 @@ use syn::{Error, Ident, ImplItem, ItemImpl, Result, Type};
 use crate::arguments::{self, Arguments};
 use crate::method::{self, Create, Operation, Role};
 
-/// A resource, as its author describes it.
+/// A resource as its author defined it, consisting of the attribute's arguments and the `impl` block.
 pub(crate) struct Definition {
     pub(crate) arguments: Arguments,
-    /// The block without our attributes.
+    /// The author's `impl` block, with marker attributes such as `#[command]` removed.
     pub(crate) block: ItemImpl,
-    /// By number.
+    /// The commands and queries, sorted by number.
     pub(crate) operations: Vec<Operation>,
     pub(crate) timer_fired: Option<Ident>,
     pub(crate) session_ended: Option<Ident>,
@@ -23,7 +23,7 @@ pub(crate) struct Definition {
     pub(crate) create: Option<Create>,
 }
 
-/// All problems that were found.
+/// Collects errors so that they can all be reported together.
 #[derive(Default)]
 struct Problems(Option<Error>);
 
@@ -41,10 +41,10 @@ impl Problems {
 }
 
 impl Definition {
-    /// Reads the attribute's arguments and the `impl` block.
+    /// Parses the attribute's arguments and the `impl` block.
     ///
     /// # Errors
-    /// All mistakes at once.
+    /// Returns all of the mistakes that were found, combined into one error.
     pub(crate) fn parse(arguments: TokenStream, block: TokenStream) -> Result<Self> {
         let mut problems = Problems::default();
         let arguments = problems.take(arguments::parse.parse2(arguments));
@@ -116,7 +116,7 @@ fn parse_block(block: TokenStream) -> Result<ItemImpl> {
     Ok(block)
 }
 
-/// The lowest number that no operation has.
+/// Returns the lowest unused operation number, so that error messages can suggest it.
 fn next_number(block: &ItemImpl) -> u16 {
     let mut taken: Vec<u16> = Vec::new();
     for item in &block.items {
@@ -126,7 +126,7 @@ fn next_number(block: &ItemImpl) -> u16 {
     (1..=u16::MAX).find(|number| !taken.contains(number)).unwrap_or(u16::MAX)
 }
 
-/// Sorts the operations, and checks that their numbers are a sequence from 1.
+/// Sorts the operations by number, and checks that the numbers start at 1 and have no gaps or duplicates.
 fn check_numbers(operations: &mut [Operation], state: &Type) -> Result<()> {
     if operations.is_empty() {
         let problem = "the resource has no operations; mark a method with `#[command(1)]` or `#[query(1)]`";
@@ -159,12 +159,13 @@ fn check_numbers(operations: &mut [Operation], state: &Type) -> Result<()> {
     problems.0.map_or(Ok(()), Err)
 }
 
-/// The block without our attributes.
+/// Returns the `impl` block with marker attributes such as `#[command]` removed.
 pub(crate) fn without_markers(block: TokenStream) -> TokenStream {
     let Ok(mut parsed) = syn::parse2::<ItemImpl>(block.clone()) else { return block };
     for item in &mut parsed.items {
         if let ImplItem::Fn(method) = item {
-            // Two markers are an error that was reported. The method has lost both.
+            // This fails if the method has several markers, but it still removes them all. Parsing already
+            // reported that error.
             let _ = method::take_marker(method);
         }
     }

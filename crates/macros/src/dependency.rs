@@ -1,4 +1,4 @@
-//! The path by which a program knows the crate `atomix-resource`.
+//! Finds the path through which the application can refer to the `atomix-resource` crate.
 
 use std::{env, fs, path::Path};
 
@@ -7,10 +7,13 @@ use proc_macro2::{Ident, Span, TokenStream};
 use quote::quote;
 use syn::{Error, Result};
 
-/// Path of the crate `atomix-resource`: its own name, or `atomix::resource`.
+/// Returns the path to `atomix-resource`, which is either the crate's own name or `atomix::resource`.
+///
+/// The direct dependency is preferred, unless it is available only to tests while `atomix` is a normal
+/// dependency.
 ///
 /// # Errors
-/// If the program depends on neither.
+/// Fails if the application depends on neither crate.
 pub(crate) fn path() -> Result<TokenStream> {
     let found = |package: &str| {
         crate_name(package).ok().map(|found| match found {
@@ -42,13 +45,14 @@ pub(crate) fn path() -> Result<TokenStream> {
     }
 }
 
-/// Whether a dependency is not only there for tests.
+/// Returns whether the crate being compiled has `name` as a normal dependency, and not just as a
+/// dev-dependency.
 fn is_non_dev_dependency(name: &str) -> bool {
     let folder = env::var_os("CARGO_MANIFEST_DIR").unwrap_or_default();
     fs::read_to_string(Path::new(&folder).join("Cargo.toml")).is_ok_and(|manifest| is_normal(&manifest, name))
 }
 
-/// Whether a manifest has a normal dependency of this name.
+/// Returns whether the text of a `Cargo.toml` lists `name` as a normal dependency.
 fn is_normal(manifest: &str, name: &str) -> bool {
     let mut is_list = false;
     manifest.lines().any(|line| {

@@ -1,4 +1,5 @@
-//! The code that is written: types of the operations, the traits that the state implements, and the handle.
+//! Generates the code for a resource: a type for each operation, the trait implementations for the state, and
+//! the handle.
 
 use proc_macro2::{Literal, Span, TokenStream};
 use quote::{ToTokens, format_ident, quote, quote_spanned};
@@ -10,10 +11,10 @@ use crate::definition::Definition;
 use crate::method::{Create, Operation};
 use crate::{dependency, list};
 
-/// All code of a resource, its author's block included.
+/// Generates the attribute's complete output, including the author's `impl` block.
 ///
 /// # Errors
-/// If the program does not depend on Atomix.
+/// Fails if the application doesn't depend on Atomix.
 pub(crate) fn all(definition: &Definition) -> Result<TokenStream> {
     let atomix = dependency::path()?;
     let writer = Writer { definition, atomix };
@@ -25,14 +26,15 @@ pub(crate) fn all(definition: &Definition) -> Result<TokenStream> {
     Ok(quote! { #block #operations #state #handle #within })
 }
 
-/// The place of a part that the author wrote. The compiler reports errors of the written code there.
+/// Returns a span at `part` of the author's code, so that the compiler reports errors in the generated code
+/// there.
 fn at(part: &impl Spanned) -> Span {
     Span::call_site().located_at(part.span())
 }
 
 pub(crate) struct Writer<'a> {
     pub(crate) definition: &'a Definition,
-    /// Path of the crate `atomix-resource`.
+    /// The path to the `atomix-resource` crate.
     pub(crate) atomix: TokenStream,
 }
 
@@ -41,7 +43,8 @@ impl Writer<'_> {
         &self.definition.block.self_ty
     }
 
-    /// Name of a hidden type. The handle's name makes it unique.
+    /// Returns the name of a generated helper type. It includes the handle's name to avoid collisions between
+    /// resources.
     fn hidden(&self, name: &Ident) -> Ident {
         format_ident!("__{}_{}", self.definition.arguments.handle.unraw(), name.unraw())
     }
@@ -50,7 +53,8 @@ impl Writer<'_> {
         self.hidden(&Ident::new("Operations", Span::call_site()))
     }
 
-    /// The types of the operations, their list, and how the state handles them.
+    /// Generates a struct for each operation, the `operations!` list, and the state's `Apply` and `Answer`
+    /// implementations.
     fn operations(&self) -> TokenStream {
         let atomix = &self.atomix;
         let list = self.list_type();
@@ -96,7 +100,7 @@ impl Writer<'_> {
         }
     }
 
-    /// Passes an operation to the author's method.
+    /// Generates the `Apply` or `Answer` implementation that calls the author's method for an operation.
     fn dispatch_operation(&self, operation: &Operation) -> TokenStream {
         let atomix = &self.atomix;
         let state = self.state_type();
@@ -125,7 +129,7 @@ impl Writer<'_> {
         }
     }
 
-    /// What the state does besides its operations.
+    /// Generates the state's `Resource` implementation.
     fn state(&self) -> TokenStream {
         let Definition { arguments, timer_fired, session_ended, create, .. } = self.definition;
         let atomix = &self.atomix;
@@ -200,14 +204,14 @@ impl Writer<'_> {
         }
     }
 
-    /// The method `Resource::cluster_restored`, if a method has that role.
+    /// Generates `Resource::cluster_restored` if the author marked a method with `#[cluster_restored]`.
     fn cluster_restored(&self) -> Option<TokenStream> {
         let method = self.definition.cluster_restored.as_ref()?;
         let call = quote_spanned!(at(method)=> Self::#method(self, skipped));
         Some(quote!(fn cluster_restored(&mut self, skipped: u64) { #call }))
     }
 
-    /// The constants of `Resource` that the attribute sets.
+    /// Generates the `Resource` constants that the attribute's arguments override.
     fn constants(&self) -> TokenStream {
         let arguments = &self.definition.arguments;
         let atomix = &self.atomix;
@@ -223,7 +227,9 @@ impl Writer<'_> {
         quote!(#revision #right #readers #frees)
     }
 
-    /// The numbers that an argument of the attribute lists, with those of the commands that have the flag.
+    /// Generates a slice of the operation numbers in `listed`, followed by those of the commands that have
+    /// `flag`. Returns `None` if the attribute has no such list, in which case the trait's default already
+    /// uses the flag.
     fn numbers(&self, listed: Option<&ExprArray>, flag: &str) -> Option<TokenStream> {
         let listed = listed?.elems.iter();
         let has_flag = |operation: &&Operation| operation.flags.iter().any(|written| written == flag);
@@ -257,7 +263,8 @@ impl Writer<'_> {
         self.definition.create.as_ref().and_then(|create| create.configuration.as_ref())
     }
 
-    /// The implementation of `Form` that fits a configuration: with or without `Default`.
+    /// Generates the path to the `Form` implementation for a configuration type. Which one applies depends on
+    /// whether the type implements `Default`.
     fn form(&self, written: &Type) -> TokenStream {
         let atomix = &self.atomix;
         let has_default = quote!({
@@ -268,7 +275,7 @@ impl Writer<'_> {
         quote!(<#atomix::generated::HasDefault<#has_default> as #atomix::generated::Form<#written>>)
     }
 
-    /// The client's type.
+    /// Generates the handle type that clients use.
     fn handle(&self) -> TokenStream {
         let atomix = &self.atomix;
         let state = self.state_type();
@@ -289,7 +296,8 @@ impl Writer<'_> {
         let types = self.definition.operations.iter().flat_map(|operation| {
             operation.arguments.iter().map(|argument| &argument.written).chain([&operation.reply])
         });
-        // If the state is private and the handle is not, the compiler reports it here.
+        // If the state is private but the handle isn't, this span makes the compiler's error point at the
+        // handle's name.
         let state_type = quote_spanned!(at(handle)=> type State = #state;);
         quote! {
             #(#docs)*
@@ -385,7 +393,7 @@ impl Writer<'_> {
 
     fn events(&self, event: &Type) -> TokenStream {
         let atomix = &self.atomix;
-        // Released programs may have an operation of this name.
+        // An existing application may already have an operation with this name, which takes precedence.
         let is_taken =
             self.definition.operations.iter().any(|operation| operation.name == "resubscribing_events");
         let resubscribing = (!is_taken).then(|| self.resubscribing_events(event));
@@ -434,7 +442,7 @@ impl Writer<'_> {
         }
     }
 
-    /// An expression that builds an operation from the parameters of the client's method.
+    /// Generates an expression that builds an operation's struct from the parameters of the handle's method.
     pub(crate) fn value(&self, operation: &Operation) -> TokenStream {
         let atomix = &self.atomix;
         let hidden = self.hidden(&operation.name);
@@ -446,7 +454,7 @@ impl Writer<'_> {
         quote!(#hidden { #(#fields),* })
     }
 
-    /// The client's method for an operation.
+    /// Generates the handle's method for an operation.
     fn method(&self, operation: &Operation) -> TokenStream {
         let atomix = &self.atomix;
         let name = &operation.name;

@@ -4,8 +4,8 @@
 //! You don't need to depend on this crate directly. Import the attribute from `atomix::resource::prelude` or
 //! `atomix_resource::prelude`.
 
-// `arguments` and `method` parse the input into a `definition`, from which `generate` and `within` write the
-// code.
+// The `arguments` and `method` modules parse the input into a `Definition`, from which `generate` and
+// `within` generate the code.
 
 #![forbid(unsafe_code)]
 
@@ -90,7 +90,8 @@ pub fn resource(arguments: TokenStream, block: TokenStream) -> TokenStream {
     {
         Ok(code) => code.into(),
         Err(errors) => {
-            // The methods stay, so that the compiler reports no further errors about their absence.
+            // Emit the original methods too, so that the compiler doesn't add errors about them being
+            // missing.
             let mut code = definition::without_markers(unchanged.into());
             code.extend(errors.into_compile_error());
             code.into()

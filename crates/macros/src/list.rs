@@ -1,5 +1,5 @@
-//! The text that names all operations. A test compares it with the released one, so it must not depend on the
-//! compiler.
+//! Builds the text that lists a resource's operations. Applications compare this text with a saved copy in
+//! their tests, so it must not depend on how a particular compiler version formats tokens.
 
 use proc_macro2::{Spacing, TokenStream, TokenTree};
 use quote::ToTokens;
@@ -7,7 +7,8 @@ use syn::ext::IdentExt;
 
 use crate::method::Operation;
 
-/// One line for each operation: number, role, name, arguments and reply.
+/// Returns one line for each operation, with its number, whether it is a command or query, its name, its
+/// arguments and its return type.
 pub(crate) fn lines(operations: &[Operation]) -> String {
     operations.iter().map(line).collect()
 }
@@ -28,7 +29,7 @@ fn line(operation: &Operation) -> String {
     )
 }
 
-/// Tokens as text, with a space between words, after commas and after other joined symbols that need it.
+/// Formats tokens as text, with spaces only between adjacent words and after commas and semicolons.
 pub(crate) fn text(tokens: TokenStream) -> String {
     let mut text = String::new();
     let mut after_word = false;

@@ -1,4 +1,4 @@
-//! One marked method: what it must look like, and what the client gets.
+//! Parses and validates a single method that has a *marker* attribute, such as `#[command(1)]`.
 
 use proc_macro2::{Span, TokenStream, TokenTree};
 use quote::{ToTokens, quote};
@@ -10,7 +10,7 @@ use syn::{
     ReturnType, Safety, Signature, Token, Type,
 };
 
-/// The attributes that mark a method.
+/// The names of the marker attributes.
 const MARKERS: [&str; 8] = [
     "command",
     "query",
@@ -21,11 +21,11 @@ const MARKERS: [&str; 8] = [
     "held_tokens",
     "create",
 ];
-/// Methods that every handle has.
+/// The names that operations can't use, because the generated handle uses them for its own methods.
 const HANDLE_METHODS: [&str; 7] =
     ["operations", "open", "path", "events", "with_consistency", "clone", "from_handle"];
 
-/// What a marked method is for.
+/// The role that a marker assigns to a method.
 #[expect(clippy::large_enum_variant, reason = "there are few, and each is moved once")]
 pub(crate) enum Role {
     Operation(Operation),
@@ -40,18 +40,18 @@ pub(crate) enum Role {
 /// A command or query.
 pub(crate) struct Operation {
     pub(crate) number: u16,
-    /// Where the number is written.
+    /// The location of the number in the source, for error messages.
     pub(crate) number_span: Span,
     pub(crate) is_command: bool,
-    /// The flags behind its number.
+    /// The flags that follow the number, such as `repeatable`.
     pub(crate) flags: Vec<Ident>,
     pub(crate) name: Ident,
-    /// Attributes for the method of the handle.
+    /// The `doc` and `deprecated` attributes, which are copied to the handle's method.
     pub(crate) attributes: Vec<Attribute>,
     pub(crate) takes_context: bool,
     pub(crate) arguments: Vec<Argument>,
     pub(crate) reply: Type,
-    /// The types of `Result<T, E>`, if the reply is one.
+    /// `T` and `E`, if the return type is `Result<T, E>`.
     pub(crate) result: Option<(Type, Type)>,
 }
 
@@ -63,14 +63,14 @@ pub(crate) struct Argument {
     pub(crate) opaque: Option<Type>,
 }
 
-/// The constructor.
+/// The `#[create]` method, which constructs the initial state.
 pub(crate) struct Create {
     pub(crate) name: Ident,
     pub(crate) configuration: Option<Type>,
     pub(crate) can_fail: bool,
 }
 
-/// The marker of a method, if it has one. The method loses it.
+/// Removes a method's marker attribute and returns it, if there is one. Fails if there are several.
 pub(crate) fn take_marker(method: &mut ImplItemFn) -> Result<Option<Attribute>> {
     let is_marker = |attribute: &Attribute| MARKERS.iter().any(|marker| attribute.path().is_ident(marker));
     let (mut markers, others): (Vec<_>, Vec<_>) = method.attrs.drain(..).partition(is_marker);
@@ -85,7 +85,8 @@ pub(crate) fn take_marker(method: &mut ImplItemFn) -> Result<Option<Attribute>> 
 }
 
 impl Role {
-    /// Reads a method with this marker. `next` is the lowest free operation number.
+    /// Parses a method according to its marker. `next` is the lowest unused operation number, for error
+    /// messages.
     pub(crate) fn parse(marker: &Attribute, method: &ImplItemFn, next: u16) -> Result<Self> {
         let signature = &method.sig;
         let is = |name| marker.path().is_ident(name);
@@ -149,7 +150,7 @@ impl Role {
     }
 }
 
-/// What holds for every marked method.
+/// Checks that a marked method isn't async, unsafe or generic.
 fn check_plain(signature: &Signature) -> Result<()> {
     if let Some(token) = &signature.asyncness {
         return Err(Error::new_spanned(
@@ -172,14 +173,15 @@ fn check_plain(signature: &Signature) -> Result<()> {
     Ok(())
 }
 
-/// Whether the receiver is `&mut self` or `&self`.
+/// Returns whether the receiver is `&mut self` if `mutable` is set, or `&self` if it isn't.
 fn takes_self(signature: &Signature, mutable: bool) -> bool {
     let written = signature.receiver().map(|receiver| crate::list::text(receiver.to_token_stream()));
     written.as_deref() == Some(if mutable { "&mut self" } else { "&self" })
 }
 
 impl Operation {
-    /// The parameters of the client's method, each with a comma.
+    /// Generates the parameters of the handle's method, each followed by a comma. An `Opaque<T>` argument
+    /// becomes a plain `T`.
     pub(crate) fn parameters(&self) -> TokenStream {
         let parameter = |Argument { name, written, opaque }: &Argument| {
             let written = opaque.as_ref().unwrap_or(written);
@@ -238,7 +240,7 @@ impl Operation {
     }
 }
 
-/// Splits the arguments of a marker into the number, and what follows its comma.
+/// Splits a marker's arguments into the operation number and the tokens after the first comma.
 fn split_marker(marker: &Attribute) -> Result<(LitInt, TokenStream)> {
     marker.parse_args_with(|input: ParseStream<'_>| {
         let number = input.parse()?;
@@ -249,7 +251,7 @@ fn split_marker(marker: &Attribute) -> Result<(LitInt, TokenStream)> {
     })
 }
 
-/// The number in a marker, if it has a valid one.
+/// Returns the operation number in a marker, or `None` if it is missing or isn't a `u16`.
 pub(crate) fn written_number(marker: &Attribute) -> Option<u16> {
     split_marker(marker).ok()?.0.base10_parse().ok()
 }
@@ -318,7 +320,8 @@ fn check_receiver(signature: &Signature, is_command: bool) -> Result<()> {
     })
 }
 
-/// Whether the type of the first argument is the context.
+/// Returns whether a parameter's type is the operation's context. Fails if it is the wrong context type for a
+/// command or query.
 fn is_context(written: &Type, is_command: bool) -> Result<bool> {
     let Type::Reference(reference) = written else { return Ok(false) };
     let Type::Path(path) = &*reference.elem else { return Ok(false) };
@@ -356,7 +359,7 @@ impl Argument {
     }
 }
 
-/// Refuses types that can't be sent.
+/// Rejects types that can't be used in a request or response: references, `impl Trait` and `Self`.
 fn check_type(written: &Type, what: &str, verb: &str) -> Result<()> {
     let tokens = written.to_token_stream();
     if contains(&tokens, "&") {
@@ -380,7 +383,7 @@ fn check_type(written: &Type, what: &str, verb: &str) -> Result<()> {
     Ok(())
 }
 
-/// Whether a type contains this symbol or word.
+/// Returns whether `tokens` contains the given symbol or identifier at any depth.
 fn contains(tokens: &TokenStream, word: &str) -> bool {
     tokens.clone().into_iter().any(|token| match token {
         TokenTree::Group(group) => contains(&group.stream(), word),
@@ -388,7 +391,7 @@ fn contains(tokens: &TokenStream, word: &str) -> bool {
     })
 }
 
-/// The types in the angle brackets, if the type has this name.
+/// Returns the type arguments of `written` if the last segment of its path is `name`.
 fn type_arguments(written: &Type, name: &str) -> Option<Vec<Type>> {
     let Type::Path(path) = written else { return None };
     let last = path.path.segments.last().filter(|last| last.ident == name)?;
@@ -400,7 +403,7 @@ fn type_arguments(written: &Type, name: &str) -> Option<Vec<Type>> {
     Some(types.collect())
 }
 
-/// `T` and `E`, if the type is `Result<T, E>`.
+/// Returns `T` and `E` if the type is `Result<T, E>`. Fails for a `Result` alias that doesn't spell out both.
 fn result_types(written: &Type) -> Result<Option<(Type, Type)>> {
     match type_arguments(written, "Result").map(<[Type; 2]>::try_from) {
         None => Ok(None),

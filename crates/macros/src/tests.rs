@@ -1,4 +1,5 @@
-//! Every mistake gives an error at the right place, which names the cause and the remedy.
+//! Tests that each mistake in a resource's definition causes an error that points at the right code, and
+//! explains the problem and how to fix it.
 
 use proc_macro2::TokenStream;
 use quote::ToTokens;

@@ -1,4 +1,4 @@
-//! The code by which a handle takes part in transactions.
+//! Generates the code that lets a handle take part in transactions.
 
 use proc_macro2::{Span, TokenStream};
 use quote::{format_ident, quote};
@@ -9,18 +9,19 @@ use crate::generate::Writer;
 use crate::list;
 use crate::method::Operation;
 
-/// The warning for a command whose `false` is ignored.
+/// The `#[must_use]` message for commands that return `bool`.
 const IGNORED_FALSE_WARNING: &str = "the transaction commits even if this command returns `false`; to prevent that, \
                              add a condition or use a command that returns a `Result`";
 
 impl Writer<'_> {
-    /// The handle's implementation of `Within`, and the type that it returns.
+    /// Generates the handle's `Within` implementation, and the scope type that `within` returns.
     pub(crate) fn within(&self) -> TokenStream {
         let atomix = &self.atomix;
         let state = self.state_type();
         let visibility = &self.definition.arguments.visibility;
         let handle = &self.definition.arguments.handle;
-        // A released program may have a type of any plain name.
+        // The leading underscores avoid a collision with types that an existing application may already
+        // define.
         let scope = format_ident!("__{}Within", handle.unraw());
         let docs = format!("Adds the operations of a `{}` to a transaction.", handle.unraw());
         let methods = self.definition.operations.iter().map(|operation| match operation.is_command {
@@ -52,8 +53,8 @@ impl Writer<'_> {
         }
     }
 
-    /// An expression for the operation with its arguments. It is a `Result`, because the encoding of an
-    /// `Opaque` can fail.
+    /// Generates an expression that builds the operation's struct. The expression is a `Result`, because
+    /// encoding an `Opaque` argument can fail.
     fn encoded(&self, operation: &Operation) -> TokenStream {
         let atomix = &self.atomix;
         let value = self.value(operation);
@@ -81,7 +82,7 @@ impl Writer<'_> {
                 )
             }
             None => {
-                // An alias can hide a `Result`.
+                // The return type may still be a `Result` behind a type alias, so let the compiler check.
                 let explain = quote!({
                     #[allow(unused_imports, reason = "only a type that is no `Result` needs it")]
                     use #atomix::generated::NoResult as _;
@@ -130,7 +131,7 @@ impl Writer<'_> {
         }
     }
 
-    /// The method `require_…` of a query, unless an operation has that name.
+    /// Generates the `require_…` method for a query, unless an operation already has that name.
     fn condition(&self, query: &Operation) -> Option<TokenStream> {
         let name = format_ident!("require_{}", query.name.unraw());
         if self.definition.operations.iter().any(|operation| operation.name == name) {
@@ -140,7 +141,7 @@ impl Writer<'_> {
         let reply = &query.reply;
         let parameters = query.parameters();
         let encoded = self.encoded(query);
-        // An argument of the query may have the same name.
+        // Use a hygienic span, because the query may have its own argument named `expected`.
         let expected = Ident::new("expected", Span::mixed_site());
         let docs = format!("Adds the condition that the `{}` query returns `expected`.", query.name.unraw());
         Some(quote! {
