@@ -1,4 +1,6 @@
-//! Wakes tasks at their deadlines from a thread of the host, which runs also while a runtime stands still (L2).
+//! Timers that run on a dedicated thread, so that they fire even while the async runtime is stalled (L2).
+//!
+//! An *alarm* wakes one task at a deadline on the host's clock.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -9,11 +11,11 @@ use atomix_protocol::LocalTime;
 use parking_lot::Mutex;
 use tracing::warn;
 
-/// The alarms of each host that has clients. A process may have thousands of clients, and they share a
-/// thread.
+/// The alarms of every host that has clients. A process can have thousands of clients, so all clients of a
+/// host share one thread.
 static ALL: Mutex<Vec<Weak<Alarms>>> = Mutex::new(Vec::new());
 
-/// The alarms of one host. Their thread starts with the first alarm, and ends when this is dropped.
+/// The alarms of one host. Setting the first alarm starts their thread, and dropping this value stops it.
 pub(crate) struct Alarms {
     host: Arc<dyn Host>,
     table: Arc<Mutex<Table>>,
@@ -21,12 +23,12 @@ pub(crate) struct Alarms {
 
 #[derive(Default)]
 struct Table {
-    /// The wakers by deadline, and then by the number of their alarm.
+    /// The pending alarms, keyed by deadline and by a unique number that breaks ties.
     wakers: BTreeMap<(LocalTime, u64), Waker>,
     last_number: u64,
-    /// Wakes the thread. `None` until it has started.
+    /// Wakes the alarm thread. `None` until the thread has started.
     thread: Option<Waker>,
-    /// When the thread wakes by itself. `None` if it does not.
+    /// When the alarm thread is next due to run, or `None` if it sleeps until it is woken.
     next_step: Option<LocalTime>,
     has_warned: bool,
     is_closed: bool,
@@ -45,7 +47,7 @@ impl Alarms {
         })
     }
 
-    /// Wakes `waker` when the host's clock has reached `deadline`, unless the alarm is dropped before.
+    /// Wakes `waker` when the host's clock reaches `deadline`, unless the returned alarm is dropped first.
     pub(crate) fn set(&self, deadline: LocalTime, waker: &Waker) -> Alarm<'_> {
         let mut table = self.table.lock();
         table.last_number += 1;
@@ -66,7 +68,7 @@ impl Alarms {
         match self.host.spawn("atomix-alarms", Box::new(ringer)) {
             Ok(thread) => table.thread = Some(thread),
             Err(error) => {
-                // The next alarm retries.
+                // Make the next call to `set` try to start the thread again.
                 table.next_step = None;
                 if !std::mem::replace(&mut table.has_warned, true) {
                     warn!(%error,
@@ -88,7 +90,7 @@ impl Drop for Alarms {
     }
 }
 
-/// An alarm that is set. Dropping it cancels it.
+/// A pending alarm. Dropping this value cancels the alarm.
 pub(crate) struct Alarm<'a> {
     table: &'a Mutex<Table>,
     key: (LocalTime, u64),
@@ -104,12 +106,13 @@ impl Alarm<'_> {
 
 impl Drop for Alarm<'_> {
     fn drop(&mut self) {
-        // `self.waker` outlives this one, so no task is freed with the lock held.
+        // The removed waker is dropped with the table locked. This can't free a task, because `self.waker`
+        // still refers to the same one.
         self.table.lock().wakers.remove(&self.key);
     }
 }
 
-/// The work of the thread.
+/// The body of the alarm thread. Each step fires the alarms that are due, and then waits for the next one.
 struct AlarmThread {
     host: Arc<dyn Host>,
     table: Arc<Mutex<Table>>,
@@ -125,7 +128,7 @@ impl Blocking for AlarmThread {
         let due: Vec<_> = table.wakers.extract_if(..=(now, u64::MAX), |_, _| true).collect();
         let next_step = table.wakers.keys().next().map(|(deadline, _)| *deadline);
         table.next_step = next_step;
-        // A waker may run code that sets an alarm.
+        // Unlock the table first, because a waker may run code that sets another alarm.
         drop(table);
         for (_, waker) in due {
             waker.wake();

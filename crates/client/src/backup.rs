@@ -1,4 +1,4 @@
-//! Reads a snapshot from one server for a backup.
+//! Downloading a snapshot from one server as a backup, and reporting a completed backup to the leader.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use crate::leader_search::{Answer, Request, search};
 use crate::rpc::{Failure, RpcConnection, is_name};
 use crate::status::{connect_to_best, status_on};
 
-/// Pause between two requests while the server takes the snapshot.
+/// How long to wait before asking again while the server is still taking the snapshot.
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// Downloads a snapshot of one server's state, piece by piece.
@@ -48,7 +48,8 @@ impl Backup {
         timeout: Duration,
     ) -> Result<Self, ClientError> {
         let unreachable = |reason| ClientError::Unreachable { tried: vec![address.clone()], reason };
-        // A host name may also stand for servers that are behind, or have no state.
+        // A host name can resolve to several servers, some of which may be behind or have no state, so choose
+        // the best one.
         let chosen = if is_name(address) {
             Some(connect_to_best(&*transport, address, timeout).await?.0)
         } else {

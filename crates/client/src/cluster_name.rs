@@ -1,4 +1,7 @@
-//! A transport that connects only to the servers of a cluster with a given name.
+//! A transport wrapper that connects only to servers whose cluster has the expected name.
+//!
+//! Before the handshake, the wrapper requests the server's *nameplate*, a frame that contains the cluster
+//! name. Servers older than 0.1.4 don't support this request and close the connection.
 
 use std::sync::Arc;
 
@@ -12,7 +15,8 @@ use bytes::Bytes;
 
 use crate::connector::Connector;
 
-/// The error of a connection without the question, if its server could have answered that.
+/// The error message used when we skipped the nameplate request because the server seemed too old for it, but
+/// the handshake shows that the server does support it.
 pub(crate) const NAME_NOT_REPORTED: &str = "the server has not told its cluster's name";
 
 /// The cluster name that a client requires of the servers that it connects to.
@@ -74,7 +78,7 @@ impl Connector for WithName {
     }
 }
 
-/// Connects without the question for the name.
+/// Connects without requesting the nameplate, for a server that appears to be older than 0.1.4.
 pub(crate) async fn connect_to_earlier_release(
     transport: &dyn Transport,
     address: &str,
@@ -84,8 +88,10 @@ pub(crate) async fn connect_to_earlier_release(
     Ok(Connection { receiver, ..connection })
 }
 
-/// Receiver from a server that has left the question unanswered, as those before 0.1.4 do. A broken connection
-/// looks the same, so the handshake must confirm the release.
+/// A receiver that fails unless the server's handshake confirms that the server is older than 0.1.4.
+///
+/// Such a server doesn't respond to the nameplate request, but a broken connection looks the same. Without
+/// this check, a broken connection could let a newer server bypass the name check.
 struct EarlierRelease {
     inner: Box<dyn FrameReceiver>,
     is_checked: bool,

@@ -1,4 +1,4 @@
-//! Errors of clients.
+//! The client's error types.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -56,8 +56,10 @@ impl HasEffect for DifferentClusters {
     }
 }
 
-/// Explains a failure to reach the leader when another server did respond. Takes that server, the leader that
-/// it named, and the last connection error, which would hide the real cause if it were reported alone.
+/// Explains why the client couldn't reach the leader even though another server responded.
+///
+/// `redirect` holds the server that responded and the leader that it reported, if any. `last_error` is the
+/// most recent connection error, which would hide the real cause if it were reported alone.
 pub(crate) fn no_leader_reason(redirect: &(Address, Option<Address>), last_error: Option<&str>) -> String {
     let reason = match redirect {
         (server, None) => format!(

@@ -1,4 +1,7 @@
-//! Finds the leader for a request that needs no session.
+//! Finds the leader and sends it a request that doesn't need a session.
+//!
+//! The search tries the given addresses in order, follows redirects, and starts over until it gets an outcome
+//! or times out. Each type of request decides whether it can be resent after a lost response.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,38 +17,39 @@ use crate::relays::with_relays;
 use crate::rpc::{Failure, RpcConnection};
 use crate::server_list::read_addresses;
 
-/// Pause between two rounds through all servers while no leader was found.
+/// The pause between rounds of trying every server, and between retries after a transient rejection.
 const PAUSE: Duration = Duration::from_millis(50);
-/// Timeout for a server's handshake. Then the next server is tried.
+/// How long to wait for a server's handshake before trying the next server.
 const HANDSHAKE: Duration = Duration::from_secs(2);
-/// Denials after which the search ends. A follower may not have applied a new rule yet.
+/// The number of access denials to tolerate before giving up. A denial can be temporary, because a follower
+/// may not have applied a new ACL rule yet.
 const MAX_DENIALS: usize = 8;
-/// Maximum number of retries of a request that the leader refuses only until its next commits.
+/// The maximum number of consecutive retries after a transient rejection (see `Request::is_transient`).
 const MAX_RETRIES: usize = 10;
 
-/// A request that only the leader answers.
+/// A request that only the leader can handle.
 pub(crate) trait Request: Send + Sync {
     type Outcome: Send;
 
-    /// Sends the request to a server with this handshake.
+    /// Sends the request on `rpc` and waits for the response. `hello` is the server's handshake.
     fn send(
         &self,
         rpc: &mut RpcConnection,
         hello: &Hello,
     ) -> impl Future<Output = Result<Answer<Self::Outcome>, Failure>> + Send;
 
-    /// Returns the outcome after a lost answer. `None` if the request is safe to retry.
+    /// Returns the outcome to report if the response is lost, or `None` if the request is safe to resend.
     fn if_lost(&self) -> Option<Self::Outcome> {
         None
     }
 
-    /// Returns whether an outcome is a refusal that usually ends within milliseconds.
+    /// Returns whether an outcome is a rejection whose cause usually goes away within milliseconds.
     fn is_transient(_outcome: &Self::Outcome) -> bool {
         false
     }
 }
 
-/// Finds the leader, and sends it the request.
+/// Finds the leader and sends it `request`. If `cluster` is set, skips the servers of other clusters.
 pub(crate) async fn search<R: Request>(
     transport: Arc<dyn Transport>,
     addresses: &[Address],
@@ -85,9 +89,9 @@ pub(crate) async fn search<R: Request>(
     }
 }
 
-/// Answer of one server to the request.
+/// One server's response to the request.
 pub(crate) enum Answer<O> {
-    /// The leader has carried the request out or refused it.
+    /// The leader either carried out the request or rejected it.
     Outcome(O),
     /// The server is not the leader. It may know the leader's address.
     NotLeader(Option<Address>),
@@ -96,31 +100,33 @@ pub(crate) enum Answer<O> {
 struct Search<R: Request> {
     transport: Arc<dyn Transport>,
     request: R,
-    /// The cluster that the caller has named, or else that of the first server that has answered.
+    /// The expected cluster. If the caller didn't specify one, this is the first cluster that a server
+    /// reported.
     cluster: Option<ClusterId>,
-    /// Whether an address has led to another cluster. Members' addresses may mean something else in this
-    /// network.
+    /// Whether any address led to a different cluster. If so, the addresses that members advertise may belong
+    /// to other servers on the client's network, so the search prefers a relay to following a redirect.
     reached_other_cluster: bool,
-    /// The outcome if the answer is lost, while a request that must not be repeated is sent and not refused.
+    /// The outcome to report if the response never arrives. This is set only while a request that isn't safe
+    /// to resend is waiting for its response.
     if_lost: Option<R::Outcome>,
-    /// The latest refusal after which the request was repeated.
+    /// The most recent transient rejection, which becomes the outcome if the search times out.
     refusal: Option<R::Outcome>,
     tried: Vec<Address>,
-    /// The latest failure.
+    /// A description of the most recent failure.
     reason: String,
-    /// The last server that said it isn't the leader, and the leader that it named.
+    /// The last server that said it isn't the leader, and the leader that it reported.
     redirect: Option<(Address, Option<Address>)>,
 }
 
 impl<R: Request> Search<R> {
-    /// Tries all servers, round after round, until one gives an outcome.
+    /// Tries every address repeatedly until a server returns an outcome. The caller must apply a timeout.
     async fn run(&mut self, addresses: &[Address]) -> Result<R::Outcome, ClientError> {
         let mut denials = 0;
         loop {
             for address in addresses {
                 let mut next = Some(address.clone());
-                // The server named as leader is tried at once. The one that this server names is not, because
-                // two servers may name each other.
+                // Follow a redirect immediately, but only once, because two servers may each report the other
+                // as the leader.
                 for _ in 0..2 {
                     let Some(address) = next.take() else { break };
                     match self.ask_repeatedly(&address).await {
@@ -143,7 +149,7 @@ impl<R: Request> Search<R> {
                             self.redirect = None;
                             self.reason = reason;
                         }
-                        // The answer is lost, and the request must not be repeated.
+                        // The response was lost, and the request isn't safe to resend.
                         Err(_) if let Some(unknown) = self.if_lost.take() => return Ok(unknown),
                         Err(Failure::Other(reason)) => self.reason = reason,
                     }
@@ -153,7 +159,7 @@ impl<R: Request> Search<R> {
         }
     }
 
-    /// Asks a server, and repeats the request while its refusal is about to end.
+    /// Sends the request to one server, and retries up to `MAX_RETRIES` times after transient rejections.
     async fn ask_repeatedly(&mut self, address: &Address) -> Result<Answer<R::Outcome>, Failure> {
         for _ in 0..MAX_RETRIES {
             match self.ask(address).await? {
@@ -182,7 +188,8 @@ impl<R: Request> Search<R> {
         }
         let answer = self.send(&mut rpc, &hello).await?;
         let Answer::NotLeader(leader) = &answer else { return Ok(answer) };
-        // A reserve member knows no leader. And the leader's address may lead elsewhere in this network.
+        // Ask this server for a relay if we can't follow its redirect. A reserve member doesn't know the
+        // leader, and the leader's address may lead to a different server on the client's network.
         let is_dead_end =
             self.reached_other_cluster || leader.as_ref().is_none_or(|leader| leader == address);
         if is_dead_end

@@ -1,4 +1,4 @@
-//! Sends an operator's request to the leader.
+//! Sending membership changes and leadership transfers to the leader on behalf of an operator.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +13,8 @@ use crate::ClientError;
 use crate::leader_search::{Answer, Request, search};
 use crate::rpc::{Failure, RpcConnection};
 
-/// Ticket of the request. Each connection carries only one at a time.
+/// The ticket that matches a response to its request. A constant is enough, because a connection carries only
+/// one request at a time.
 const TICKET: u64 = 1;
 
 /// Asks the leader to preview or make a membership change, or to transfer leadership, without opening a
@@ -82,8 +83,8 @@ impl Request for ManageAction {
         (!matches!(self, ManageAction::Plan(_))).then_some(ManageOutcome::Unknown)
     }
 
-    /// A program meets these refusals right after a transfer, and right after a new member has reported its
-    /// vote.
+    /// Callers typically get `NotEstablished` right after a leadership transfer, and `Changing` right after a
+    /// new member reports that it is a voter.
     fn is_transient(outcome: &ManageOutcome) -> bool {
         match outcome {
             ManageOutcome::Planned(plan) => plan.refused == Some(ChangeRefused::NotEstablished),
@@ -94,7 +95,8 @@ impl Request for ManageAction {
     }
 }
 
-/// Returns the answer that a response contains. A server that does not lead has three ways to report that.
+/// Extracts the result of our request from a response, or returns `None` if the response is unrelated. A
+/// server can report that it isn't the leader in three different ways.
 fn answer_in(response: ClientResponse) -> Option<Answer<ManageOutcome>> {
     Some(match response {
         ClientResponse::NotLeader { leader, .. } => Answer::NotLeader(leader),

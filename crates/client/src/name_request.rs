@@ -1,4 +1,8 @@
-//! Asks a server for its nameplate in the same write as the handshake, so that the answer costs no round trip.
+//! Requests a server's nameplate, which contains its cluster name, without an extra round trip.
+//!
+//! The request goes out in the same write as the caller's handshake. A server older than 0.1.4 responds by
+//! closing the connection, so this module then reconnects and resends the handshake alone. The caller sees a
+//! single connection either way.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -13,11 +17,14 @@ use tokio::sync::oneshot;
 use crate::cluster_name::{NAME_NOT_REPORTED, connect_to_earlier_release};
 
 type Pending<'a, T> = Pin<Box<dyn Future<Output = Result<T, TransportError>> + Send + 'a>>;
-/// The receiver of a connection, and its first frames after the nameplate. It has none if it has closed.
+/// A connection's receiver, and the first frames that arrived after the nameplate. There are no frames if the
+/// connection closed.
 type Answer = (Box<dyn FrameReceiver>, Vec<Bytes>);
 
-/// Connects to a server. The caller must send its handshake and wait for the answer, which it gets only if `check`
-/// accepts the server's nameplate and data directory.
+/// Connects to a server and arranges for `check` to inspect its nameplate and data directory ID.
+///
+/// The caller must send its handshake and then wait for the response. If `check` rejects the server, the
+/// caller receives an error instead of the response. `check` isn't called if no nameplate arrives.
 pub(crate) async fn connect(
     transport: Arc<dyn Transport>,
     address: &str,
@@ -30,12 +37,14 @@ pub(crate) async fn connect(
     let answer = async move {
         let mut frames = Vec::new();
         let received = receiver.receive(&mut frames).await;
-        // A server before 0.1.4 closes the connection at the request, so it gets the handshake alone.
+        // A server older than 0.1.4 closes the connection when it sees the nameplate request, so reconnect
+        // and send only the handshake.
         if matches!(received, Ok(false) | Err(TransportError::Lost(_)))
             && let Ok(handshake) = recorded.try_recv()
         {
             let greeted = match greet_earlier_release(&*transport, &address, &handshake).await {
-                // The servers behind one address take turns, and during an upgrade the next one may be a new one.
+                // Servers that share an address are tried in rotation. During an upgrade, the second
+                // connection may therefore have reached a newer server, so try once more.
                 Err(TransportError::Lost(why)) if why == NAME_NOT_REPORTED => {
                     greet_earlier_release(&*transport, &address, &handshake).await
                 }
@@ -47,7 +56,8 @@ pub(crate) async fn connect(
             }
         }
         received?;
-        // A server sends its nameplate once. If an inner transport has taken it, that one has checked the name.
+        // A server sends its nameplate only once. If the nameplate is missing because an inner transport
+        // consumed it, that transport already checked the name.
         if let Some(plate) = frames.first().and_then(Nameplate::decode) {
             frames.remove(0);
             if frames.is_empty() {
@@ -77,15 +87,19 @@ async fn greet_earlier_release(
     Ok((sender, (receiver, frames)))
 }
 
+/// A sender that adds the nameplate request to the first write.
 struct Sender {
     inner: Box<dyn FrameSender>,
-    /// Takes a copy of the handshake, until that is sent.
+    /// Passes a copy of the handshake to the receiver, in case it has to be resent. `None` after the first
+    /// write.
     record: Option<oneshot::Sender<Vec<Bytes>>>,
-    /// The sender of the second connection to a server before 0.1.4.
+    /// Delivers the sender of the new connection if the receiver had to reconnect to a server older than
+    /// 0.1.4.
     replacement: oneshot::Receiver<Box<dyn FrameSender>>,
 }
 
-// Both halves return the inner future. `async_trait` would allocate a second one for each write and read.
+// `Sender` and `Receiver` implement their traits by hand so that they can return the inner future directly.
+// `async_trait` would allocate a second future for every write and read.
 impl FrameSender for Sender {
     fn send<'s, 'f, 'a>(&'s mut self, frames: &'f mut Vec<Bytes>) -> Pending<'a, ()>
     where
@@ -93,7 +107,7 @@ impl FrameSender for Sender {
         'f: 'a,
     {
         if let Some(record) = self.record.take() {
-            // An outer transport may have added the same request.
+            // Remove any nameplate request that an outer transport added, so that we send exactly one.
             frames.retain(|frame| Nameplate::decode(frame).is_none());
             _ = record.send(frames.clone());
             frames.insert(0, Nameplate::default().encode());
@@ -104,8 +118,9 @@ impl FrameSender for Sender {
     }
 }
 
+/// A receiver that checks and removes the nameplate before it passes on any frames.
 enum Receiver {
-    /// The future is kept here, so that a call that is dropped loses nothing.
+    /// Waiting for the server's first response. Storing the future here makes `receive` cancel safe.
     Waiting(Pending<'static, Answer>),
     Open(Box<dyn FrameReceiver>),
     Failed,

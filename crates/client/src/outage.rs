@@ -1,7 +1,8 @@
-//! Warns once when a client has been cut off from the leader, and reports the end of that (O2).
+//! Logs one warning when a client can't reach a leader, and one message when the outage is over (O2).
 //!
-//! A gateway has thousands of clients that lose the leader together. So the clients of one host and one
-//! cluster share an outage: the first to notice it warns, and the first to reconnect ends it.
+//! A gateway can have thousands of clients that lose the leader together. Clients with the same host and
+//! cluster therefore share an `Outage`: the first to notice it logs the warning, and the first to reconnect
+//! logs the recovery.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
@@ -17,10 +18,10 @@ use tracing::{info, warn};
 use crate::recovery::Shared;
 use crate::{ClientOptions, OwnServer};
 
-/// Maximum wait before the warning. By default, calls fail after this time.
+/// The longest delay before the warning. This matches the default operation timeout, after which calls fail.
 const MAX_WARNING_DELAY: Duration = Duration::from_secs(30);
 
-/// The outages that clients of this process have warned of.
+/// The outages that clients in this process have already logged a warning for.
 static OUTAGES: Mutex<Vec<Weak<Outage>>> = Mutex::new(Vec::new());
 
 struct Outage {
@@ -30,13 +31,14 @@ struct Outage {
     has_ended: AtomicBool,
 }
 
-/// Follows one client through all its sessions.
+/// The task that logs one client's outages, across all of its sessions.
 pub(crate) struct OutageLog {
     shared: Arc<Shared>,
     host: Arc<dyn Host>,
     own_server: Option<OwnServer>,
-    /// Wait before the warning. A client does not know how long elections take, but a pause within its session
-    /// timeout is one that the program expects.
+    /// How long the client must be without a leader before it warns. The client doesn't know how long
+    /// elections take, so this is based on the session timeout, which is a pause that the application already
+    /// expects.
     warning_delay: Duration,
 }
 
@@ -50,7 +52,7 @@ impl OutageLog {
         }
     }
 
-    /// Runs until the client has ended. The waits can't fail, because `shared` has the sender.
+    /// Runs until the client ends. Waiting for a state change can't fail, because `shared` owns the sender.
     pub(crate) async fn run(self) {
         let mut states = self.shared.states.subscribe();
         loop {
@@ -58,7 +60,8 @@ impl OutageLog {
             if state == ClientState::Ended {
                 return;
             }
-            // A client with lost guards waits for its program, and has a warning for that.
+            // Recovery that is blocked by guards isn't an outage. The client is waiting for the application
+            // to drop them, and logs a separate warning about that.
             if !matches!(state, ClientState::Suspended | ClientState::Recovering { guards: 0 }) {
                 let _ = states.changed().await;
                 continue;
@@ -67,7 +70,7 @@ impl OutageLog {
             if timeout(self.warning_delay, states.changed()).await.is_ok() || self.belongs_to_member() {
                 continue;
             }
-            // After a restore, new sessions are suspended for a while, although the leader serves them (S13).
+            // After a restore, new sessions are suspended for a while even though they have a leader (S13).
             if self.shared.core().with(|core| core.is_settling()) {
                 continue;
             }
@@ -79,12 +82,14 @@ impl OutageLog {
         }
     }
 
-    /// Returns whether a member embeds this client. That server warns in the same log, and knows the cause.
+    /// Returns whether this client belongs to an embedded server that is a cluster member. Such a server logs
+    /// its own warning, which can also explain the cause.
     fn belongs_to_member(&self) -> bool {
         self.own_server.as_ref().is_some_and(|own| (own.read_status)().server.is_some())
     }
 
-    /// Returns the current outage. Warns if it is a new one.
+    /// Returns the ongoing outage of this client's cluster. If there isn't one yet, creates it and logs the
+    /// warning.
     fn join_outage(&self, since: Instant, state: ClientState) -> Arc<Outage> {
         let core = self.shared.core();
         let (cluster, servers) = core.with(|core| (core.cluster(), core.servers().to_vec()));
@@ -100,7 +105,7 @@ impl OutageLog {
         drop(outages);
         warn!(
             servers = Vec::from_iter(servers.iter().map(Address::as_str)).join(","),
-            // During a recovery, the core is that of the session that has ended.
+            // During recovery, `core` belongs to the previous session, so its last failure is out of date.
             last_failure = (state == ClientState::Suspended).then(|| core.last_failure()),
             "the client has been unable to reach a leader for {:.0?} and is still trying: check the \
              network, and run `atomix doctor`",
@@ -109,7 +114,8 @@ impl OutageLog {
         outage
     }
 
-    /// Logs the end of an outage, if this client is the first that has reconnected, or the last that has ended.
+    /// Logs the end of an outage if this client is the first to reconnect, or if it is the last to shut down
+    /// and none reconnected.
     fn leave_outage(&self, outage: Arc<Outage>, is_connected: bool) {
         let time = outage.since.elapsed();
         if is_connected {

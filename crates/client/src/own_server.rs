@@ -1,5 +1,7 @@
-//! The clients of a replica take their cluster and its members from the replica's server. The list with which that
-//! server has started may also name servers of another cluster.
+//! Lets a replica's clients get the cluster ID and member addresses from the replica's embedded server.
+//!
+//! The clients can't rely on the list of addresses that the server was started with, because that list may
+//! include servers of another cluster.
 
 use std::fmt;
 use std::panic::{RefUnwindSafe, UnwindSafe};
@@ -15,9 +17,9 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::server_list::ClusterCheck;
 use crate::{ClientError, ClientOptions};
 
-/// Pause between two looks at a server that has no cluster yet.
+/// How often to check whether the embedded server belongs to a cluster yet.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// Pause before the listed servers are asked for their cluster again.
+/// How long to wait before asking the bootstrap servers for their cluster ID again.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 /// What a replica's clients know about the embedded server that they belong to.
@@ -33,7 +35,8 @@ pub struct OwnServer {
     pub is_stopping: Arc<AtomicBool>,
 }
 
-// `ClientOptions` has these traits in released versions. Reading a status changes nothing.
+// `ClientOptions` implements these traits in released versions, so its fields must too. A panic can't leave
+// anything inconsistent here, because reading the status has no side effects.
 impl UnwindSafe for OwnServer {}
 impl RefUnwindSafe for OwnServer {}
 
@@ -59,13 +62,16 @@ impl ClientOptions {
         options
     }
 
-    /// Returns the addresses of the own server, and then those of its members that have a copy. Empty without an own
-    /// server. A server without a leader may be out of date, so the `last_known` addresses follow in that
-    /// case (U5).
+    /// Returns the embedded server's own addresses, followed by those of the voters and standbys that it
+    /// knows. Returns an empty list if the client doesn't belong to an embedded server.
+    ///
+    /// A server without a leader may have an outdated configuration, so in that case the `last_known`
+    /// addresses are appended (U5).
     pub(crate) fn own_members(&self, last_known: &[Address]) -> Vec<Address> {
         let Some(OwnServer { read_status, .. }) = &self.own_server else { return Vec::new() };
         let status = read_status();
-        // A server at a new address may be a clone, whose configuration names the originals (I7).
+        // A server at a new address may be a clone, whose configuration still lists the members of the
+        // original cluster (I7). Don't use those addresses until the server has a leader.
         let own = status.members.iter().find(|member| Some(member.id) == status.server);
         let may_be_clone =
             status.leader.is_none() && own.is_some_and(|own| own.peer_address != status.address);
@@ -81,7 +87,8 @@ impl ClientOptions {
         addresses
     }
 
-    /// Waits until the own server, if there is one, belongs to a cluster. From then on, that is the expected one.
+    /// Waits until the embedded server belongs to a cluster, and makes that the expected cluster. Does
+    /// nothing if the client doesn't belong to an embedded server.
     pub(crate) async fn expect_own_cluster(
         &mut self,
         transport: &Arc<dyn Transport>,
@@ -98,7 +105,8 @@ impl ClientOptions {
                 let reason = format!("this replica belongs to no cluster: {}", read_status().notice);
                 return Err(ClientError::Unreachable { tried: self.servers.clone(), reason });
             }
-            // A listed server that has lost its directory never joins. Its cluster is that of most of the list.
+            // A bootstrap server that lost its data directory never rejoins automatically. Use the cluster
+            // that a majority of the bootstrap servers report instead.
             let stays_outside = !bootstrap.is_empty() && read_status().role == "joiner";
             if stays_outside {
                 let majority = timeout(time_left, ClusterCheck::ask(transport, bootstrap).majority()).await;

@@ -1,4 +1,4 @@
-//! Connections to members that a program reaches only through another server (S17).
+//! Connects to cluster members that the client can't reach directly, using another server as a relay (S17).
 
 use std::collections::BTreeSet;
 use std::pin::pin;
@@ -24,11 +24,11 @@ use crate::same_name::{OTHER_NAME, with_same_name};
 use crate::server_list::read_addresses;
 use crate::status::{status_on, within};
 
-/// Time that a direct attempt has before the servers are asked for a relay.
+/// How long to wait for a direct connection before also asking for a relay.
 const HEAD_START: Duration = Duration::from_millis(250);
-/// Time that one server has before the next one is asked too.
+/// How long to wait for one server to provide a relay before also asking the next one.
 const STAGGER: Duration = Duration::from_millis(100);
-/// Timeout for the handshake of such a server.
+/// How long to wait for the handshake of a server that we want to use as a relay.
 const HANDSHAKE: Duration = Duration::from_millis(1_500);
 
 /// Wraps a transport so that it can reach every cluster member, even through a mapped port, a tunnel or a
@@ -48,7 +48,7 @@ const HANDSHAKE: Duration = Duration::from_millis(1_500);
 /// let transport = atomix_client::with_relays(network, &["tunnel:8701".into()]);
 /// ```
 pub fn with_relays(transport: Arc<dyn Transport>, servers: &[Address]) -> Arc<dyn Transport> {
-    // The caller meets an address that can't be read when it uses that address itself.
+    // Ignore a parse error here. The caller gets the error when it uses the invalid address itself.
     let servers = read_addresses(&*transport, servers).unwrap_or_default();
     let inner = with_same_name(transport, servers.clone());
     WithRelays { inner, servers, clusters: Arc::default(), relayed: Mutex::default() }.into_transport()
@@ -86,7 +86,9 @@ pub async fn newcomer_status(
     within(address, timeout, asking).await
 }
 
-/// Begins an attempt at one server after the other. Returns the first success, or else the first refusal.
+/// Runs `attempt` against the servers concurrently, with staggered starts, and returns the first success.
+///
+/// If every attempt fails, returns the first rejection or denial, or the last failure if there was neither.
 async fn first_of<T, A>(servers: Vec<Address>, attempt: impl Fn(Address) -> A) -> Result<T, Failure>
 where
     T: Send + 'static,
@@ -108,7 +110,7 @@ where
     }
 }
 
-/// Connects to a server that offers relays.
+/// Connects to `server`, and fails unless it can act as a relay.
 async fn enter(transport: &dyn Transport, server: &Address) -> Result<RpcConnection, Failure> {
     let opened = timeout(HANDSHAKE, RpcConnection::open_once(transport, server)).await;
     let (rpc, hello) = opened.map_err(|_| format!("{server} does not answer"))??;
@@ -126,14 +128,16 @@ async fn enter(transport: &dyn Transport, server: &Address) -> Result<RpcConnect
 struct WithRelays {
     inner: Arc<dyn Transport>,
     servers: Vec<Address>,
-    /// Clusters that have answered at these servers.
+    /// The IDs of the clusters that responded at the addresses in `servers`.
     clusters: Arc<Mutex<BTreeSet<ClusterId>>>,
-    /// Addresses whose last connection was relayed. Their direct attempts get no head start.
+    /// The addresses whose most recent connection was relayed. For these, we ask for a relay without waiting
+    /// for `HEAD_START`.
     relayed: Mutex<BTreeSet<String>>,
 }
 
 impl WithRelays {
-    /// Returns the first connection that one of the servers relays.
+    /// Asks the configured servers to relay a connection to `member`, and returns the first one that
+    /// succeeds.
     async fn through_any(&self, member: &str) -> Result<Connection, Failure> {
         let others = self.servers.iter().filter(|server| server.as_str() != member).cloned().collect();
         let connection = first_of(others, |server| {
@@ -151,7 +155,10 @@ impl WithRelays {
         Ok(connection)
     }
 
-    /// Dials an address. If a server has named it, it may lead to another server in this network.
+    /// Connects to `address` directly.
+    ///
+    /// An address that isn't in `servers` was reported by a server, and may lead to a different cluster on
+    /// the client's network. Such a connection is verified once we know which cluster to expect.
     async fn direct(&self, address: &str) -> Result<Connection, TransportError> {
         let connection = self.inner.connect(address).await?;
         self.relayed.lock().remove(address);
@@ -165,12 +172,14 @@ impl WithRelays {
         }
         match self.verified(connection, address).await {
             Some(connection) => Ok(connection),
-            // The caller finds out what answers there.
+            // Verification was inconclusive and consumed the connection. Connect again, and let the caller
+            // find out what is at this address.
             None => self.inner.connect(address).await,
         }
     }
 
-    /// Returns a connection to the member that has this address in the cluster's own network.
+    /// Checks that `connection` leads to the expected cluster, and replaces it with a relayed connection if
+    /// it doesn't. Returns `None` if the check or the relay fails.
     async fn verified(&self, connection: Connection, address: &str) -> Option<Connection> {
         let (mut rpc, hello) = match RpcConnection::open_on(connection).await {
             Err(Failure::Other(reason)) if reason.contains(OTHER_NAME) => {
@@ -185,13 +194,14 @@ impl WithRelays {
         if !rpc.offers_relay() {
             return None;
         }
-        // The member itself grants this at once, and expects another handshake.
+        // The check used up the handshake, but the caller will send its own. Ask the member for a relay to
+        // itself, which it grants immediately and which makes it expect another handshake.
         rpc.relay(Destination::Member(address.into())).await.ok()?;
         Some(rpc.into_connection())
     }
 }
 
-/// Notes the cluster in the first frame of a connection.
+/// A receiver that records the cluster ID from the server's handshake.
 struct ClusterRecorder {
     inner: Box<dyn FrameReceiver>,
     clusters: Option<Arc<Mutex<BTreeSet<ClusterId>>>>,
@@ -211,7 +221,9 @@ impl FrameReceiver for ClusterRecorder {
     }
 }
 
-/// Adds why no server relays, unless the direct attempt has reached the member's machine.
+/// Adds the reason why a relay was rejected to the error of a direct connection attempt.
+///
+/// A "connection refused" error is left alone, because it shows that the member's machine is reachable.
 fn with_refusal(error: TransportError, failure: Failure) -> TransportError {
     match (error, failure) {
         (TransportError::Unreachable { address, reason }, Failure::Refused(refusal))

@@ -1,4 +1,4 @@
-//! Requests to one server without a session.
+//! A simple request-response connection to one server, for requests that don't need a session.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -22,21 +22,22 @@ use tokio::time::sleep;
 use crate::leader_search::Answer;
 use crate::{ClientError, legacy};
 
-/// Time without a handshake after which a host name is dialled once more.
+/// How long to wait for a handshake before opening another connection to the same host name.
 const HEAD_START: Duration = Duration::from_millis(250);
 
-/// Returns whether an address has a host name, which may stand for several servers.
+/// Returns whether an address uses a host name rather than an IP address, and so may resolve to several
+/// servers.
 pub(crate) fn is_name(address: &Address) -> bool {
     address.as_str().contains(':') && address.as_str().parse::<SocketAddr>().is_err()
 }
 
-/// Why a request has no answer.
+/// The reason why a request failed.
 #[derive(Debug)]
 pub(crate) enum Failure {
     Denied(Denial),
-    /// The server has refused the request, so nothing was done.
+    /// The server rejected the request, so it had no effect.
     Refused(String),
-    /// A text for operators.
+    /// Any other failure, with a message for operators.
     Other(String),
 }
 
@@ -67,10 +68,11 @@ pub(crate) struct RpcConnection {
 }
 
 impl RpcConnection {
-    /// Connects, and waits for the server's handshake without a timeout.
+    /// Connects to a server and waits for its handshake. The caller must apply a timeout.
     ///
-    /// A frozen server still accepts connections. So a silent host name is dialled again, which reaches
-    /// another of its servers. The first handshake wins.
+    /// A frozen server still accepts connections. If the address is a host name and no handshake arrives
+    /// within `HEAD_START`, this function opens another connection, which reaches another of the name's
+    /// servers. The first connection to complete its handshake is used.
     pub(crate) async fn open(transport: &dyn Transport, address: &Address) -> Result<(Self, Hello), Failure> {
         let mut spare = if is_name(address) { limits::VOTERS - 1 } else { 0 };
         let mut attempts = vec![Box::pin(Self::open_once(transport, address))];
@@ -85,7 +87,7 @@ impl RpcConnection {
                 if spare > 0 { head_start.as_mut().poll(context).map(|()| None) } else { Poll::Pending }
             });
             match ended.await {
-                // The server may be one that has failed, or that has a wrong certificate.
+                // This server may be down or have the wrong certificate, but another one may still work.
                 Some((place, Err(Failure::Other(_)))) if spare > 0 || attempts.len() > 1 => {
                     drop(attempts.remove(place))
                 }
@@ -99,7 +101,8 @@ impl RpcConnection {
         }
     }
 
-    /// Connects once, and waits for the server's handshake without a timeout.
+    /// Makes a single connection attempt and waits for the server's handshake. The caller must apply a
+    /// timeout.
     pub(crate) async fn open_once(
         transport: &dyn Transport,
         address: &Address,
@@ -135,7 +138,8 @@ impl RpcConnection {
         self.offers_relay
     }
 
-    /// Asks a server that offers relays for one. The handshake with the destination must follow.
+    /// Asks the server, which must offer relays, to relay this connection. The caller must then exchange
+    /// handshakes with the destination.
     pub(crate) async fn relay(&mut self, to: Destination) -> Result<(), Failure> {
         self.send_bytes(RelayFrame::Request(to).encode()).await?;
         loop {
@@ -150,7 +154,8 @@ impl RpcConnection {
         }
     }
 
-    /// Goes on with the leader, through a server that offers relays. A reserve member leads to any voter.
+    /// Asks the server to relay this connection to the leader, and returns the destination's handshake. A
+    /// reserve member relays to any voter, so the destination isn't necessarily the leader.
     pub(crate) async fn relay_to_leader(&mut self) -> Result<Hello, Failure> {
         self.relay(Destination::Leader).await?;
         self.handshake().await
@@ -160,10 +165,10 @@ impl RpcConnection {
         self.connection
     }
 
-    /// Sends a request, and returns the first answer that `pick` finds in a response. Servers also send
-    /// responses without a request.
+    /// Sends a request and returns the first response that `pick` accepts. Filtering is necessary because
+    /// servers also send unsolicited responses.
     ///
-    /// After [`Failure::Other`], the server may have received the request nevertheless.
+    /// If this fails with [`Failure::Other`], the server may still have received the request.
     pub(crate) async fn ask<T>(
         &mut self,
         request: ClientRequest,
@@ -181,7 +186,8 @@ impl RpcConnection {
         }
     }
 
-    /// Requests the server's version and settings. It must have the feature level for that.
+    /// Requests the server's version and settings. The caller must check that the server's feature version
+    /// supports this request.
     pub(crate) async fn ask_setup(&mut self) -> Result<Setup, Failure> {
         self.connection.sender.send(&mut vec![Setup::request()]).await.map_err(|error| error.to_string())?;
         loop {
@@ -194,7 +200,8 @@ impl RpcConnection {
         }
     }
 
-    /// Sends a frame for which [`ClientRequest`] has no variant, and returns the answer that `decode` finds.
+    /// Sends an encoded request for which [`ClientRequest`] has no variant. Waits for a response that
+    /// `decode` recognizes, or for the server to report that it isn't the leader.
     pub(crate) async fn ask_leader<T>(
         &mut self,
         request: Bytes,
@@ -217,7 +224,7 @@ impl RpcConnection {
         self.decode(&bytes)
     }
 
-    /// Decodes a frame. One that ends the connection is an error.
+    /// Decodes a frame, and returns an error if it is a connection rejection or an access denial.
     fn decode(&self, bytes: &Bytes) -> Result<Frame, Failure> {
         match Frame::decode(bytes).map_err(|error| self.unreadable(&error.to_string()))? {
             Frame::Refusal(refusal) => {
@@ -245,8 +252,8 @@ impl RpcConnection {
         }
     }
 
-    /// Describes bytes that don't decode. Before the handshake, they show that another program listens at the
-    /// address.
+    /// Builds the error message for a frame that can't be decoded. Before the handshake, such a frame means
+    /// that something other than an Atomix server is listening at the address.
     fn unreadable(&self, why: &str) -> String {
         if self.handshake_done {
             format!("the server's message can't be decoded: {why}")

@@ -1,7 +1,9 @@
-//! Keeps a client in the cluster that it was sent to (U8).
+//! Prevents a client from following a discovered address into a different cluster (U8).
 //!
-//! A renamed clone has its original's cluster id, and its configuration has the original's addresses. So the client
-//! asks each server for its cluster's name, and refuses a learned address whose name is not its informant's.
+//! A renamed clone has the same cluster ID as the original, and its configuration still lists the original's
+//! addresses, so the ID alone can't tell them apart. The client therefore asks each server for its cluster
+//! name. It rejects a discovered address if the name there differs from that of its most recent *informant*,
+//! which is a server that the client accepted and may have learned addresses from.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -14,16 +16,17 @@ use parking_lot::Mutex;
 use crate::connector::Connector;
 use crate::name_request;
 
-/// A part of the error for a refused address.
+/// Part of the error message for a rejected address. The `relays` module matches on this text.
 pub(crate) const OTHER_NAME: &str = "this client was sent to the cluster";
 
-/// Returns a transport that accepts any name at the `given` addresses, and only their name at all others.
+/// Wraps a transport so that it accepts any cluster name at the `given` addresses, but rejects other
+/// addresses whose cluster name differs from that of the last accepted server.
 pub(crate) fn with_same_name(inner: Arc<dyn Transport>, given: Vec<Address>) -> Arc<dyn Transport> {
     let informants = Arc::new(Mutex::new(Informants { given, accepted: VecDeque::new() }));
     WithSameName { inner, informants }.into_transport()
 }
 
-/// A server that the client has accepted, and so may have learned addresses from.
+/// A server that the client accepted, and may therefore have learned addresses from.
 struct Informant {
     address: Address,
     directory: Incarnation,
@@ -33,12 +36,15 @@ struct Informant {
 
 struct Informants {
     given: Vec<Address>,
-    /// The latest first, and one for each address and cluster.
+    /// The accepted servers, newest first, with at most one entry for each combination of address and cluster
+    /// ID.
     accepted: VecDeque<Informant>,
 }
 
 impl Informants {
-    /// Accepts the server at an address, or returns why not. `directory` is `None` if it has refused the client.
+    /// Checks the server at `address` and records it as an informant, or returns the reason for rejecting it.
+    ///
+    /// `directory` is the ID of the server's data directory, or `None` if the server rejected our handshake.
     fn check(
         &mut self,
         address: Address,
@@ -46,11 +52,13 @@ impl Informants {
         directory: Option<Incarnation>,
     ) -> Result<(), String> {
         let Nameplate { name, cluster: Some(cluster), .. } = plate else { return Ok(()) };
-        // The handshake tells clusters with different ids apart.
+        // Only compare names within one cluster ID. The handshake already distinguishes clusters with
+        // different IDs.
         let latest = self.accepted.iter().find(|informant| informant.cluster == cluster);
-        // The same directory at the same address is no clone, so a new name there is the cluster's new name.
+        // A known data directory at the same address can't be a clone, so a different name there means that
+        // the cluster was renamed.
         let is_known = |known: &Informant| known.address == address && Some(known.directory) == directory;
-        // A server without a name passes, because a rolling restart sets or removes the name.
+        // Allow a missing name on either side, because names are set or removed in a rolling restart.
         if let Some((ours, theirs)) = latest.and_then(|latest| latest.name.as_ref()).zip(name.as_ref())
             && ours != theirs
             && !self.given.contains(&address)

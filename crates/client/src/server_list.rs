@@ -1,4 +1,4 @@
-//! The servers that a program has configured: their notation, and a check that they belong to one cluster.
+//! Parses the server addresses that the application configured, and checks that they belong to one cluster.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -13,9 +13,10 @@ use tokio::time::{Instant, timeout};
 use crate::rpc::RpcConnection;
 use crate::{ClientError, DifferentClusters};
 
-/// Minimum wait for the other servers to name their cluster, after the session has opened.
+/// The base time to wait for the remaining servers to report their cluster ID after the session opens.
 const MIN_WAIT: Duration = Duration::from_millis(50);
-/// A slow connection extends the wait by its own duration, up to this limit.
+/// The wait is extended by the time that connecting took so far, up to this limit, to allow for slow
+/// networks.
 const MAX_EXTRA_WAIT: Duration = Duration::from_millis(200);
 
 /// Parses server addresses using the transport's address format. See [`Transport::addresses`] for details.
@@ -28,10 +29,10 @@ pub fn read_addresses(transport: &dyn Transport, written: &[Address]) -> Result<
     Ok(addresses.into_iter().map(Address).collect())
 }
 
-/// Requests the cluster of all configured servers while the session is being opened.
+/// Asks all configured servers for their cluster ID while the session is being opened.
 ///
-/// A list with servers of several clusters is a mistake. The client would use one cluster today and possibly
-/// another one tomorrow.
+/// Listing servers from different clusters is a configuration error, because the client could connect to a
+/// different cluster each time it starts.
 pub(crate) struct ClusterCheck {
     begun: Instant,
     requests: JoinSet<Option<(Address, ClusterId)>>,
@@ -53,7 +54,7 @@ impl ClusterCheck {
         ClusterCheck { begun: Instant::now(), requests, found: Vec::new() }
     }
 
-    /// Waits until servers have reported different clusters. Otherwise the future never completes.
+    /// Returns an error once two servers report different clusters. Never completes if all servers agree.
     pub(crate) async fn wait_for_mismatch(&mut self) -> ClientError {
         while self.check().is_ok() {
             match self.requests.join_next().await {
@@ -61,14 +62,15 @@ impl ClusterCheck {
                 None => pending().await,
             }
         }
-        // The error should name as many servers as possible.
+        // Wait briefly for the remaining servers, so that the error lists as many as possible.
         match self.settle().await {
             Ok(()) => pending().await,
             Err(error) => error,
         }
     }
 
-    /// Waits for the remaining servers for a short time, because some may be down.
+    /// Waits for the remaining servers, and then checks that all responses agree. The wait is short because
+    /// some servers may be down.
     pub(crate) async fn settle(&mut self) -> Result<(), ClientError> {
         let grace = MIN_WAIT + self.begun.elapsed().min(MAX_EXTRA_WAIT);
         let all = async {
@@ -80,7 +82,8 @@ impl ClusterCheck {
         self.check()
     }
 
-    /// Waits until most of the servers have reported one cluster. Returns it, and those servers.
+    /// Waits until a majority of the servers report the same cluster, and returns its ID and those servers.
+    /// Returns `None` if there is no such majority.
     pub(crate) async fn majority(mut self) -> Option<(ClusterId, Vec<Address>)> {
         let asked = self.requests.len();
         while let Some(answer) = self.requests.join_next().await {
@@ -96,7 +99,7 @@ impl ClusterCheck {
     }
 
     fn note(&mut self, answer: Result<Option<(Address, ClusterId)>, JoinError>) {
-        // Servers without an answer or without a cluster are ignored.
+        // Ignore servers that didn't respond or don't belong to a cluster yet.
         if let Ok(Some(found)) = answer {
             self.found.push(found);
         }

@@ -1,4 +1,7 @@
-//! A session as a program has it: with spans, background tasks, and a last flush before the program exits.
+//! The `Session` implementation that resource handles use.
+//!
+//! It wraps a `CoreSession`, and adds tracing spans, background tasks on the tokio runtime, and an optional
+//! flush for synchronous applications that may exit right after dropping a guard or the client.
 
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
@@ -17,7 +20,7 @@ use tokio::task::yield_now;
 
 use crate::spans::Spans;
 
-/// Maximum time for which a `Drop` blocks its thread.
+/// The longest time for which a flush can block a thread that is dropping a guard or the client.
 const MAX_FLUSH: Duration = Duration::from_millis(500);
 
 /// A session whose driver runs on a tokio runtime.
@@ -32,7 +35,8 @@ pub(crate) struct RunningSession {
 }
 
 impl RunningSession {
-    /// Blocks a thread of a synchronous program until the runtime has run `flushed`.
+    /// Runs `flushed` on the runtime, and blocks the calling thread until it completes or `MAX_FLUSH`
+    /// elapses. Does nothing unless `flush_on_drop` is set and the caller is outside a runtime.
     fn flush(&self, flushed: impl Future<Output = ()> + Send + 'static) {
         if !self.flush_on_drop || Handle::try_current().is_ok() {
             return;
@@ -42,7 +46,8 @@ impl RunningSession {
             flushed.await;
             drop(done);
         });
-        // If this wait ends first, the session's timeout frees what it holds.
+        // A timeout isn't an error. At worst, whatever the session holds is released when the session
+        // expires.
         let _ = is_done.recv_timeout(MAX_FLUSH);
     }
 }
@@ -86,7 +91,8 @@ impl Session for RunningSession {
 
     fn submit_detached(&self, command: Bytes) {
         self.inner.submit_detached(command);
-        // The driver was woken before this task, and yields at most once before its turn.
+        // Submitting woke the driver before this task was spawned, and the driver yields at most once before
+        // it sends the command. Yielding twice therefore lets the driver go first.
         self.flush(async {
             yield_now().await;
             yield_now().await;

@@ -1,4 +1,4 @@
-//! A token that a running program can replace.
+//! A transport whose access token can be replaced while the application is running.
 
 use std::sync::Arc;
 

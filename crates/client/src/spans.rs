@@ -1,4 +1,4 @@
-//! Follows commands from their submission to their result, with one `tracing` span each.
+//! Traces each command from submission to completion with its own `tracing` span.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -11,16 +11,17 @@ use parking_lot::Mutex;
 use tracing::field::Empty;
 use tracing::{Span, trace, trace_span};
 
-/// Servers use the same target.
+/// The tracing target for commands. Servers use the same one.
 const TARGET: &str = "atomix::command";
 
-/// Spans of the commands that have no result yet. The limit of waiting calls bounds their number.
+/// The spans of the commands that haven't completed yet. The client's limit on queued calls bounds their
+/// number.
 #[derive(Clone, Default)]
 pub(crate) struct Spans(Arc<Mutex<BTreeMap<Sequence, Span>>>);
 
 impl Spans {
-    /// Begins the span of a command of `bytes`, as a child of the caller's span. `submit` submits the
-    /// command.
+    /// Calls `submit` to submit a command, and starts a span for it as a child of the caller's span. `bytes`
+    /// is the size of the command, and `numbered` receives its sequence number.
     pub(crate) fn follow(
         &self,
         (session, bytes): (SessionId, usize),
@@ -45,7 +46,7 @@ impl Spans {
         completion
     }
 
-    /// Ends the spans of the commands that these outputs complete.
+    /// Closes the spans of the commands that `outputs` reports as completed.
     pub(crate) fn complete(&self, outputs: &[Output]) {
         if self.0.lock().is_empty() {
             return;
@@ -60,7 +61,7 @@ impl Spans {
         }
     }
 
-    /// Ends all spans, because the driver has stopped.
+    /// Marks all remaining commands as failed and closes their spans. Called when the driver stops.
     pub(crate) fn abandon(&self) {
         let spans = mem::take(&mut *self.0.lock());
         for span in spans.into_values() {

@@ -1,4 +1,4 @@
-//! Requests the status of one server.
+//! Requests for a single server's status, counters, settings and cluster name.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use tokio::time::{self, Instant, timeout_at};
 use crate::rpc::{Failure, RpcConnection, is_name};
 use crate::{ClientError, name_request};
 
-/// Maximum wait for a better answer from another server of a name.
+/// How long to wait for each additional server when a host name resolves to several.
 const BETTER_ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns the [`Status`] of the server at `address`.
@@ -35,8 +35,10 @@ pub async fn status(
     Ok(connect_to_best(&*transport, address, timeout).await?.1)
 }
 
-/// Connects to a server, and returns its status too. Of the servers of a host name, it takes the first that
-/// has caught up with a leader. Otherwise it takes the one that knows most.
+/// Connects to a server, and returns the connection along with the server's status.
+///
+/// If `address` is a host name with several servers, this picks the first that has caught up with a leader.
+/// Failing that, it prefers a server that knows the leader, and then one that knows the cluster's members.
 pub(crate) async fn connect_to_best(
     transport: &dyn Transport,
     address: &Address,
@@ -49,7 +51,7 @@ pub(crate) async fn connect_to_best(
     while !best.1.is_serving() && is_name(address) && seen.len() < limits::MEMBERS {
         let until = until.min(Instant::now() + BETTER_ANSWER_TIMEOUT);
         let Ok(Ok(next)) = timeout_at(until, ask_status(transport, address)).await else { break };
-        // The servers of a name take turns, so all have answered when one answers again.
+        // Connections rotate through a host name's servers, so a repeat means that we have seen them all.
         if seen.contains(&next.1.incarnation) {
             break;
         }

@@ -39,10 +39,11 @@ pub async fn upgrade(
     }
 }
 
-/// It is safe to retry, so the search goes on after a lost answer.
+/// An upgrade request. All of its actions are safe to resend, so the search continues after a lost response.
 struct UpgradeRequest<'a> {
     action: UpgradeAction,
-    /// Whether a leader has got the request. Even if it then steps down, its entries may be committed.
+    /// Whether the request was sent to a leader. If so, it may take effect even if that leader then steps
+    /// down, because its log entries can still be committed.
     is_sent: &'a AtomicBool,
 }
 

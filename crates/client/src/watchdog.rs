@@ -1,17 +1,20 @@
-//! Keeps a session's driver running while a task of the program computes without an await.
+//! Keeps a session's driver running while one of the application's tasks computes without yielding.
 //!
-//! Tokio has two ways to starve the driver although the runtime has idle threads:
+//! Tokio can starve the driver in two ways even though the runtime has idle threads:
 //!
-//! - Only one idle thread polls sockets and timers. If it begins a long task, the others go on sleeping. So
-//!   the watchdog spawns an empty task now and then, which wakes one of them.
-//! - A task that wakes the driver keeps it in a slot of its own thread, from which no other thread steals. So
-//!   if the driver was woken but does not run, the watchdog spawns a new task that takes it over.
+//! - Only one idle thread polls sockets and timers. If that thread starts a long task, the others keep
+//!   sleeping. The watchdog therefore spawns an empty task periodically, which wakes one of them.
+//! - When a task wakes the driver, tokio puts the driver in that thread's LIFO slot, which other threads
+//!   can't steal from. If the driver was woken but doesn't run, the watchdog spawns a new task to take it
+//!   over.
 //!
-//! If tasks block all threads and yield now and then, a timer wakes its task only after two of their steps. A
-//! wake from another thread needs one. So the watchdog wakes the drivers during each such stall.
+//! The watchdog also helps when tasks block every thread and yield only occasionally. A task that is woken by
+//! a timer then has to wait for two of those blocking steps, but a task that is woken from another thread
+//! waits for only one. The watchdog therefore wakes the drivers once during each such stall.
 //!
-//! The driver stays on the program's runtime. If all threads stand still, the session expires, and other
-//! clients get its locks.
+//! The watchdog is a single thread that checks every runtime at a fixed interval, in what we call a *round*.
+//! The driver itself deliberately remains on the application's runtime. If all of the runtime's threads hang,
+//! the session expires and other clients can acquire its locks.
 
 use std::collections::HashMap;
 use std::future::poll_fn;
@@ -25,42 +28,46 @@ use atomix_session::{SharedCore, Task};
 use parking_lot::Mutex;
 use tokio::runtime::{Handle, RuntimeFlavor};
 
-/// Time between two rounds. Two of them are well below the time for which a client waits for a response.
+/// The interval between rounds. Detecting a starved driver takes two rounds, which must be much shorter than
+/// the time that a client waits for a response.
 const ROUND: Duration = Duration::from_millis(50);
-/// Number of rounds after which a runtime that runs no new task has stalled.
+/// A runtime is considered stalled if the watchdog's task hasn't run on it after this many rounds.
 const STALL_ROUNDS: u64 = 4;
 
-/// The drivers on each runtime of this process. `None` while the watchdog has no thread.
+/// The drivers on each runtime in this process. `None` while the watchdog thread isn't running.
 static WATCHED: Mutex<Option<HashMap<tokio::runtime::Id, Runtime>>> = Mutex::new(None);
 
 struct Runtime {
     handle: Handle,
     drivers: Vec<WatchedDriver>,
-    /// Shared with the tasks of the last round, until they have run. A runtime that stands still gets no
-    /// further ones.
+    /// The task that the watchdog spawned last holds a clone of this until it runs. No more tasks are spawned
+    /// in the meantime, so they don't pile up on a stalled runtime.
     unfinished: Arc<()>,
-    /// Number of rounds for which those tasks have waited.
+    /// The number of rounds for which that task has been waiting to run.
     missed_rounds: u64,
 }
 
 struct WatchedDriver {
-    /// Only tasks upgrade it, because a driver must be dropped within its runtime to close its session.
+    /// Only tasks on the runtime may upgrade this reference. Otherwise, the watchdog thread could end up
+    /// dropping the driver, which can close its session only from within a runtime.
     driver: Weak<Driver>,
     core: Weak<SharedCore>,
     relay: Arc<Relay>,
-    /// The count of polls in the last round, if the driver was waiting for its turn then.
+    /// The driver's poll count in the previous round, if the driver had been woken and was waiting to run
+    /// then.
     ready_at: Option<u64>,
 }
 
-/// A future that any task can take over.
+/// A driver's future, wrapped so that a new task can take over polling it.
 struct Driver {
     future: Mutex<Option<Task>>,
-    /// Number of the task that polls the future.
+    /// The number of the task that currently owns the future. Each takeover increments it.
     owner: AtomicU64,
     relay: Arc<Relay>,
 }
 
-/// Wakes the task that owns a driver, and notes that.
+/// The waker that the driver's future sees. It forwards wakeups to the task that currently owns the driver,
+/// and records them so that the watchdog can detect starvation.
 struct Relay {
     is_woken: AtomicBool,
     polls: AtomicU64,
@@ -80,8 +87,8 @@ impl Wake for Relay {
     }
 }
 
-/// Spawns the driver of a session. A runtime with one thread needs no watchdog, because it has no idle
-/// thread.
+/// Spawns a session's driver and registers it with the watchdog. A single-threaded runtime doesn't get a
+/// watchdog, because it has no idle thread that could take over.
 pub(crate) fn spawn(
     runtime: &Handle,
     core: &Arc<SharedCore>,
@@ -104,7 +111,7 @@ pub(crate) fn spawn(
     runtime.spawn(take_over(driver));
 }
 
-/// Polls a driver until it has ended, or another task has taken it over.
+/// Becomes the driver's owner, and polls the driver until it finishes or another task takes it over.
 async fn take_over(driver: Arc<Driver>) {
     let number = driver.owner.fetch_add(1, Ordering::AcqRel) + 1;
     let waker = Waker::from(driver.relay.clone());
@@ -113,12 +120,12 @@ async fn take_over(driver: Arc<Driver>) {
         let mut future = driver.future.lock();
         let Some(running) = future.as_mut() else { return Poll::Ready(()) };
         if driver.owner.load(Ordering::Acquire) != number {
-            // Another task has taken the driver over.
+            // Another task took over the driver.
             return Poll::Ready(());
         }
         let last = std::mem::replace(&mut *driver.relay.owner.lock(), cx.waker().clone());
         if std::mem::take(&mut is_first) {
-            // The former owner must end, because it keeps the driver alive.
+            // Wake the previous owner so that it exits and releases its reference to the driver.
             last.wake();
         }
         driver.relay.is_woken.swap(false, Ordering::AcqRel);
@@ -153,7 +160,7 @@ fn watch(handle: &Handle, core: &Arc<SharedCore>, driver: &Arc<Driver>) {
     });
 }
 
-/// Runs rounds until no driver is left.
+/// The body of the watchdog thread, which runs rounds until there are no drivers left.
 fn run() {
     loop {
         thread::sleep(ROUND);
@@ -168,7 +175,7 @@ fn run() {
 }
 
 impl Runtime {
-    /// Returns whether a driver is left.
+    /// Runs one round for this runtime. Returns whether the runtime still has any drivers.
     fn round(&mut self) -> bool {
         self.drivers.retain(|watched| watched.driver.strong_count() > 0);
         let has_last_round_run = Arc::strong_count(&self.unfinished) == 1;
@@ -193,7 +200,8 @@ impl Runtime {
 }
 
 impl WatchedDriver {
-    /// Returns the driver if it has waited for its turn since the last round.
+    /// Returns the driver if it was already waiting to run in the previous round and hasn't been polled
+    /// since.
     fn starved(&mut self) -> Option<Weak<Driver>> {
         let relay = &self.relay;
         let ready_at = relay.is_woken.load(Ordering::Acquire).then(|| relay.polls.load(Ordering::Relaxed));
