@@ -1,4 +1,4 @@
-//! Errors of shards.
+//! The error type for operations on shards.
 
 use atomix_resource::{Effect, HasEffect, ResourceError};
 use thiserror::Error;

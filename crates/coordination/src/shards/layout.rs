@@ -1,4 +1,4 @@
-//! Which shards there are, and which shard a key belongs to.
+//! Defines which shards exist and maps keys to shards.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -135,13 +135,15 @@ impl fmt::Display for ShardId {
     }
 }
 
-/// Checks the name of a shard or a member. Names appear in logs, terminals and environment variables.
+/// Checks the name of a shard, a member or an application version. Control characters aren't allowed, because
+/// names appear in logs, terminals and environment variables.
 pub(super) fn check_name(name: &str) -> Result<(), ShardsRefusal> {
     let is_valid = (1..=NAME_BYTES).contains(&name.len()) && !name.contains(char::is_control);
     if is_valid { Ok(()) } else { Err(ShardsRefusal::BadName) }
 }
 
-/// Returns the shard of a key among `count` numbered shards. Without a count, the key names its shard.
+/// Returns the shard that `key` belongs to when there are `count` numbered shards. If `count` is `None`, the
+/// shards are named, and the key is the shard's name.
 pub(super) fn locate(count: Option<u32>, key: &[u8]) -> Option<ShardId> {
     match count {
         Some(count) => jump(fnv_1a(key), count).map(ShardId::Number),
@@ -149,9 +151,12 @@ pub(super) fn locate(count: Option<u32>, key: &[u8]) -> Option<ShardId> {
     }
 }
 
-/// Returns the rank of a member at a path. It looks random, so that each layout prefers other members.
+/// Returns the rank that decides whether `member` gets an extra shard when the shards don't divide evenly.
+///
+/// The hash includes the path, so that the same members don't get the extra shards of every resource.
 pub(super) fn rank_of(path: &str, member: &str) -> u64 {
-    // The last bytes have little effect on the high bits of FNV-1a. The finalizer of SplitMix64 spreads them.
+    // The last bytes of the input have little effect on the high bits of FNV-1a, so mix the result with
+    // SplitMix64's finalizer.
     let hash = fnv_1a([path, member].join("\0").as_bytes());
     let hash = (hash ^ (hash >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let hash = (hash ^ (hash >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
@@ -163,7 +168,7 @@ fn fnv_1a(key: &[u8]) -> u64 {
         .fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3))
 }
 
-/// The jump consistent hash. When the count grows, keys move only to the new shards.
+/// Computes the jump consistent hash. When `count` grows, a key either keeps its shard or moves to a new one.
 fn jump(mut hash: u64, count: u32) -> Option<u32> {
     let mut shard = None;
     let mut next = 0;

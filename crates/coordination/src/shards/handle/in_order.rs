@@ -1,7 +1,8 @@
-//! A set of futures that run side by side in one task, in an order that a seed can repeat.
+//! A set of futures that run concurrently in one task and are polled in a deterministic order.
 //!
-//! `FuturesUnordered` polls its futures in the order of their wakes. A `watch` channel of tokio wakes its
-//! receivers in a random order, so the commands of those futures would leave in a random order too.
+//! `FuturesUnordered` polls its futures in the order in which they were woken, but tokio's `watch` channel
+//! wakes its receivers in random order. The futures would then send their commands in random order too, and a
+//! simulation couldn't be reproduced from its seed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;
@@ -11,11 +12,12 @@ use std::task::{Context, Poll, Wake, Waker};
 use parking_lot::Mutex;
 use tokio::task::coop::has_budget_remaining;
 
-/// Futures that are polled in rounds. A round has the futures that were woken before it, the oldest first.
+/// A set of futures that are polled in rounds. Each round polls the futures that were woken before the round
+/// started, from oldest to newest.
 pub(super) struct InOrder<F> {
     futures: BTreeMap<u64, (Pin<Box<F>>, Waker)>,
     next_number: u64,
-    /// The rest of the present round.
+    /// The futures that the current round hasn't polled yet.
     round: BTreeSet<u64>,
     woken: Arc<Mutex<Woken>>,
 }
@@ -51,7 +53,7 @@ impl<F> Default for InOrder<F> {
 }
 
 impl<F: Future> InOrder<F> {
-    /// Adds a future. The next round polls it.
+    /// Adds a future, which will be polled in the next round.
     pub(super) fn push(&mut self, future: F) {
         let number = self.next_number;
         self.next_number += 1;
@@ -60,7 +62,7 @@ impl<F: Future> InOrder<F> {
         self.woken.lock().numbers.insert(number);
     }
 
-    /// Returns the output of the next future that ends, or `None` if the set is empty.
+    /// Returns the output of the next future to complete, or `None` if the set is empty.
     pub(super) fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<F::Output>> {
         if self.futures.is_empty() {
             return Poll::Ready(None);
@@ -83,7 +85,8 @@ impl<F: Future> InOrder<F> {
         Poll::Pending
     }
 
-    /// Stops when the task has used up tokio's budget. So a busy future can't starve the later ones.
+    /// Continues the current round until a future completes or the task runs out of tokio's cooperative
+    /// budget. The next call resumes the round, so a busy future can't starve the newer ones.
     fn poll_round(&mut self) -> Option<F::Output> {
         while has_budget_remaining()
             && let Some(number) = self.round.pop_first()

@@ -1,4 +1,5 @@
-//! A member: it runs a handler for each shard that it owns, in one session after the other.
+//! Runs a shard member. The member runs a handler for each shard that it owns, and rejoins whenever the
+//! client recovers from a lost session.
 
 use std::error::Error;
 use std::fmt;
@@ -21,11 +22,11 @@ use crate::shards::op::{Departure, Join, JoinWith, ShardsRefusal, Terms};
 use crate::shards::state::Shards;
 use crate::waiting::unless;
 
-/// Default of [`ShardMember::grace`].
+/// The default for [`ShardMember::grace`].
 const GRACE: Duration = Duration::from_secs(10);
-/// Default of [`ShardMember::stop_timeout`].
+/// The default for [`ShardMember::stop_timeout`].
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time that a stopping member gives the cluster beyond its stop timeout.
+/// How long after its stop timeout a stopping member waits for the cluster to confirm that it left.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The result that a shard's handler returns. The error is boxed, so you can use `?` with any error type that
@@ -42,13 +43,13 @@ pub struct ShardMember {
     name: String,
     data: Result<Bytes, ResourceError>,
     grace: Duration,
-    /// `None` if handlers are never dropped.
+    /// The stop timeout, or `None` if handlers are never canceled.
     stop_timeout: Option<Duration>,
     release: Option<String>,
     location: &'static Location<'static>,
 }
 
-/// What happens next to a process.
+/// The next thing that a running member has to handle.
 enum Step {
     Stop(Departure),
     Event(Result<(), ShardsError>),
@@ -204,7 +205,7 @@ impl ShardMember {
         })
     }
 
-    /// Joins in the present session, and works until `stop` or an error.
+    /// Joins in the client's current session, and runs handlers until `stop` resolves or an error occurs.
     async fn run_in_session<H>(
         &self,
         join: &JoinWith,
@@ -234,14 +235,15 @@ impl ShardMember {
                 session.now()
             }
         };
-        // A handler that blocks its thread may have outlasted the stop timeout.
+        // A handler that blocks its thread may have overrun the stop timeout, so never count from a time in
+        // the past.
         let due = session.now().max(stopped_at + self.stop_timeout.unwrap_or(Duration::MAX));
         unless(session.sleep_until(due + LEAVE_TIMEOUT), membership.finish()).await;
         Ok(())
     }
 
-    /// Runs tenures until `stop` or an error. In both cases, it then waits for their end. Returns the time of
-    /// the stop.
+    /// Runs a tenure for each offered shard until `stop` resolves or an error occurs, and then waits for all
+    /// tenures to finish. On success, returns the time when `stop` resolved.
     async fn work<H>(
         &self,
         membership: &mut Membership,
@@ -276,8 +278,8 @@ impl ShardMember {
                 Step::Stop(departure) => break Ok(departure),
             }
         };
-        // Each shard then moves as soon as its own handler has stopped. For a restart the member leaves last,
-        // so that slow handlers don't use up the grace period.
+        // For a handoff, leave first, so that each shard moves as soon as its own handler stops. For a
+        // restart, leave only after all handlers stop, so that slow handlers don't use up the grace period.
         if end == Ok(Departure::HandOver) {
             membership.leave(Departure::HandOver);
         }

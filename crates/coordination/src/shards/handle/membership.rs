@@ -1,4 +1,5 @@
-//! One process of a member in one session: its `Join`, its events, and the tenures that follow from them.
+//! Tracks a member's process within one session. This module joins and leaves, and starts and stops tenures
+//! in response to events from the servers.
 
 use std::collections::BTreeMap;
 use std::panic::Location;
@@ -19,35 +20,36 @@ use crate::shards::op::{Departure, JoinWith, Leave, ShardsEvent};
 use crate::shards::state::Shards;
 use crate::waiting::unless;
 
-/// One process's membership. Dropping it announces a restart.
+/// The client-side state of one process. Dropping it sends a `Leave` with `Departure::Restart`.
 pub(super) struct Membership {
     requests: Arc<Requests<Shards>>,
-    /// The `Join`. `None` until the session has taken it.
+    /// The sequence number of the `Join` command, or `None` until the session accepts that command.
     process: Option<Sequence>,
-    /// It closes when the session has ended.
+    /// Receives the resource's events. The channel closes when the session ends.
     events: mpsc::UnboundedReceiver<Result<ShardsEvent, ResourceError>>,
     _subscription: Subscription,
-    /// Sends the terms after an upgrade of the servers.
+    /// If the servers didn't support terms when we joined, this background task sends them after the upgrade.
     later_terms: Option<Subscription>,
-    /// Offered shards that have no tenure yet.
+    /// The shards that were offered but don't have a tenure yet.
     due: Vec<ShardId>,
     tenures: BTreeMap<ShardId, Running>,
-    /// Backoff of the next tenure of each shard whose handler has ended by itself.
+    /// The backoff for the next tenure of each shard whose handler finished without being asked to stop.
     backoffs: BTreeMap<ShardId, Duration>,
 }
 
 struct Running {
     signals: watch::Sender<Signals>,
-    /// Whether an offer has arrived since the tenure began. The tenure may be too old to use it.
+    /// Whether the shard was offered again after this tenure started. The tenure may already be past its
+    /// claim, so we start another one when it finishes.
     is_offered_again: bool,
 }
 
 impl Membership {
-    /// Prepares a process in the session of `present`.
+    /// Subscribes to events in the session that `present` is bound to, but doesn't join yet.
     pub(super) fn new(present: Handle<Shards>) -> Self {
         let (sender, events) = mpsc::unbounded_channel();
         let subscription = present.events(move |_, event| {
-            // Only watchers miss events.
+            // Changes to the table and lag notices only concern watchers, so a member ignores them.
             if !matches!(event, Ok(ShardsEvent::Changed(..)) | Err(ResourceError::Lagged)) {
                 let _ = sender.send(event);
             }
@@ -64,7 +66,8 @@ impl Membership {
         }
     }
 
-    /// Joins, with the command that the servers know. Returns whether the process is active, and no standby.
+    /// Joins as a member, falling back to the old command if the servers don't support terms. Returns `true`
+    /// if the process is active, and `false` if it is a standby.
     pub(super) async fn join(&mut self, join: &JoinWith) -> Result<bool, ShardsError> {
         let handle = self.requests.handle().clone();
         match handle.command_numbered(join, |number| self.process = Some(number)).await {
@@ -100,7 +103,8 @@ impl Membership {
         }
     }
 
-    /// Returns a tenure for each offered shard that has none.
+    /// Creates a tenure for each offered shard that doesn't already have one. The caller must run the
+    /// tenures.
     pub(super) fn begin_tenures(
         &mut self,
         stop_timeout: Option<Duration>,
@@ -131,20 +135,22 @@ impl Membership {
         }
     }
 
-    /// Asks all tenures to end.
+    /// Asks all tenures to stop.
     pub(super) fn stop_tenures(&self) {
         self.tenures.keys().for_each(|shard| self.recall(shard, ALL_GRANTS));
     }
 
-    /// Submits the `Leave`. Only the first one counts.
+    /// Submits a `Leave` without waiting for the response. The servers ignore all but the first one.
     pub(super) fn leave(&self, departure: Departure) {
         if let Some(process) = self.process {
             self.requests.handle().command_detached(&Leave { process, departure });
         }
     }
 
-    /// Leaves, and waits until the cluster has that and all earlier releases. If the cluster is out of reach,
-    /// the wait ends with the session's validity, because the session's end then has the same effect.
+    /// Leaves, and waits until the cluster has applied the `Leave` and all earlier releases.
+    ///
+    /// If the cluster is unreachable, stops waiting once the session may have expired, because expiry has the
+    /// same effect as leaving.
     pub(super) async fn finish(&self) {
         let Some(process) = self.process else { return };
         let handle = self.requests.handle();

@@ -1,4 +1,7 @@
-//! Runs on clients: the handle of shards.
+//! The client-side handle for shards.
+//!
+//! `member` runs a member across sessions, `membership` tracks its process within one session, and `tenure`
+//! runs the handler for one shard. `table` and `owner` look up the owners of shards.
 
 mod in_order;
 mod membership;
@@ -120,7 +123,8 @@ impl<M> DistributedShards<M> {
         async move {
             let (_, mut inspection) = inspection.await?;
             let mut suspensions = match suspensions.await {
-                // Servers up to 0.1.2 suspend no member.
+                // Servers that run 0.1.2 or older don't support this query, but they never suspend members
+                // either.
                 Err(ResourceError::NotUnderstood { .. }) => BTreeMap::new(),
                 suspensions => BTreeMap::from_iter(suspensions?.1),
             };
@@ -232,7 +236,7 @@ impl<M> ResourceHandle for DistributedShards<M> {
     }
 }
 
-/// Fails if the shards were created with another layout, and that was never set.
+/// Fails if the shards were created with a layout other than `wanted`, unless `SetLayout` was applied since.
 async fn compare(handle: Handle<Shards>, wanted: Option<Layout>) -> Result<(), ResourceError> {
     let Some(wanted) = wanted else { return Ok(()) };
     let (_, (found, is_set)) = handle.query(&GetLayout {}, Consistency::Linearizable).await?;

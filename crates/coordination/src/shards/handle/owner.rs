@@ -1,4 +1,4 @@
-//! The owner of a shard, as other clients see it.
+//! The result of looking up a shard's owner.
 
 use std::fmt;
 use std::marker::PhantomData;

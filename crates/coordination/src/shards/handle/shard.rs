@@ -1,4 +1,4 @@
-//! The guard that the handler of a shard gets.
+//! The guard that is passed to a shard's handler.
 
 use std::fmt;
 use std::sync::{Arc, Weak};
@@ -13,12 +13,13 @@ use tokio::sync::watch;
 use crate::shards::layout::{ShardId, locate};
 use crate::token::Token;
 
-/// What a member tells the work on one shard.
+/// The signals that a member sends to one shard's tenure and guards.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Signals {
-    /// Grants with tokens up to this one must stop. A recall can arrive before the task has seen its grant.
+    /// The handler must stop if its fencing token is at most this value. We store a token rather than a flag,
+    /// because a recall can arrive before the tenure has seen the response to its claim.
     pub(super) recalled: Index,
-    /// Set when the guard has ended, with the reason if it was lost.
+    /// Set once the guard is no longer valid. The inner value is the reason if the shard was lost.
     pub(super) end: Option<Option<Loss>>,
 }
 
@@ -35,12 +36,12 @@ struct Inner {
     id: ShardId,
     count: Option<u32>,
     token: FencingToken,
-    /// Weak, so that a clone which outlives the handler does not delay the release.
+    /// A weak reference, so that a clone that outlives the handler doesn't delay the shard's release.
     hold: Weak<Hold>,
-    /// The same hold, in the form that can wait for the loss.
+    /// Refers to the same hold as `hold`, but can be used to wait until the shard is lost.
     grant: WeakHold,
     signals: watch::Sender<Signals>,
-    /// Each call of [`Shard::run`] has a receiver.
+    /// Counts the work that is running under this guard. Each call to [`Shard::run`] holds a receiver.
     runs: watch::Sender<()>,
 }
 
@@ -57,7 +58,8 @@ impl Shard {
         Shard(Arc::new(Inner { id, count, token, hold: Arc::downgrade(hold), grant, signals, runs }))
     }
 
-    /// Resolves when no call of [`Shard::run`] is in progress.
+    /// Waits until no call to [`Shard::run`] is in progress, and every value that `keep` returned was
+    /// dropped.
     pub(super) async fn runs_ended(&self) {
         self.0.runs.closed().await;
     }
@@ -119,8 +121,8 @@ impl Shard {
 
     /// Waits until the guard is no longer valid, because the shard was lost or its handler ended.
     pub fn lost(&self) -> Joinable<impl Future<Output = ()> + Send> {
-        // This does not rely on the member's task, which a handler may block.
-        // The box keeps the futures of handlers small.
+        // Watch the grant directly instead of relying on the member's task, which a handler may be blocking.
+        // Boxing this future keeps the handlers' futures small.
         let lost = Box::pin(self.0.grant.clone().wait_for_loss());
         Joinable::new(or(self.signalled(|signals| signals.end.is_some()), lost))
     }
@@ -147,13 +149,14 @@ impl Shard {
         run_while_valid(|| !self.valid_for().is_zero(), self.lost(), work).await
     }
 
-    /// Delays the release of the shard. The future of the member may be dropped while another thread still works.
+    /// Returns a value that keeps the shard from being released until it is dropped. We need this because the
+    /// member's future may be dropped while another thread is still working on the shard.
     pub(super) fn keep(&self) -> (Option<Arc<Hold>>, watch::Receiver<()>) {
         (self.0.hold.upgrade(), self.0.runs.subscribe())
     }
 
     async fn signalled(&self, condition: impl FnMut(&Signals) -> bool) {
-        // This guard keeps a sender, so the channel stays open.
+        // The wait can't fail, because this guard holds a sender that keeps the channel open.
         let _ = self.0.signals.subscribe().wait_for(condition).await;
     }
 }

@@ -1,4 +1,4 @@
-//! Members whose handlers are tasks of the runtime.
+//! Runs a member's handlers as tokio tasks.
 
 use std::future::pending;
 use std::panic::resume_unwind;
@@ -102,7 +102,7 @@ async fn spawned(handler: impl Future<Output = HandlerResult> + Send + 'static) 
     match task.join_next().await {
         Some(Ok(result)) => result,
         Some(Err(error)) if error.is_panic() => resume_unwind(error.into_panic()),
-        // The runtime shuts down, and drops the member too.
+        // The task was canceled because the runtime is shutting down, which will drop the member too.
         Some(Err(_)) | None => pending().await,
     }
 }

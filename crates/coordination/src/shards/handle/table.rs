@@ -1,4 +1,4 @@
-//! A local copy of the table of owners.
+//! A client's local copy of the table of shard owners.
 
 use std::fmt;
 use std::marker::PhantomData;

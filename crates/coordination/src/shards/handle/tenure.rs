@@ -1,4 +1,5 @@
-//! A tenure: one claim of a shard, one run of its handler, and the release.
+//! Runs a *tenure*, which is one period of owning a shard. A tenure claims the shard, runs the handler once,
+//! and then releases the shard.
 
 use std::any::Any;
 use std::future::{pending, poll_fn};
@@ -19,28 +20,30 @@ use crate::shards::op::{Claim, Fail};
 use crate::shards::state::{ERROR_BYTES, Shards};
 use crate::waiting::unless;
 
-/// The value of [`Signals::recalled`] that ends a tenure at any stage.
+/// The value of [`Signals::recalled`] that stops a tenure at any stage, even before it has claimed the shard.
 pub(super) const ALL_GRANTS: Index = Index(u64::MAX);
-/// Pause before a handler starts again that has ended by itself. It doubles with each early end.
+/// The initial delay before restarting a handler that finished without being asked to stop. The delay doubles
+/// each time the handler finishes early again.
 const FIRST_BACKOFF: Duration = Duration::from_millis(100);
-/// Maximum backoff. After a handler has run for this long, the pause is the first one again.
+/// The maximum delay before restarting a handler. Once a handler has run for this long, the delay resets to
+/// `FIRST_BACKOFF`.
 const MAX_BACKOFF: Duration = Duration::from_secs(10);
 
 pub(super) struct Tenure {
     pub(super) shard: ShardId,
     pub(super) requests: Arc<Requests<Shards>>,
-    /// The `Join` of the process.
+    /// The sequence number of the process's `Join` command.
     pub(super) process: Sequence,
     pub(super) signals: watch::Sender<Signals>,
-    /// Pause before the claim.
+    /// How long to wait before claiming the shard.
     pub(super) backoff: Duration,
-    /// Time for a handler to return. `None` if a handler is never dropped.
+    /// How long the handler has to return once it is asked to stop, or `None` if it is never canceled.
     pub(super) stop_timeout: Option<Duration>,
-    /// The program's line that made the member.
+    /// Where in the application's source code the member was created.
     pub(super) location: &'static Location<'static>,
 }
 
-/// A grant whose guards end before it is released.
+/// A held shard. Dropping this value invalidates the shard's guards before the shard is released.
 struct Held<'a> {
     hold: Arc<Hold>,
     signals: &'a watch::Sender<Signals>,
@@ -60,7 +63,8 @@ impl Drop for Held<'_> {
 }
 
 impl Tenure {
-    /// Returns the shard, with the backoff of its next tenure. Fails if no claim can succeed in this session.
+    /// Runs the tenure, and returns the shard's ID along with the backoff for its next tenure. The result is
+    /// an error if the claim failed in a way that can't be retried in this session.
     pub(super) async fn run<H>(self, handler: H) -> (ShardId, Result<Duration, ResourceError>)
     where
         H: AsyncFnOnce(Shard) -> HandlerResult,
@@ -75,7 +79,10 @@ impl Tenure {
         (self.shard, backoff)
     }
 
-    /// `None` if the offer is out of date. Servers then make another one if the shard returns.
+    /// Waits for the backoff, and then claims the shard.
+    ///
+    /// Returns `None` if the offer is out of date. The servers send a new offer if this process should get
+    /// the shard after all.
     async fn claim(&self) -> Result<Option<(Hold, Option<u32>)>, ResourceError> {
         let session = self.requests.handle().session();
         if !self.backoff.is_zero() {
@@ -94,7 +101,7 @@ impl Tenure {
         }
     }
 
-    /// Runs the handler, and then releases the shard. Returns the backoff of the next tenure.
+    /// Runs the handler and then releases the shard. Returns the backoff for the shard's next tenure.
     async fn work<H>(&self, hold: Hold, count: Option<u32>, handler: H) -> Duration
     where
         H: AsyncFnOnce(Shard) -> HandlerResult,
@@ -123,7 +130,8 @@ impl Tenure {
             (_, Some(loss)) => tracing::warn!(path, %shard, %loss, "this member lost a shard"),
             (Some(Err(error)), _) => {
                 tracing::warn!(path, %shard, %error, ?backoff, "a shard's handler failed");
-                // Another member would find no room either.
+                // Don't report a failure that a full quota, disk or queue caused, because the handler would
+                // fail on any other member too.
                 if !is_shortage(&*error) {
                     let mut error = error.to_string();
                     error.truncate(error.floor_char_boundary(ERROR_BYTES));
@@ -136,13 +144,17 @@ impl Tenure {
             }
         }
         held.end_guards();
-        // A task that blocks its thread must not keep the member from joining in its next session.
+        // Wait for any work that is still running under the guard, but only until the session ends. A task
+        // that blocks its thread must not keep the member from rejoining in the next session.
         let mut states = session.states();
         unless(async { states.wait_for(|state| state.is_final()).await.is_ok() }, guard.runs_ended()).await;
         backoff
     }
 
-    /// Runs the call of the handler. `None` if it was dropped, or has ended after the loss (L20).
+    /// Drives the handler's future, `call`, and returns its output.
+    ///
+    /// With a stop timeout, returns `None` if the handler overruns that timeout, or if the shard is lost
+    /// before the handler completes (L20). Without one, the handler always runs to completion.
     async fn supervise<F: Future>(&self, held: &Held<'_>, guard: &Shard, call: F) -> Option<F::Output> {
         let Some(limit) = self.stop_timeout else {
             let end_guards = async {
@@ -160,14 +172,14 @@ impl Tenure {
         let call = pin!(call);
         let result = unless(overdue, held.hold.run(call)).await.and_then(Result::ok);
         if result.is_none() {
-            // The handler's destructors run next, and must find its guard ended.
+            // Invalidate the guard first, because the handler's destructors run next and may check it.
             held.end_guards();
         }
         result
     }
 }
 
-/// Returns the result of a handler, or its panic as an error.
+/// Runs a handler, and converts a panic into an error.
 async fn unless_panic(call: impl Future<Output = HandlerResult>) -> HandlerResult {
     let mut call = pin!(call);
     poll_fn(|cx| {

@@ -1,4 +1,4 @@
-//! Assigns the shards to the members: evenly, and with the fewest moves (L21).
+//! Assigns shards to members evenly, while moving as few shards as possible (L21).
 
 use std::collections::BTreeMap;
 
@@ -10,8 +10,9 @@ use super::{MemberId, Shards, Slot};
 use crate::shards::layout::ShardId;
 
 impl Shards {
-    /// Assigns all shards, and begins the handovers that follow from that. A second call moves nothing. `joiner`
-    /// is a member that has just come.
+    /// Recomputes the assignment of all shards, reviews failures, and starts any moves that result.
+    ///
+    /// `joiner` is the new member whose join caused this call, if any. Calling this again moves nothing more.
     pub(super) fn rebalance(&mut self, cx: &mut Context<'_>, joiner: Option<MemberId>) {
         let is_current = cx.is_on(Feature::Evidence);
         if is_current {
@@ -47,7 +48,8 @@ impl Shards {
         for (member, quota) in quotas {
             let mut shards = assigned.remove(&member).unwrap_or_default();
             if shards.len() > quota {
-                // A shard on which the member does not work yet moves for free. A faulty one moves last.
+                // Choose which shards the member gives up. Those that it isn't serving go first, because
+                // moving them interrupts no work. Faulty shards go last.
                 shards.sort_by_cached_key(|shard| {
                     (self.stage_of(shard) != Stage::Faulty, !self.is_served_by(shard, member))
                 });
@@ -56,21 +58,23 @@ impl Shards {
             room.insert(member, quota - shards.len());
         }
         self.place(loose, room, cx.index());
-        // If each of many joins repeated all offers, their number would grow with the square of the members.
+        // After a join, offer only the shards that this entry assigned. If every join repeated all offers,
+        // the number of events would be quadratic in the number of members.
         let earlier_offers_hold = is_current && joiner.is_some() && self.supervision.health.cases.is_empty();
         let since = if earlier_offers_hold { cx.index() } else { Index::ZERO };
         self.review_health(cx);
         self.hand_over(cx, since);
     }
 
-    /// Decides how many shards each member should have. No shard leaves a running member unless the receiver ends
-    /// up with at most an even share.
+    /// Decides how many shards each member should have.
+    ///
+    /// No shard moves away from a running member unless the receiver ends up with at most an even share.
     fn plan(&self, now: ClusterTime, mut loads: Vec<Load>, is_deploying: bool) -> Quotas {
         let shards = self.slots.len();
         let is_waiting = |load: &Load| self.newcomers().is_waiting(load.member);
         if self.are_all_waiting() {
-            // Nobody else can serve the shards, so the waiting members share those that aren't reserved for an
-            // absent member.
+            // Nobody else can serve the shards, so the waiting members share those that aren't reserved for
+            // an absent member.
             let waiting = Vec::from_iter(loads.extract_if(.., |load| is_waiting(load)));
             let mut plan = quotas(shards, loads, false);
             plan.extend(quotas(shards - total(&plan), waiting, false));
@@ -86,11 +90,13 @@ impl Shards {
             // Like an absent member, a waiting one keeps its shards but gains none.
             load.is_absent |= is_waiting(load);
         }
-        // We can't even out the shares without the shards of a waiting member, so that waits too.
+        // The shares can't be evened out without taking shards from a waiting member, so postpone rebalancing
+        // while such a member has any.
         let has_waiting = loads.iter().any(is_waiting);
         if !has_waiting && loads.iter().any(|load| load.is_suspect && load.shards > share) {
-            // A share shrinks as members join. The excess goes to those that have the fewest shards, because
-            // preferring a release could give one member more than an even share.
+            // A share shrinks as members join, so a suspect has to give up its excess. Send the excess to the
+            // members with the fewest shards, because preferring one application version could give a member
+            // more than an even share.
             for load in &mut loads {
                 load.is_deployed = false;
                 if load.is_suspect {
@@ -104,18 +110,20 @@ impl Shards {
         quotas(shards, loads, is_deploying || has_waiting)
     }
 
-    /// Frees the shards of a member. The caller must rebalance.
+    /// Unassigns all of a member's shards. The caller must rebalance afterward.
     pub(super) fn unassign(&mut self, member: MemberId) {
         for (shard, slot) in self.slots.clone().into_iter().filter(|(_, slot)| slot.member == Some(member)) {
             self.slots.insert(shard, Slot { member: None, ..slot });
         }
     }
 
+    /// Returns whether `member` holds `shard` and hasn't been asked to release it.
     pub(super) fn is_served_by(&self, shard: &ShardId, member: MemberId) -> bool {
         self.grants.get(shard).is_some_and(|grant| grant.member == member && !grant.is_recalled)
     }
 
-    /// Assigns shards to the members that have room. A member that still holds a shard comes first.
+    /// Assigns `shards` to members, where `room` says how many more each member should get. A shard goes back
+    /// to the member that still holds it if possible, which avoids a move.
     fn place(&mut self, shards: Vec<ShardId>, mut room: BTreeMap<MemberId, usize>, since: Index) {
         let mut rest = Vec::new();
         for shard in shards {

@@ -1,5 +1,11 @@
-//! Moves a shard in two steps (L20). Its holder is asked to release it. Only a free shard is offered, and
-//! granted. A holder that misses its deadline loses its session, and only then the shard (L29).
+//! Moves shards between processes, so that a shard never has two owners (L20).
+//!
+//! A move has two steps. We first *recall* the shard, which asks its holder to release it. Once the shard is
+//! free, we *offer* it to the next process, which then claims it.
+//!
+//! If a holder misses the deadline for releasing a shard, we revoke the shard (L29). If the holder ignores
+//! the revocation too, it loses its session. In either case, the shard moves only after it is released or the
+//! session ends.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,7 +17,8 @@ use super::{Grant, MemberId, Shards, of_session};
 use crate::shards::layout::ShardId;
 use crate::shards::op::{Claim, Key, Release, Row, ShardsEvent};
 
-/// Time for a hand-over beyond the stop timeout of the holder. It covers the recall and the release on their way.
+/// How much longer than its stop timeout a holder has to release a shard. The margin allows time for the
+/// recall and the release to be delivered.
 const HAND_OVER_MARGIN: Duration = Duration::from_secs(5);
 
 impl Grant {
@@ -21,15 +28,16 @@ impl Grant {
 }
 
 impl Shards {
-    /// Returns the member and the process that should hold a shard now (L23).
+    /// Returns the member and the process that should currently hold a shard. Returns `None` if the member is
+    /// absent, or if the shards are being resized (L23) or deleted.
     pub(super) fn intended_holder(&self, shard: &ShardId) -> Option<(MemberId, Caller)> {
         let member = self.assignee(shard)?;
         let process = self.members.get(&member)?.process?;
         (!self.is_resizing() && !self.is_deleting).then_some((member, process))
     }
 
-    /// Recalls each shard that another process should hold, and offers the free ones whose slots have changed
-    /// in the entry `since` or later.
+    /// Recalls every shard whose holder should no longer have it. Also offers the free shards whose slots
+    /// changed at log index `since` or later.
     pub(super) fn hand_over(&mut self, cx: &mut Context<'_>, since: Index) {
         if self.is_resizing() && self.grants.is_empty() {
             self.granted_count = self.count;
@@ -50,7 +58,8 @@ impl Shards {
         self.offer(cx, changed.filter(|shard| !self.grants.contains_key(*shard)));
     }
 
-    /// Sets the deadlines that the recalled grants of a process lack, if it has promised to stop in time.
+    /// Sets a deadline for each of a process's recalled grants that doesn't have one yet. Does nothing if the
+    /// process declared no stop timeout.
     pub(super) fn set_deadlines(&mut self, cx: &mut Context<'_>, process: Caller) {
         let Some(timeout) = self.terms_of(process).and_then(|terms| terms.stop_timeout_ms) else { return };
         let time = Duration::from_millis(timeout).saturating_add(HAND_OVER_MARGIN);
@@ -63,13 +72,13 @@ impl Shards {
         }
     }
 
-    /// Revokes a grant whose deadline has passed, with the earlier ones of its session.
+    /// Revokes a grant that missed its deadline, along with all older grants of the same session.
     pub(super) fn enforce_hand_over(&mut self, cx: &mut Context<'_>, claim: Caller) {
         let grant = self.claims.get(&claim).and_then(|shard| self.grants.get(shard));
         if grant.is_none_or(|grant| grant.is_revoked) {
             return;
         }
-        // One revocation serves all grants that have missed their deadlines together.
+        // Use a single revocation for all of the session's grants that are overdue.
         let claims = Vec::from_iter(of_session(&self.claims, claim.session).map(|(claim, _)| *claim));
         let is_overdue = |own: &&Caller| {
             **own == claim || self.supervision.hand_overs.remaining(own, cx.time()) == Some(Duration::ZERO)
@@ -83,13 +92,14 @@ impl Shards {
         cx.enforce_revocation(claim.session, through);
     }
 
-    /// Returns whether a session still has a recalled grant that was revoked.
+    /// Returns whether a session still holds a grant that was both recalled and revoked, which is what
+    /// happens when it misses a deadline.
     pub(super) fn has_missed_deadline(&self, session: SessionId) -> bool {
         let mut grants = of_session(&self.claims, session).filter_map(|(_, shard)| self.grants.get(shard));
         grants.any(|grant| grant.is_recalled && grant.is_revoked && self.terms_of(grant.process).is_some())
     }
 
-    /// Offers free shards, with one event for each process.
+    /// Offers free shards to their intended holders, sending one event to each process.
     fn offer<'a>(&self, cx: &mut Context<'_>, shards: impl IntoIterator<Item = &'a ShardId>) {
         let mut offers = BTreeMap::<Caller, Vec<_>>::new();
         for shard in shards {
@@ -102,7 +112,8 @@ impl Shards {
         }
     }
 
-    /// Takes back the grants of these claims, and offers their shards again.
+    /// Releases the grants for `claims` and offers their shards again. Releasing the last grant completes a
+    /// pending deletion or resize.
     pub(super) fn release(&mut self, cx: &mut Context<'_>, claims: &[Caller]) {
         let freed = Vec::from_iter(claims.iter().filter_map(|claim| self.take_back(cx, *claim)));
         if self.grants.is_empty() && self.is_deleting {
@@ -130,8 +141,8 @@ impl Shards {
         Some(shard)
     }
 
-    /// Tells the holders of these claims that their grants up to `through` are lost. The grants count until
-    /// they are released.
+    /// Revokes the grants for `claims` whose tokens are at most `through`, and notifies their holders. The
+    /// shards don't move until they are released.
     pub(super) fn revoke(&mut self, cx: &mut Context<'_>, claims: &[Caller], through: Index) {
         let mut holders = Vec::new();
         for claim in claims {
@@ -155,7 +166,8 @@ impl Apply<Claim> for Shards {
         let process = Caller { sequence: process, ..claim };
         let rightful = self.intended_holder(&shard).filter(|(_, rightful)| *rightful == process);
         let is_free = !self.grants.contains_key(&shard);
-        // An expelled session would keep the shard unused until its timeout has passed.
+        // Don't grant a shard to an expelled session, because the shard would be idle until that session
+        // expires.
         let Some((member, _)) = rightful.filter(|_| is_free && !cx.is_expelled(claim.session)) else {
             return Verdict::Refused(Refusal::Held);
         };

@@ -1,7 +1,10 @@
-//! A shard that keeps failing gets a trial at another member, its *heir* (L30).
+//! Finds out whether a failing shard or its member is at fault, by testing the shard on another member (L30).
 //!
-//! If the shard runs there, it stays for a while. If it fails there too, it is faulty, and returns to its *home*:
-//! the member of its slot. No slot changes here, so a loan that ends leaves everything as it was without it.
+//! The member that a shard is assigned to is its *home*. When the shard keeps failing there, a *test move*
+//! sends it to a healthy member, the *substitute*. If the shard works there, it is *lent* to the substitute
+//! for a while. If it fails there too, it is *faulty* and moves back home.
+//!
+//! This module never changes a shard's slot, so the regular assignment applies again as soon as a loan ends.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,50 +19,53 @@ use super::{MemberId, Shards, is_default, read_last};
 use crate::shards::layout::ShardId;
 use crate::shards::op::Fail;
 
-/// Failures of a shard before its trial.
+/// The number of times that a shard must fail before it gets a test move.
 const FAILURE_THRESHOLD: u32 = 3;
-/// A shard must have failed for this long, so that a brief fault moves nothing.
+/// A shard's failures must span at least this long, so that a brief fault doesn't move it.
 const MIN_FAILING: Duration = Duration::from_secs(5);
 const MIN_TEST_MOVE: Duration = Duration::from_secs(10);
-/// Time for which a failure or the end of a process counts, and the shortest loan.
+/// How long a failure or a process's exit is remembered. This is also the minimum length of a loan.
 const FAILURE_WINDOW: Duration = Duration::from_secs(60);
 const MAX_LOAN: Duration = Duration::from_secs(300);
-/// Number of trials over which the shards of a crashing member are divided.
+/// After crashes, one test covers at most a share divided by this number, rounded up.
 const CRASH_TEST_MOVES: usize = 8;
-/// Time from a handler's failure until the review, which visits all shards.
+/// The maximum delay between a handler's failure and the next review. A review visits every shard, so
+/// failures are reviewed in batches.
 const REVIEW_DELAY: Duration = Duration::from_secs(1);
-/// Maximum bytes of a handler's error.
+/// The maximum length of a handler's error message, in bytes. Longer messages are truncated.
 pub(in crate::shards) const ERROR_BYTES: usize = 200;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Health {
     #[serde(with = "atomix_resource::ordered")]
     pub(super) cases: OrdMap<ShardId, Case>,
-    /// Time and release of each member's last process, if that has ended recently.
+    /// For each member whose process exited recently, the time of the exit and the process's application
+    /// version.
     #[serde(with = "atomix_resource::ordered")]
     pub(super) ends: OrdMap<MemberId, (ClusterTime, Option<String>)>,
     pub(super) review: Deadlines<()>,
-    /// Empty before `Feature::OneShare`, so that 0.1.4 can read the snapshot.
+    /// Empty until `Feature::OneShare` is enabled, so that 0.1.4 can read the snapshot.
     #[serde(default, skip_serializing_if = "is_default", deserialize_with = "read_last")]
     pub(super) newcomers: Newcomers,
 }
 
-/// The recent failures of one shard.
+/// Tracks the recent failures of one shard.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Case {
     home: MemberId,
     pub(super) stage: Stage,
-    /// Beginning of the stage.
+    /// When the current stage started.
     pub(super) since: ClusterTime,
     failures: u32,
     first: ClusterTime,
-    /// Time of the last failure, or of a later return to the home.
+    /// When the shard last failed at home or moved back home, whichever is later.
     last: ClusterTime,
-    /// Time that the shard took to fail again at its home.
+    /// How long the shard took to fail again at home, as of its most recent failure there.
     interval: Duration,
-    /// Whether it has failed at its home since the last review.
+    /// Whether the shard failed at home since the last review.
     is_fresh: bool,
-    /// The last error. `None` for a crash: the process has ended, and any of its shards may be the cause.
+    /// The handler's most recent error, or `None` if the last failure was a crash. Any of a process's shards
+    /// may have caused a crash.
     pub(super) error: Option<String>,
 }
 
@@ -67,10 +73,11 @@ pub(super) struct Case {
 pub(super) enum Stage {
     #[default]
     AtHome,
+    /// The shard is being tested on this substitute.
     OnTrial(MemberId),
-    /// It has passed its trial at this heir.
+    /// The shard passed its test on this substitute, and remains there for a while.
     Lent(MemberId),
-    /// It has failed its trial, and is at its home.
+    /// The shard failed its test too, and is back at home.
     Faulty,
 }
 
@@ -91,12 +98,15 @@ impl Case {
         }
     }
 
-    /// Returns the time without a failure after which the shard counts as running.
+    /// Returns how long the shard must run without failing to count as healthy.
     fn healthy_after(&self) -> Duration {
         MIN_TEST_MOVE.max(self.interval.saturating_mul(2))
     }
 
-    /// Returns the end of the stage. A loan lasts as long as the trouble has, so each is about twice the last.
+    /// Returns when the current stage ends.
+    ///
+    /// A loan lasts as long as the shard has been failing, between `FAILURE_WINDOW` and `MAX_LOAN`. That span
+    /// includes earlier loans, so each loan is about twice as long as the previous one.
     fn deadline(&self) -> ClusterTime {
         match self.stage {
             Stage::AtHome | Stage::Faulty => self.last.plus(FAILURE_WINDOW),
@@ -114,14 +124,16 @@ impl Case {
         self.is_fresh && self.persists()
     }
 
-    /// Returns the time of the last failure, if the shard keeps failing at its home and has got no trial.
+    /// Returns the time of the last failure if the shard keeps failing at home but hasn't been moved for a
+    /// test.
     pub(super) fn untested_failure(&self) -> Option<ClusterTime> {
         (self.persists() && self.last > self.since).then_some(self.last)
     }
 }
 
 impl Shards {
-    /// Returns the member that should work on a shard: its heir, or else its home.
+    /// Returns the member that should work on a shard, which is its substitute if it has one and otherwise
+    /// its home.
     pub(super) fn assignee(&self, shard: &ShardId) -> Option<MemberId> {
         let home = self.slots.get(shard)?.member;
         self.supervision.health.cases.get(shard).and_then(Case::substitute).or(home)
@@ -148,7 +160,8 @@ impl Shards {
         }
     }
 
-    /// Counts the end of a member's process against the shards that it has on trial, or else against all.
+    /// Records the exit of a member's process as a failure of the shards that are being tested on that
+    /// member. If there are none, the exit counts against all of the member's shards.
     pub(super) fn note_end(&mut self, now: ClusterTime, member: MemberId, release: Option<String>) {
         self.supervision.health.ends.insert(member, (now, release));
         let shards = self.slots.keys().filter(|shard| self.assignee(shard) == Some(member)).cloned();
@@ -160,7 +173,8 @@ impl Shards {
         }
     }
 
-    /// Ends the stages whose time is over, and begins trials. The caller hands the shards over.
+    /// Advances the cases whose stages are over, starts test moves, and schedules the next review. The caller
+    /// must then call `hand_over` to move the shards.
     pub(super) fn review_health(&mut self, cx: &mut Context<'_>) {
         let now = cx.time();
         let ends = std::mem::take(&mut self.supervision.health.ends).into_iter();
@@ -184,10 +198,12 @@ impl Shards {
         }
     }
 
-    /// Returns a case in its present stage. `None` if it is over.
+    /// Moves a case to the stage that it should be in at `now`. Returns `None` if the case should be
+    /// forgotten.
     fn advance(&self, now: ClusterTime, shard: &ShardId, mut case: Case) -> Option<Case> {
         let end = self.supervision.health.ends.get(&case.home);
         let release = self.release_of(self.members.get(&case.home)?);
+        // If the home restarted with a different application version, that version may contain a fix.
         let may_be_fixed = end
             .zip(release)
             .is_some_and(|((end, former), release)| case.first <= *end && former.as_deref() != release);
@@ -200,6 +216,7 @@ impl Shards {
             let next = match case.stage {
                 Stage::AtHome | Stage::Faulty => return None,
                 Stage::OnTrial(substitute) if self.is_served_by(shard, substitute) => Stage::Lent(substitute),
+                // Extend the loan while the home keeps restarting.
                 Stage::Lent(_) if end.is_some() => case.stage,
                 Stage::OnTrial(_) | Stage::Lent(_) => Stage::AtHome,
             };
@@ -208,8 +225,8 @@ impl Shards {
         Some(case)
     }
 
-    /// Returns the members at which a trial can show something, each after its number of shards. If there is none,
-    /// the fault is probably shared.
+    /// Returns the members that are healthy enough to host a test, as pairs of shard count and ID, so that
+    /// the least loaded member comes first. If there are none, all members probably share the fault.
     fn substitutes(&self, now: ClusterTime, cases: &[(ShardId, Case)]) -> BTreeSet<(usize, MemberId)> {
         let is_failing =
             |case: &&Case| case.substitute().is_some() || now.since(case.last) < case.healthy_after();
@@ -218,7 +235,7 @@ impl Shards {
         let failing = tally(cases().filter(is_failing).map(|case| case.home));
         let borrowed = tally(cases().filter_map(Case::substitute));
         let sound = self.members.iter().filter(|(id, member)| {
-            // A process without terms reports no failures.
+            // A process without terms doesn't report failures, so a test on it would show nothing.
             let reports = member.process.is_some_and(|process| self.terms_of(process).is_some());
             reports && !self.supervision.health.ends.contains_key(*id) && 2 * failing(**id) <= own(**id)
         });
@@ -228,7 +245,10 @@ impl Shards {
         sound.filter(|(id, _)| !may_crash(**id)).map(|(id, _)| (own(*id) + borrowed(*id), *id)).collect()
     }
 
-    /// A trial after a crash can end the heir's process. So there is one at a time, with few shards and one heir.
+    /// Chooses substitutes for the shards that need a test move.
+    ///
+    /// A shard that crashed its process may crash the substitute too. Only one such test therefore runs at a
+    /// time, with a few shards on a single substitute.
     fn start_test_moves(&self, now: ClusterTime, cases: &mut [(ShardId, Case)]) {
         let mut substitutes = self.substitutes(now, cases);
         let is_risky = |case: &Case| case.error.is_none() && matches!(case.stage, Stage::OnTrial(_));
@@ -255,7 +275,7 @@ impl Shards {
     }
 }
 
-/// Returns a function that tells how often a member occurs.
+/// Returns a function that reports how many times a member appears in `members`.
 fn tally(members: impl Iterator<Item = MemberId>) -> impl Fn(MemberId) -> usize {
     let mut counts = BTreeMap::<MemberId, usize>::new();
     members.for_each(|member| *counts.entry(member).or_default() += 1);

@@ -1,10 +1,13 @@
-//! The frozen rules of 0.1.3, for entries before `Feature::Evidence`: a member that keeps failing or restarting is
-//! suspended, if another one is sound.
+//! Rules from older versions of Atomix. They must never change, because older log entries still use them.
 //!
-//! A suspended member has no shards. Then it gets one, on probation. If it fails again, its next suspension is
-//! twice as long. The record belongs to the name, so it outlasts the member.
+//! Before `Feature::Evidence` is enabled, the health rules of 0.1.3 apply. A member that keeps failing or
+//! restarting is *suspended* and loses its shards, provided that another member is healthy. After the
+//! suspension, the member is on *probation* with at most one shard. Each suspension is twice as long as the
+//! previous one, up to `MAX_SUSPENSION`. Health records are keyed by name, so they survive when a member
+//! leaves and rejoins.
 //!
-//! The end of this file has the quotas of 0.1.5 and older releases, for entries before `Feature::EvenShares`.
+//! Before `Feature::EvenShares` is enabled, the quota rules of 0.1.5 and older apply. They are at the end of
+//! this file.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -20,50 +23,53 @@ use crate::shards::MOST_MEMBERS;
 use crate::shards::layout::ShardId;
 use crate::shards::op::Terms;
 
-/// Failures of one shard, or short lives in a row, that make a member unhealthy.
+/// How many failures of one shard, or how many consecutive short-lived processes, count as persistent
+/// trouble.
 const FAILURE_THRESHOLD: u32 = 3;
-/// A shard must have failed for this long, so that a brief fault moves nothing.
+/// A shard's failures must span at least this long, so that a brief fault doesn't move it.
 const MIN_FAILING: Duration = Duration::from_secs(5);
-/// Time without a failure after which those of a shard don't count any more.
+/// A shard's failures are forgotten once it goes this long without another one.
 const FAILURE_WINDOW: Duration = Duration::from_secs(120);
-/// Another member counts as sound once its handlers have not failed for this long, or for twice the time between
-/// two failures of the suspect. It exceeds the longest pause before a handler starts again.
+/// The minimum time without handler failures after which another member counts as healthy again. The value is
+/// longer than the maximum backoff before a handler restarts.
+///
+/// If it is longer, we use twice the interval between the failing shard's last two failures instead.
 const MIN_QUIET: Duration = Duration::from_secs(15);
-/// A process that ends earlier has had a short life.
+/// A process that exits sooner than this after becoming active is short-lived.
 const SHORT_LIFE: Duration = Duration::from_secs(60);
 const FIRST_SUSPENSION: Duration = Duration::from_secs(30);
 const MAX_SUSPENSION: Duration = Duration::from_secs(300);
 const PROBATION: Duration = Duration::from_secs(60);
-/// Time without trouble after which a record is removed.
+/// How long a trusted member's record is kept after its last trouble.
 const RECORD_RETENTION: Duration = Duration::from_secs(600);
-/// Minimum time between two examinations of a member, each of which visits all shards.
+/// The minimum interval between two calls to `examine` for the same member. Each call visits every shard.
 const HEALTH_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_RECORDS: usize = 2 * MOST_MEMBERS;
-/// Maximum bytes of a handler's error in the reason for a suspension.
+/// The maximum length of a handler's error message in the reason for a suspension, in bytes.
 const ERROR_BYTES: usize = 200;
 
-/// The members that have had trouble, by their names.
+/// The health records of the members that had trouble, keyed by member name.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Health {
     #[serde(with = "atomix_resource::ordered")]
     records: OrdMap<String, Record>,
-    /// The end of each record's present status.
+    /// When each record's current status expires.
     reviews: Deadlines<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 struct Record {
     standing: HealthStatus,
-    /// Number of its suspensions so far.
+    /// The number of times that the member has been suspended.
     suspensions: u32,
-    /// Processes in a row that have had a short life.
+    /// The number of consecutive short-lived processes.
     short_lives: u32,
     #[serde(with = "atomix_resource::ordered")]
     strikes: OrdMap<ShardId, RecentFailures>,
     last_failure: ClusterTime,
     last_short_life: ClusterTime,
     next_examination: ClusterTime,
-    /// The release that has had the trouble.
+    /// The application version that had the trouble.
     release: Option<String>,
 }
 
@@ -78,10 +84,10 @@ enum HealthStatus {
     OnProbation,
 }
 
-/// The recent failures of one shard at one member.
+/// The recent failures of one shard on one member.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 struct RecentFailures {
-    /// Zero after the failures have led to a suspension.
+    /// The number of failures. Reset to zero when the member is suspended.
     count: u32,
     first: ClusterTime,
     last: ClusterTime,
@@ -92,7 +98,7 @@ impl Health {
         self.records.len()
     }
 
-    /// Returns the most shards that a member may have.
+    /// Returns the maximum number of shards that a member may have, or `None` if there is no limit.
     pub(super) fn limit_of(&self, name: &str) -> Option<usize> {
         match self.records.get(name)?.standing {
             HealthStatus::Trusted => None,
@@ -101,7 +107,7 @@ impl Health {
         }
     }
 
-    /// Returns the reason and the beginning of a member's suspension.
+    /// Returns why and when a member was suspended, or `None` if it isn't suspended.
     pub(super) fn suspension_of(&self, name: &str) -> Option<(&str, ClusterTime)> {
         let HealthStatus::Suspended { reason, since } = &self.records.get(name)?.standing else {
             return None;
@@ -109,7 +115,8 @@ impl Health {
         Some((reason, *since))
     }
 
-    /// Returns whether a shard has recently kept failing at another member. Then the shard is at fault.
+    /// Returns whether `shard` recently kept failing on a member other than `name`. If so, we blame the shard
+    /// rather than the member.
     fn has_failed_elsewhere(&self, now: ClusterTime, shard: &ShardId, name: &str) -> bool {
         let others = self.records.iter().filter(|(other, _)| *other != name);
         others.filter_map(|(_, record)| record.strikes.get(shard)).any(|strikes| {
@@ -117,7 +124,7 @@ impl Health {
         })
     }
 
-    /// Ends all suspensions, because they rest on no evidence.
+    /// Removes all records, which ends all suspensions. Called once test moves replace these rules.
     pub(super) fn clear(&mut self, cx: &mut Context<'_>) {
         self.records.clear();
         self.reviews.clear_all(cx);
@@ -129,7 +136,8 @@ impl Health {
         }
     }
 
-    /// Returns the record for new trouble. `None` if there is no room for it.
+    /// Returns the record in which to note new trouble for `name`, creating it if necessary. Returns `None`
+    /// if that would exceed `MAX_RECORDS`.
     fn record(&mut self, cx: &mut Context<'_>, name: &str, release: Option<String>) -> Option<&mut Record> {
         if self.records.len() >= MAX_RECORDS && !self.records.contains_key(name) {
             return None;
@@ -156,8 +164,8 @@ impl Health {
 }
 
 impl Shards {
-    /// Returns whether a member could take the shards of an unhealthy one. If none can, the fault is probably
-    /// shared.
+    /// Returns whether a member other than `beside` is healthy enough to take over shards. If none is, all
+    /// members probably share the fault.
     fn has_healthy_member(&self, now: ClusterTime, beside: &str, quiet: Duration) -> bool {
         let share = self.slots.len().div_ceil(self.members.len().max(1));
         let is_sound = |member: &Member| {
@@ -172,7 +180,8 @@ impl Shards {
         self.members.values().any(is_sound)
     }
 
-    /// Notes that the active process of a member has ended after this time, and is to be restarted.
+    /// Records that a member's active process exited after running for `life` and is expected to restart.
+    /// Suspends the member if its processes keep being short-lived and another member is healthy.
     pub(super) fn note_restart(
         &mut self,
         cx: &mut Context<'_>,
@@ -200,7 +209,8 @@ impl Shards {
         }
     }
 
-    /// Forgives a member that returns with another release, which may have the fix.
+    /// Clears the record of a member that returns with a different application version, which may contain a
+    /// fix.
     pub(super) fn note_return(&mut self, cx: &mut Context<'_>, name: &str, process: Caller) {
         let release = self.terms_of(process).and_then(|terms| terms.release.as_ref());
         if self.supervision.legacy.records.get(name).is_some_and(|record| record.release.as_ref() != release)
@@ -209,8 +219,8 @@ impl Shards {
         }
     }
 
-    /// Suspends a new member if those of its release keep ending early. They may be one instance that gets a new
-    /// name at each start.
+    /// Suspends a new member if several members with the same application version were recently short-lived.
+    /// They may all be one instance that gets a new name each time it starts.
     pub(super) fn note_newcomer(&mut self, cx: &mut Context<'_>, name: &str, process: Caller) {
         let Some(Terms { release, .. }) = self.terms_of(process).cloned() else { return };
         let now = cx.time();
@@ -233,7 +243,8 @@ impl Shards {
         }
     }
 
-    /// Ends the suspensions, probations and records whose time is over.
+    /// Advances the records whose status expired. A suspension becomes probation, a member on probation
+    /// becomes trusted, and a trusted member's record is removed.
     pub(super) fn review_records(&mut self, cx: &mut Context<'_>, timer: TimerId) {
         let Health { records, reviews } = &mut self.supervision.legacy;
         while let Some(name) = reviews.next_due(cx, timer) {
@@ -249,7 +260,8 @@ impl Shards {
         }
     }
 
-    /// Returns whether most shards of a member keep failing. Forgets the failures that don't count any more.
+    /// Returns whether more than half of a member's shards keep failing, ignoring those that also fail on
+    /// other members. Also discards failures that no longer count.
     fn examine(&mut self, now: ClusterTime, member: MemberId, name: &str) -> bool {
         let Some(record) = self.supervision.legacy.records.get_mut(name) else { return false };
         record.next_examination = now.plus(HEALTH_CHECK_INTERVAL);
@@ -273,7 +285,8 @@ impl Shards {
         2 * own.len() > assigned - shared.len()
     }
 
-    /// Notes that the handler of a grant has failed.
+    /// Records that a shard's handler failed. Suspends the member if most of its shards keep failing and
+    /// another member is healthy.
     pub(super) fn note_strike(&mut self, cx: &mut Context<'_>, shard: ShardId, grant: Grant, error: &str) {
         let now = cx.time();
         let Some(name) = self.members.get(&grant.member).map(|member| member.name.clone()) else { return };
@@ -298,8 +311,10 @@ impl Shards {
 }
 
 impl Shards {
-    /// Decides how many shards each member should have, as 0.1.5 did. A waiting member loses all its shards as soon
-    /// as any other member can take them, and a suspect that could get more than one share suspends the deployment.
+    /// Decides how many shards each member should have, using the rules of 0.1.5.
+    ///
+    /// A waiting member loses all its shards as soon as any other member can take them. The special rules for
+    /// deployments don't apply if a suspect could end up with more than one share.
     pub(super) fn plan_before_even_shares(
         &self,
         cx: &Context<'_>,

@@ -1,4 +1,7 @@
-//! Processes join and leave. A member outlasts its process for a grace period (L22).
+//! Handles processes that join and leave (L22).
+//!
+//! When a member's active process leaves, its oldest standby takes over. Without a standby, the member
+//! becomes *absent*, and keeps its shards until it returns or its grace period expires.
 
 use std::time::Duration;
 
@@ -11,7 +14,8 @@ use crate::shards::op::{
 };
 use crate::shards::{DATA_BYTES, MOST_MEMBERS};
 
-/// Maximum number of processes. Each member can have a standby, or a successor that waits for the end of its session.
+/// The maximum number of processes. The limit lets every member have a second process, such as a standby or a
+/// restarted instance that is waiting for its old session to expire.
 const MAX_PROCESSES: usize = 2 * MOST_MEMBERS;
 
 impl Process {
@@ -25,13 +29,14 @@ impl Process {
 }
 
 impl Shards {
-    /// Returns the member with this name, and its active process.
+    /// Returns the ID and the active process of the member with this name.
     fn member_named(&self, name: &str) -> Option<(MemberId, Option<Caller>)> {
         let (id, member) = self.members.iter().find(|(_, member)| member.name == name)?;
         Some((*id, member.process))
     }
 
-    /// Lets processes leave. Their grants stay until they are released.
+    /// Handles the departure of `processes`, and rebalances if any of them was active. A process keeps its
+    /// grants until they are released.
     pub(super) fn depart(
         &mut self,
         cx: &mut Context<'_>,
@@ -69,7 +74,8 @@ impl Shards {
         }
     }
 
-    /// Returns the process, unless it has left before.
+    /// Marks a process as having left, and returns it. Returns `None` if the process is unknown or already
+    /// left.
     fn mark_left(&mut self, cx: &mut Context<'_>, caller: Caller) -> Option<Process> {
         let process = self.processes.get_mut(&caller).filter(|process| !process.has_left)?;
         process.has_left = true;
@@ -78,7 +84,8 @@ impl Shards {
         Some(process)
     }
 
-    /// Passes a member to its first standby. Without one, the member stays for the grace period.
+    /// Makes the member's oldest standby its active process. Without a standby, the member becomes absent for
+    /// `grace`, or is removed if `grace` is zero.
     fn vacate(&mut self, cx: &mut Context<'_>, member: MemberId, name: String, grace: Duration) {
         let standbys = self.processes.iter().filter(|(_, process)| !process.has_left && process.name == name);
         let process = standbys.min_by_key(|(_, process)| process.joined).map(|(caller, _)| *caller);
@@ -105,7 +112,7 @@ impl Shards {
         self.supervision.health.newcomers.forget(cx, member);
     }
 
-    /// Removes a process that has left and holds nothing.
+    /// Removes a process if it has left and no longer holds any shards.
     pub(super) fn forget_if_gone(&mut self, cx: &mut Context<'_>, caller: Caller) {
         let is_gone = |process: &&Process| process.has_left && process.grants == 0;
         let Some(process) = self.processes.get(&caller).filter(is_gone) else { return };

@@ -1,18 +1,24 @@
-//! Runs on servers: the replicated state of shards.
+//! The replicated state machine that assigns shards to members. This code runs on the servers.
 //!
-//! | file | job |
+//! A *member* is a name that shards are assigned to. Each `Join` command adds a *process* under such a name,
+//! and at most one of a member's processes is active. A shard's *slot* records which member it is assigned
+//! to, while its *grant* records which process currently holds it. The two can disagree, for example while
+//! the shard is moving.
+//!
+//! | Module | Purpose |
 //! |---|---|
-//! | `members` | processes join and leave, and members outlast them for a grace period |
-//! | `quotas`, `balance` | decide how many shards each member gets, and which ones |
-//! | `grants` | moves a shard to that member in two steps |
-//! | `health` | lends a shard that keeps failing to another member |
-//! | `newcomers` | lets new names wait while an instance keeps returning under such names |
-//! | `releases` | recognizes deployments, and releases that are not part of a crash loop |
-//! | `legacy` | what 0.1.3 did instead of `health`, and how 0.1.5 treated waiting members |
-//! | `reports` | queries, and the table that watchers copy |
+//! | `members` | Handles processes that join and leave, and keeps absent members for a grace period |
+//! | `quotas`, `balance` | Decide how many shards each member gets, and which ones |
+//! | `grants` | Moves a shard by recalling it from one process and then offering it to the next |
+//! | `health` | Tests a failing shard on another member, and lends it to that member if it works there |
+//! | `newcomers` | Detects crash loops, and makes new members wait during them |
+//! | `releases` | Detects deployments, and application versions that aren't part of a crash loop |
+//! | `legacy` | Keeps the health rules of 0.1.3 and the quota rules of 0.1.5 for older log entries |
+//! | `reports` | Responds to queries, and provides the table of owners that watchers copy |
 //!
-//! A claim or a release costs the logarithm of the number of shards. Only a change of the members or of the
-//! layout, or a review of failures, visits all shards.
+//! Claiming or releasing a shard normally takes logarithmic time in the number of shards. The exception is
+//! the last release of a resize, which offers every shard. Changes to the members or the layout, and reviews
+//! of failures, also visit every shard.
 
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
@@ -44,69 +50,74 @@ use super::op::{
     Departure, Key, Row, SetLayout, ShardsEvent, ShardsOperations, ShardsRefusal, Terms, Unwatch, Watch,
 };
 
-/// Maximum number of grants of an ended session that one log entry takes back. Each is an event for every watcher.
+/// The maximum number of grants that one log entry releases when a session ends. Each release sends an event
+/// to every watcher.
 const GRANTS_PER_SLICE: usize = 256;
-/// About the bytes of a shard without a name in a snapshot.
+/// The approximate size of one shard in a snapshot, in bytes, excluding its name.
 const SLOT_BYTES: usize = 12;
-/// Memory of the first nodes of the maps.
+/// The estimated memory that the first nodes of the maps use, in bytes.
 const NODES_MEMORY: usize = 4 << 10;
 
-/// Identifies a member: the index of the entry in which its name first joined.
+/// Identifies a member by the log index of the join that created it. Newer members have higher IDs.
 type MemberId = Index;
 
 /// The server-side state of a shards resource: its shards, its members, and the current owner of each shard.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Shards {
-    /// Number of shards. `None` if they have names.
+    /// The number of shards, or `None` if the shards are named.
     count: Option<u32>,
-    /// The `count` under which the present grants were made. While the two differ, nothing is granted,
-    /// because one key could then have two owners.
+    /// The value that `count` had when the current grants were made. While the two differ, no shard is
+    /// granted, because a key could otherwise have two owners.
     granted_count: Option<u32>,
-    /// Whether a command has set the layout.
+    /// Whether a `SetLayout` command was ever applied.
     is_layout_set: bool,
     #[serde(with = "atomix_resource::ordered")]
     slots: OrdMap<ShardId, Slot>,
     #[serde(with = "atomix_resource::ordered")]
     members: OrdMap<MemberId, Member>,
-    /// End of the grace period of each member without a process.
+    /// When the grace period of each absent member expires.
     absences: Deadlines<MemberId>,
-    /// The processes, by their `Join`.
+    /// All processes, keyed by their `Join` commands.
     #[serde(with = "atomix_resource::ordered")]
     processes: OrdMap<Caller, Process>,
-    /// The grants. That of a shard which the layout has lost stays until its release.
+    /// The grant of each shard that is held. If a shard is removed from the layout, its grant remains until
+    /// the holder releases it.
     #[serde(with = "atomix_resource::ordered")]
     grants: OrdMap<ShardId, Grant>,
-    /// The shard of each grant, by its `Claim`.
+    /// Maps the `Claim` command of each grant to its shard.
     #[serde(with = "atomix_resource::ordered")]
     claims: OrdMap<Caller, ShardId>,
-    /// The token of each grant.
+    /// The fencing tokens of all current grants.
     #[serde(with = "atomix_resource::ordered")]
     tokens: OrdMap<Index, ()>,
     last_token: Index,
     watchers: Watchers<()>,
-    /// Set by a forced deletion: nothing is granted any more, and the resource goes with the last grant.
+    /// Whether the resource is being deleted. No more shards are granted, and the deletion completes when the
+    /// last grant is released.
     is_deleting: bool,
-    /// Bytes of the names of the shards.
+    /// The combined length of all shard names, in bytes.
     name_bytes: u32,
-    /// Bytes of the names and data of the processes.
+    /// The combined size of all processes' names and data, in bytes.
     process_bytes: u32,
-    /// Empty until a process has terms. So long the snapshot has the released form.
+    /// Omitted from the snapshot while it is empty, so that Atomix versions without this field can read the
+    /// snapshot.
     #[serde(default, skip_serializing_if = "is_default", deserialize_with = "read_last")]
     supervision: Supervision,
 }
 
-/// What follows from the terms of processes.
+/// The state for supervising members, which covers stop timeouts, deployments, failures and crash loops.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 struct Supervision {
-    /// The terms of the processes that have any, each with the time at which the process became active.
+    /// The terms of each process that sent any. The time is when the process became active or sent its terms,
+    /// whichever happened later.
     #[serde(with = "atomix_resource::ordered")]
     terms: OrdMap<Caller, (Terms, ClusterTime)>,
-    /// Deadlines of the recalled grants, by their `Claim`.
+    /// The deadline for releasing each recalled grant, keyed by the grant's `Claim`.
     hand_overs: Deadlines<Caller>,
-    /// The end of the time for which a deployment holds the balance back.
+    /// When the current deployment stops postponing rebalancing. Empty if no deployment is in progress.
     deployment: Deadlines<()>,
     legacy: legacy::Health,
-    /// Empty before `Feature::Evidence`, so that 0.1.3 can read the snapshot.
+    /// Empty until `Feature::Evidence` is enabled, so that 0.1.3 can read the snapshot.
     #[serde(default, skip_serializing_if = "is_default", deserialize_with = "read_last")]
     health: Health,
 }
@@ -115,30 +126,31 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
-/// Reads a last field, which a snapshot may have left out. Corrupt bytes are still refused, because a restored
-/// state must give the same bytes again.
+/// Deserializes a trailing field that a snapshot may omit, falling back to the default value on any error.
+///
+/// A corrupt snapshot is still rejected, because a restored state must encode to the same bytes again.
 fn read_last<'de, D: Deserializer<'de>, T: Default + Deserialize<'de>>(
     deserializer: D,
 ) -> Result<T, D::Error> {
     Ok(T::deserialize(deserializer).unwrap_or_default())
 }
 
-/// The assignment of one shard.
+/// Records which member a shard is assigned to.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 struct Slot {
     member: Option<MemberId>,
-    /// The entry that last assigned or released the shard.
+    /// The index of the last log entry that assigned or released the shard.
     since: Index,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Member {
     name: String,
-    /// The active process. `None` during the grace period.
+    /// The member's active process, or `None` while the member is absent during its grace period.
     process: Option<Caller>,
 }
 
-/// An active process, a standby, or a process that has left and still holds shards.
+/// An active process, a standby, or a process that left but still holds shards.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Process {
     name: String,
@@ -146,7 +158,7 @@ struct Process {
     grace_ms: u64,
     joined: Index,
     has_left: bool,
-    /// Number of its grants.
+    /// The number of shards that the process holds.
     grants: u32,
 }
 
@@ -155,14 +167,14 @@ struct Grant {
     process: Caller,
     member: MemberId,
     token: Index,
-    /// Whether the process was asked to give the shard back.
+    /// Whether the process was asked to release the shard.
     is_recalled: bool,
-    /// Whether the process was told that it has lost the shard.
+    /// Whether the process was told that it lost the shard.
     is_revoked: bool,
 }
 
 impl Shards {
-    /// Replaces the shards. Those that stay keep their members.
+    /// Replaces the layout. Shards that are in both the old and the new layout keep their assignments.
     fn lay_out(&mut self, layout: Layout, since: Index) {
         self.count = layout.count();
         let shards = layout.into_shards();
@@ -188,13 +200,13 @@ impl Shards {
         self.count != self.granted_count
     }
 
-    /// Publishes a row of the table of owners to the watchers.
+    /// Tells the watchers that a row in the table of owners changed. `None` means that the row was removed.
     fn tell(&mut self, cx: &mut Context<'_>, key: Key, row: Option<Row>) {
         self.watchers.tell(cx, [()], &ShardsEvent::Changed(key, row));
     }
 }
 
-/// Returns the entries of one session in a table whose keys are commands.
+/// Returns the entries of `table` that belong to commands from `session`.
 fn of_session<V: Clone>(
     table: &OrdMap<Caller, V>,
     session: SessionId,
@@ -226,7 +238,8 @@ impl Resource for Shards {
     fn session_ended(&mut self, cx: &mut Context<'_>, session: SessionId) -> Slice {
         let watches = self.watchers.end_session(session);
         let processes = Vec::from_iter(of_session(&self.processes, session).map(|(process, _)| *process));
-        // A process that hangs would not return within its grace period.
+        // A process that missed its deadline is presumably hung, and wouldn't return within a grace period.
+        // Move its shards without one.
         let departure =
             if self.has_missed_deadline(session) { Departure::HandOver } else { Departure::Restart };
         self.depart(cx, &processes, departure, true);
@@ -247,7 +260,7 @@ impl Resource for Shards {
             self.enforce_hand_over(cx, claim);
             is_of_hand_over = true;
         }
-        // The end of a deployment and a review only need the balance.
+        // When a deployment ends or a health review is due, the rebalancing below does all the work.
         while self.supervision.deployment.next_due(cx, timer).is_some() {}
         while self.supervision.health.review.next_due(cx, timer).is_some() {}
         self.review_records(cx, timer);
@@ -289,7 +302,7 @@ impl Resource for Shards {
     }
 }
 
-/// The hooks.
+/// The functions that `HOOKS` refers to.
 impl Shards {
     fn state_size(&self) -> StateSize {
         let bytes = self.slots.len() * SLOT_BYTES + self.name_bytes as usize + self.process_bytes as usize;
@@ -307,7 +320,9 @@ impl Shards {
         StateSize::new(self.slots.len(), bytes).with_memory(memory).with_requests(requests)
     }
 
-    /// A later grant of another shard says nothing about a token. So a token passes only while it is held.
+    /// Accepts a fencing token only while its grant is held.
+    ///
+    /// Comparing with the newest token isn't enough, because that token may belong to a different shard.
     fn judge_token(&self, token: Index) -> Option<Result<(), FenceRefusal>> {
         Some(if self.tokens.contains_key(&token) {
             Ok(())

@@ -1,11 +1,13 @@
-//! Limits a crash loop to one share of the shards, however many names it uses (L32).
+//! Limits a crash loop to one share of the shards, however many member names it uses (L32).
 //!
-//! Servers can't tell which names belong to one instance, but those names never run at the same time. So we detect
-//! a *crash loop* when a process exits early, and then a member that joined after that exit does the same. The
-//! instances that a deployment kills ran side by side, so they don't count as one.
+//! The servers can't tell which names belong to the same instance, but they know that those names never run
+//! at the same time. We therefore detect a *crash loop* when a process exits early, and a member that joined
+//! after that exit then exits early too. An exit is *early* if we see it before `Life::young_until`.
+//! Instances that a deployment kills were running at the same time, so they don't look like a crash loop.
 //!
-//! During a crash loop, a new name is a *suspect*. It waits until the sessions of its possible predecessors must
-//! have expired, and if it is still there, it replaces them. `releases` decides which names are spared this.
+//! A name that joins during a crash loop is a *suspect*. Before it gets shards, a suspect waits long enough
+//! for the sessions of its possible predecessors to expire. If it is still running then, it *replaces* those
+//! predecessors, which ends their grace periods. The `releases` module decides which names can skip the wait.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -23,46 +25,50 @@ use crate::shards::op::Departure;
 pub(super) struct Newcomers {
     #[serde(with = "atomix_resource::ordered")]
     lives: OrdMap<MemberId, Life>,
-    /// End of the wait of each member that gets no shards yet.
+    /// When the wait of each waiting member ends.
     pub(super) waits: Deadlines<MemberId>,
-    /// The early ends that have left shards idle.
+    /// The early exits that left shards idle. This excludes processes that handed off their shards and left.
     series: Series,
-    /// All early ends. One with a hand-over idles no shard, but would still prolong a deployment.
+    /// All early exits, including handoffs. A handoff leaves no shards idle, but repeated handoffs would
+    /// still keep extending a deployment.
     turnover: Series,
-    /// Empty before `Feature::EvenShares`, so that 0.1.5 can read the snapshot.
+    /// Empty until `Feature::EvenShares` is enabled, so that 0.1.5 can read the snapshot.
     #[serde(default, skip_serializing_if = "is_default", deserialize_with = "read_last")]
     pub(super) failed_releases: FailedReleases,
 }
 
-/// The present process of a member, or its last one.
+/// Describes a member's active process, or its most recent one if the member is absent.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 struct Life {
-    /// Time at which the name joined.
+    /// When the member's name joined.
     joined: ClusterTime,
-    /// Time at which the process became active.
+    /// When the process became active.
     since: ClusterTime,
-    /// An end before this time is early.
+    /// An exit before this time counts as early.
     young_until: ClusterTime,
-    /// Timeout of its session.
+    /// The timeout of the process's session.
     timeout: Duration,
-    /// Whether the member has had to wait, or has continued a series.
+    /// Whether the member may belong to a crash loop. Set when the member is made to wait, or when a process
+    /// that started after the first exit of the series also exits early.
     is_suspect: bool,
 }
 
-/// The latest series of early ends.
+/// The most recent series of early exits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 struct Series {
-    /// About the time at which its first process died.
+    /// The estimated time when the first process of the series died.
     first_death: ClusterTime,
-    /// A process that becomes active before this time can continue the series.
+    /// If a process becomes active before this time, its early exit continues the series.
     until: ClusterTime,
-    /// The longest session timeout of its processes.
+    /// The longest session timeout of any process in the series.
     timeout: Duration,
+    /// Whether a member that joined after `first_death` also exited early.
     is_crash_loop: bool,
 }
 
 impl Series {
-    /// Adds the early end of a process, or begins a new series with it.
+    /// Records an early exit. Starts a new series if the process became active after the current one was
+    /// over.
     fn add(&mut self, now: ClusterTime, life: &Life, death: ClusterTime) {
         if life.since >= self.until {
             *self = Series { first_death: death, ..Series::default() };
@@ -76,8 +82,9 @@ impl Series {
         self.is_crash_loop && now < self.until
     }
 
-    /// Returns the wait of a new name. A session ends a little more than one timeout after its process, so the wait
-    /// has a second timeout.
+    /// Returns how long a suspect must wait for shards.
+    ///
+    /// A session expires slightly more than one timeout after its process dies, so the wait is two timeouts.
     fn wait(&self, life: &Life) -> Duration {
         self.timeout.max(life.timeout).saturating_mul(2)
     }
@@ -88,7 +95,7 @@ impl Newcomers {
         self.series.is_looping(now)
     }
 
-    /// Returns whether new members keep ending early, with or without a hand-over.
+    /// Returns whether new members keep exiting early, even if they hand off their shards when they do.
     pub(super) fn keep_exiting_early(&self, now: ClusterTime) -> bool {
         self.has_crash_loop(now) || self.turnover.is_looping(now)
     }
@@ -97,12 +104,14 @@ impl Newcomers {
         self.waits.remaining(&member, ClusterTime::default()).is_some()
     }
 
-    /// Returns whether a member may be an instance that keeps failing.
+    /// Returns whether a member may be an instance in a crash loop. The suspicion lapses once the member's
+    /// process is too old to exit early.
     pub(super) fn is_suspect(&self, now: ClusterTime, member: MemberId) -> bool {
         self.lives.get(&member).is_some_and(|life| life.is_suspect && now < life.young_until)
     }
 
-    /// Returns whether an absent member is a former name of an instance in a crash loop.
+    /// Returns whether `member`, which must be absent, appears to be a former name of an instance in a crash
+    /// loop.
     pub(super) fn has_crashed(&self, member: MemberId) -> bool {
         self.series.is_crash_loop && self.lives.get(&member).is_some_and(|life| life.is_suspect)
     }
@@ -142,7 +151,8 @@ impl Shards {
         &self.supervision.health.newcomers
     }
 
-    /// Notes that a process has become the active one of its member.
+    /// Records that `process` became the active process of `member`, and decides whether the member must
+    /// wait.
     pub(super) fn note_process_start(&mut self, cx: &mut Context<'_>, member: MemberId, process: Caller) {
         if !cx.is_on(Feature::OneShare) {
             return;
@@ -150,11 +160,13 @@ impl Shards {
         let now = cx.time();
         let timeout = cx.timeout_of(process.session).unwrap_or_default();
         let is_new = member == cx.index();
-        // A process that returns under its name leaves no absent predecessor behind.
+        // The grace period only counts for a new name, because a process that returns under the same name
+        // leaves no absent predecessor behind.
         let first = self.processes.get(&process).filter(|_| is_new);
         let grace = Duration::from_millis(first.map_or(0, |process| process.grace_ms));
-        // A process that lasts longer has outlived the session, the grace period and the deployment of its
-        // predecessor, so such names don't pile up. Its own end shows one more timeout later.
+        // A process that runs for longer than this has outlived its predecessor's session, grace period and
+        // deployment, so such names can't pile up. The last timeout allows for the delay before we notice
+        // that this process crashed.
         let young_until = now.plus(timeout).plus(grace).plus(DEPLOYMENT_PAUSE).plus(timeout);
         let newcomers = &mut self.supervision.health.newcomers;
         let former = newcomers.lives.get(&member);
@@ -169,7 +181,7 @@ impl Shards {
         }
     }
 
-    /// Decides what the crash loop means for a member whose process just started.
+    /// Decides whether a member whose process just started can skip its wait or stop being a suspect.
     fn review_suspect(&mut self, cx: &mut Context<'_>, member: MemberId, process: Caller) {
         let now = cx.time();
         let is_waiting = self.newcomers().is_waiting(member);
@@ -182,16 +194,17 @@ impl Shards {
                 self.supervision.health.newcomers.clear_suspicion(cx, id);
             }
         } else if is_waiting && self.has_clean_release(process) && self.is_share_free(now) {
-            // This could be another restart under a new label, so the member remains a suspect. The members
-            // that it overtakes could be its dead predecessors, so they have to outlast their sessions again.
+            // This could be another restart under a new version label, so the member remains a suspect even
+            // though it skips the wait. The members that it overtakes could be its dead predecessors, so they
+            // start their waits again to give their sessions time to expire.
             self.replace_predecessors(cx, member);
             for id in Vec::from_iter(self.running().filter(|id| self.newcomers().is_waiting(*id))) {
                 self.supervision.health.newcomers.hold_back(cx, id, now);
             }
             self.supervision.health.newcomers.waits.clear(cx, &member);
         } else if is_waiting {
-            // The new process serves nothing yet. If it inherited its member's shards, a name that keeps
-            // restarting, and therefore keeps waiting, would hold them forever.
+            // The new process isn't serving any shards yet, so take them away from the member. Otherwise, a
+            // name that keeps restarting, and therefore keeps waiting, would keep them forever.
             self.unassign(member);
         }
     }
@@ -204,8 +217,11 @@ impl Shards {
         self.running().all(|id| self.newcomers().is_waiting(id))
     }
 
-    /// Returns whether no running member has a claim to the loop's share. A waiting member has one if it holds
-    /// shards, if all members are waiting, or if its original wait is over, so that it can't be overtaken forever.
+    /// Returns whether the one share that a crash loop may use is available to a new member.
+    ///
+    /// The share is taken if a running suspect isn't waiting. A waiting member also has a right to the share
+    /// if it has shards, if all running members are waiting, or if its original wait is over. The last
+    /// condition keeps a member from being overtaken forever.
     fn is_share_free(&self, now: ClusterTime) -> bool {
         let newcomers = self.newcomers();
         let holders = BTreeSet::from_iter(self.slots.values().filter_map(|slot| slot.member));
@@ -220,8 +236,10 @@ impl Shards {
         !self.running().any(has_claim)
     }
 
-    /// Returns whether a suspect that just exited has a successor that didn't have to wait. A crash shows only when
-    /// the session expires, so the successor can arrive too early to replace it.
+    /// Returns whether a suspect that just exited already has a successor that didn't have to wait.
+    ///
+    /// We notice a crash only when the session expires, so the successor may have joined too early to replace
+    /// the suspect.
     pub(super) fn is_replaced(&self, cx: &Context<'_>, member: MemberId) -> bool {
         let (now, newcomers) = (cx.time(), self.newcomers());
         let is_successor = |id| id > member && !newcomers.is_waiting(id) && newcomers.is_recent(now, id);
@@ -231,7 +249,7 @@ impl Shards {
             && self.running().any(|id| is_successor(id) && !newcomers.is_suspect(now, id))
     }
 
-    /// Notes that the active process of a member has ended.
+    /// Records that a member's active process exited. An early exit can start or continue a crash loop.
     pub(super) fn note_process_exit(
         &mut self,
         cx: &mut Context<'_>,
@@ -249,6 +267,7 @@ impl Shards {
             life.is_suspect = false;
             return;
         }
+        // If the session was lost, assume that the process died one session timeout ago.
         let silence = if has_lost_session { life.timeout } else { Duration::ZERO };
         let death = life.since.plus(now.since(life.since).saturating_sub(silence));
         if cx.is_on(Feature::EvenShares) {
@@ -275,11 +294,11 @@ impl Shards {
         }
     }
 
-    /// Admits the members whose waits are over.
+    /// Ends the waits that are over, so that those members can get shards.
     pub(super) fn end_waits(&mut self, cx: &mut Context<'_>, timer: TimerId) {
         if cx.is_on(Feature::EvenShares) && self.are_all_waiting() {
-            // Share out the predecessors' shards while everyone is still waiting. Afterward, they would all go to
-            // the first member to be admitted.
+            // Divide the predecessors' shards while all members are still waiting. Afterward, the shards
+            // would all go to the first member whose wait ends.
             let now = cx.time();
             let is_due = |id: &MemberId| self.newcomers().waits.remaining(id, now) == Some(Duration::ZERO);
             let due = Vec::from_iter(self.running().filter(is_due));
@@ -296,11 +315,12 @@ impl Shards {
         }
     }
 
-    /// Ends the grace periods of the suspects that may be a member's predecessors.
+    /// Removes the absent suspects that may be predecessors of `member`, which ends their grace periods.
     fn replace_predecessors(&mut self, cx: &mut Context<'_>, member: MemberId) {
         let lives = self.newcomers().lives.clone();
         let Some(own) = lives.get(&member) else { return };
-        // A predecessor's dead standby can become active after its successor has joined.
+        // Compare the order in which the names joined too, because a predecessor's dead standby can become
+        // active after the successor joined.
         let counts_names = cx.is_on(Feature::EvenShares);
         let is_older = |id: MemberId, life: &Life| life.since <= own.since || (counts_names && id < member);
         for (id, _) in lives.iter().filter(|(id, life)| life.is_suspect && is_older(**id, life)) {
@@ -310,7 +330,7 @@ impl Shards {
         }
     }
 
-    /// A new leader gives each session a whole timeout, also that of a dead process. So the waits begin again.
+    /// Restarts all waits, because a new leader resets the timeout of every session, even a dead process's.
     pub(super) fn leader_changed(&mut self, cx: &mut Context<'_>) {
         let now = cx.time();
         let newcomers = &mut self.supervision.health.newcomers;

@@ -1,8 +1,10 @@
-//! Release labels: when a deployment is in progress (L21), and which releases are not part of a crash loop (L32).
+//! Uses application versions to detect deployments (L21), and to tell a fix from a crash loop (L32).
 //!
-//! A release is *clean* if none of its processes has exited early. That alone doesn't prove much, because an
-//! instance may get a new label at every restart. But such an instance never has two members with the same label,
-//! so once a clean release has two running members, we treat it as if there were no crash loop.
+//! In this module, a *release* is an application version, which a process reports as a label in its terms. A
+//! release is *clean* if none of its processes exited early. That alone means little, because a crashing
+//! instance may get a new label at every restart. However, such an instance never has two members with the
+//! same label. Once a clean release has two running members, we therefore treat it as if there were no crash
+//! loop.
 
 use std::time::Duration;
 
@@ -11,13 +13,13 @@ use serde::{Deserialize, Serialize};
 
 use super::{Member, MemberId, Shards};
 
-/// How long after the last membership change a mix of releases still counts as a deployment in progress.
+/// How long a mix of releases counts as a deployment in progress after a member last joined or left.
 pub(super) const DEPLOYMENT_PAUSE: Duration = Duration::from_secs(120);
 /// How many failed releases we remember. A forgotten release counts as clean until its next early exit.
 const MAX_FAILED_RELEASES: usize = 16;
 
-/// The releases that had an exit in the latest series of early exits, most recent last. Processes without a label
-/// count as one release.
+/// The releases that had a process in the latest series of early exits, with the most recent last. Processes
+/// without a label count as one release.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct FailedReleases(Vec<Option<String>>);
 
@@ -30,8 +32,10 @@ impl FailedReleases {
         self.0.push(release.map(String::from));
     }
 
-    /// If the list is empty during a crash loop, all of its exits happened before `Feature::EvenShares` was turned
-    /// on. Any release could then be the failing one, so none is clean.
+    /// Returns whether `release` has had no early exit.
+    ///
+    /// If the list is empty during a crash loop, all of the loop's exits happened before
+    /// `Feature::EvenShares` was enabled. Any release could then be the failing one, so none is clean.
     fn is_clean(&self, release: Option<&str>) -> bool {
         !self.0.is_empty() && self.0.iter().all(|failed| failed.as_deref() != release)
     }
@@ -51,7 +55,8 @@ impl Shards {
         self.newcomers().failed_releases.is_clean(self.label_of(process))
     }
 
-    /// Returns the members other than `member` that run the same release as `process`, if that release is clean.
+    /// Returns the members other than `member` that run the same release as `process`, if that release is
+    /// clean.
     pub(super) fn clean_peers(&self, member: MemberId, process: Caller) -> impl Iterator<Item = MemberId> {
         let release = Some(self.label_of(process));
         let candidates = self.has_clean_release(process).then_some(&self.members).into_iter().flatten();
@@ -59,8 +64,10 @@ impl Shards {
         peers.map(|(id, _)| *id)
     }
 
-    /// Returns the member with the newest process, and that process, if some member runs a different release.
-    /// Waiting members don't count, and a suspect doesn't take over the rollout of a clean release.
+    /// Returns the member and the process whose release a deployment should prefer, or `None` if all running
+    /// members have the same release. Waiting members are ignored.
+    ///
+    /// The newest process normally wins, but a suspect can't take the preference away from a clean release.
     pub(super) fn newest_of_several_releases(&self, now: ClusterTime) -> Option<(MemberId, Caller)> {
         let newcomers = self.newcomers();
         let members = self.members.iter().filter(|(id, _)| !newcomers.is_waiting(**id));
@@ -71,11 +78,12 @@ impl Shards {
         let is_trusted = |(id, _): &(MemberId, Caller)| !newcomers.is_suspect(now, *id);
         let differs = |one: Caller, other: Caller| self.label_of(one) != self.label_of(other);
 
-        // A clean release is replacing another release that is outside the loop.
+        // First choice: among the members that aren't suspects, a clean release is replacing another release.
         let trusted = || admitted.iter().copied().filter(is_trusted);
         let rollout = trusted().max_by_key(joined).filter(is_clean);
         let rollout = rollout.filter(|(_, newest)| trusted().any(|(_, other)| differs(other, *newest)));
-        // A clean release has arrived since the loop began. It may have only one member so far.
+        // Second choice: a clean release that started after the loop's first exit, even if it has only one
+        // member so far.
         let fix = || {
             let candidates = admitted.iter().copied().filter(|it| is_trusted(it) || is_clean(it));
             candidates
@@ -91,8 +99,9 @@ impl Shards {
         let Some((newest, process)) = self.newest_of_several_releases(cx.time()) else {
             return self.supervision.deployment.clear_all(cx);
         };
-        // A crash loop would extend the deployment forever, so during one, only the rollout of a clean release
-        // does. Names that joined after the rollout's newest member belong to the loop.
+        // A crash loop would extend the deployment forever. During a loop, only the rollout of a clean
+        // release therefore extends it. Names that joined after the rollout's newest member are assumed to
+        // belong to the loop.
         let is_clean_rollout = || changed <= newest && self.clean_peers(newest, process).next().is_some();
         if self.supervision.deployment.is_empty()
             || !self.newcomers().keep_exiting_early(cx.time())

@@ -1,4 +1,5 @@
-//! Queries, the list for operators, and the table of owners that watchers copy.
+//! Read-only views of the state: queries, the participant list for operators, and the table of owners that
+//! watchers copy.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
@@ -13,16 +14,16 @@ use crate::shards::op::{
     Row, ShardsEvent, Suspensions, Unwatch, Watch,
 };
 
-/// Maximum number of rows of a page. With the largest data they have 1.2 MiB.
+/// The maximum number of rows in a page. With the largest allowed member data, a page is about 1.2 MiB.
 const PAGE_ROWS: usize = 512;
-/// Maximum number of shards without an owner that an inspection names.
+/// The maximum number of unowned shards that an inspection lists.
 const MAX_UNOWNED: usize = 100;
-/// Stands for the error of a shard whose process has ended.
+/// Reported in place of a handler's error when a shard failed because its process exited.
 const CRASH: &str = "the process or its session has ended";
-/// Why a newcomer waits.
+/// The reason that is reported for a member that is waiting during a crash loop.
 // Other versions match on "new members", so never reword it.
 const CRASH_LOOP: &str = "new members keep ending early, so each waits two session timeouts for its shards";
-/// Maximum number of shards that one entry for `atomix doctor` names.
+/// The maximum number of shards that one entry for `atomix doctor` mentions by name.
 const MAX_NAMED: usize = 8;
 
 impl Shards {
@@ -34,7 +35,8 @@ impl Shards {
         Some(Ownership { shard, member, data, session: grant.process.session, token: grant.token })
     }
 
-    /// Lists the grants, the processes that wait for a shard that is theirs, and the standbys.
+    /// Adds the holders and waiters to the participant list, followed by any problems and the watchers. The
+    /// waiters are the standbys, and the processes that don't yet hold a shard that is assigned to them.
     pub(super) fn list_in(&self, list: &mut Participants) {
         for (shard, grant) in &self.grants {
             let name = self.processes.get(&grant.process).map_or("", |process| &process.name);
@@ -75,7 +77,8 @@ impl Shards {
         for (shard, case) in
             self.supervision.health.cases.iter().filter(|(_, case)| case.stage == Stage::Faulty)
         {
-            // An entry needs a session, and the shard may just have ended that of its member.
+            // Every entry needs a session, but the shard may have just crashed its own member's process. In
+            // that case, use the session of any process.
             let holder = self.intended_holder(shard).map(|(_, process)| process);
             let Some(process) = holder.or_else(|| self.processes.keys().next().copied()) else { continue };
             let error = case.error.as_deref().unwrap_or(CRASH);
@@ -85,7 +88,8 @@ impl Shards {
         }
     }
 
-    /// Returns why a shard stays without a working owner, and the time of its last failure.
+    /// Returns the reason why no owner is working on a shard, along with the time of its last failure if
+    /// failures are the reason. Returns `None` if there is nothing to report.
     fn idle_reason(&self, shard: &ShardId) -> Option<(&'static str, Option<ClusterTime>)> {
         let health = &self.supervision.health;
         if let Some(last) = health.cases.get(shard).and_then(Case::untested_failure) {
@@ -101,13 +105,14 @@ impl Shards {
         }
     }
 
-    /// Lists a crash loop, and the shards without a working owner, with one entry for each cause. `atomix doctor`
-    /// knows the entries by their first words.
+    /// Lists any crash loop, and the shards that no owner is working on, with one entry for each cause.
+    /// `atomix doctor` recognizes these entries by their first words.
     fn list_idle_shards_in(&self, list: &mut Participants) {
         if let Some((member, process)) = self.waiting().find_map(|member| Some((member, member.process?))) {
             list.waiter(process.session).detail(format!("{FAILING}{CRASH_LOOP}, now {}", member.name));
         }
-        // An entry needs a session, and these shards may have none.
+        // Every entry needs a session, but idle shards may have no process, so use the session of any
+        // process.
         let Some(process) = self.processes.keys().next() else { return };
         let mut causes = BTreeMap::<_, (Vec<_>, _)>::new();
         for shard in self.slots.keys() {
@@ -133,7 +138,10 @@ impl Shards {
         self.members.iter().filter(|(id, _)| self.newcomers().is_waiting(**id)).map(|(_, member)| member)
     }
 
-    /// Returns the members whose shards all run elsewhere, each with the reason and the beginning.
+    /// Returns the suspended members, each with the reason and the time when its suspension started.
+    ///
+    /// A member is suspended if its shards are all lent to other members, or if the legacy rules suspended
+    /// it. Members that are waiting during a crash loop aren't included.
     fn suspensions(&self) -> Vec<(&Member, String, ClusterTime)> {
         let mut lent = BTreeMap::new();
         let mut in_use = BTreeSet::new();
@@ -141,7 +149,8 @@ impl Shards {
         for (shard, slot) in self.slots.iter().take_while(|_| has_cases) {
             match self.supervision.health.cases.get(shard) {
                 Some(case) if matches!(case.stage, Stage::Lent(_)) => _ = lent.insert(slot.member, case),
-                // Unlike a crash, an error does not explain the failures of the other shards.
+                // Ignore a faulty shard whose handler returns errors, because it doesn't explain why the
+                // member's other shards failed. A faulty shard that crashes the process could explain that.
                 Some(case) if case.stage == Stage::Faulty && case.error.is_some() => {}
                 _ => _ = in_use.insert(slot.member),
             }

@@ -1,4 +1,4 @@
-//! Handlers that fail or are slow, operators, tokens and limits.
+//! Tests of failing and slow handlers, operator actions, fencing tokens and limits.
 
 use std::cell::Cell;
 use std::rc::Rc;

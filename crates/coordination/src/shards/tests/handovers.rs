@@ -1,4 +1,4 @@
-//! Joins, departures, restarts and changes of the layout.
+//! Tests of joins, departures, restarts and layout changes.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Faults in a member, in shards, and in what all members share.
+//! Tests of faults that affect one member, particular shards, or all members.
 
 use std::cell::Cell;
 use std::rc::Rc;

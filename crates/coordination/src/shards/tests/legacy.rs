@@ -1,4 +1,4 @@
-//! The suspensions of 0.1.3, and the upgrade from them.
+//! Tests of how 0.1.3 suspends members, and of upgrading from those rules.
 
 use atomix_resource::{Feature, NotDone, Registry, ResourceError};
 use atomix_testkit::loopback::Loopback;

@@ -1,16 +1,16 @@
-//! Tests of shards.
+//! Tests for shards.
 //!
-//! | file | content |
+//! | Module | Contents |
 //! |---|---|
-//! | `model` | the state against a naive model, with processes that obey late or never |
-//! | `team` | members with real handles, which a test polls |
-//! | `handovers` | joins, departures, restarts and changes of the layout |
-//! | `supervision` | deadlines, ranks and releases |
-//! | `health`, `legacy` | members and shards that keep failing: today, and in 0.1.3 |
-//! | `newcomers` | an instance that keeps failing under new names, at many speeds |
-//! | `handlers` | handlers that fail or are slow, operators, and limits |
+//! | `model` | Compares the state with a simple model, using processes that comply late or never |
+//! | `team` | A fixture of members with real handles, which the tests poll |
+//! | `handovers` | Joins, departures, restarts and layout changes |
+//! | `supervision` | Deadlines, ranks and application versions |
+//! | `health`, `legacy` | Failing members and shards, under the current rules and those of 0.1.3 |
+//! | `newcomers` | An instance that keeps crashing and returning under new names |
+//! | `handlers` | Failing and slow handlers, operator actions, and limits |
 //!
-//! The exhaustive search over small histories is in `state::tests`.
+//! The exhaustive search over short histories is in `state::tests`.
 
 mod handlers;
 mod handovers;

@@ -1,4 +1,5 @@
-//! The state against a naive model. Processes read their events late, and claim shards without an offer.
+//! Compares the state machine with a simple model. The simulated processes read their events late, and claim
+//! shards that weren't offered to them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -28,7 +29,7 @@ const WEIGHTS: [(&str, usize); 9] = [
     ("Advance", 3),
     ("UseToken", 4),
 ];
-/// The model knows no trial, which takes three failures.
+/// The model doesn't cover test moves, which start after three failures.
 const MAX_FAILURES: u32 = 2;
 
 struct Process {
@@ -222,7 +223,8 @@ impl Model {
         }
     }
 
-    /// Draws terms for a process. The ends of three processes of one name with terms would lead to a trial.
+    /// Chooses random terms for a process. If three processes with the same name and with terms exited, that
+    /// would lead to a test move.
     fn terms(&mut self, name: &'static str, step: &Step) -> Option<Terms> {
         let left = self.terms_left.get_mut(name)?;
         *left = left.checked_sub(1)?;

@@ -1,4 +1,5 @@
-//! Crash loops and ordinary deployments at many speeds. The processes only join, and the tests count assignments.
+//! Tests of crash loops and ordinary deployments with many different timings. The processes join but never
+//! claim shards, so the tests count assignments.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -104,7 +105,8 @@ struct CrashLoop {
     pause: u64,
     timeout: u64,
     starts_per_name: u64,
-    /// The starts take the releases from 1 on in turn. With zero, they have release 0 of the sound members.
+    /// Successive starts cycle through this many releases, numbered from 1. If this is zero, they use release
+    /// 0, like the healthy members.
     releases: u64,
     starts: u64,
 }

@@ -1,4 +1,4 @@
-//! Members that hang, and the spread over small layouts and during deployments.
+//! Tests of hung members, and of how shards are spread in small layouts and during deployments.
 
 use atomix_resource::Registry;
 use atomix_testkit::loopback::{Loopback, ready};

@@ -1,4 +1,5 @@
-//! Members with real handles over loop-back sessions. They run only while the team settles.
+//! A test fixture of members that use real handles over loopback sessions. The members make progress only
+//! while a test lets the team settle.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

@@ -1,31 +1,33 @@
-//! How many shards each member should have (L21).
+//! Computes each member's *quota*, which is the number of shards that it should have (L21).
+//!
+//! A *share* is the number of shards that a member would have if they were spread evenly.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
 use super::MemberId;
 
-/// How many shards are assigned to a member, and what else decides its quota.
+/// A member's current number of shards, together with the other facts that determine its quota.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Load {
     pub(super) member: MemberId,
     pub(super) shards: usize,
     pub(super) is_absent: bool,
-    /// Whether it has just joined.
+    /// Whether the member just joined.
     pub(super) is_new: bool,
-    /// `None` without terms.
+    /// The tiebreaker from the active process's terms, or `None` if there are no terms.
     pub(super) rank: Option<u64>,
-    /// Maximum number of shards of a member that the legacy rules have suspended.
+    /// The maximum number of shards, if the legacy rules suspended the member or put it on probation.
     pub(super) limit: Option<usize>,
-    /// Whether it has the release that is being deployed.
+    /// Whether the member runs the application version that is being deployed.
     pub(super) is_deployed: bool,
-    /// Whether it may be part of a crash loop.
+    /// Whether the member may be part of a crash loop.
     pub(super) is_suspect: bool,
 }
 
 pub(super) type Quotas = Vec<(MemberId, usize)>;
 
-/// Returns the quota of each member. Limits count only while an active member has none.
+/// Returns the quota of each member. Limits are ignored unless at least one running member has no limit.
 pub(super) fn quotas(shards: usize, mut loads: Vec<Load>, is_deploying: bool) -> Quotas {
     let mut quotas = Quotas::new();
     if loads.iter().any(|load| !load.is_absent && load.limit.is_none()) {
@@ -50,8 +52,11 @@ pub(super) fn total(quotas: &Quotas) -> usize {
     quotas.iter().map(|(_, quota)| quota).sum()
 }
 
-/// The members that have most get the larger shares, which takes the fewest moves. An absent member keeps its
-/// share, but gains nothing, because no process would work on it.
+/// Spreads the shards evenly.
+///
+/// The extra shards go to the members that already have the most, which minimizes moves. If members have
+/// ranks, the ranks decide among those members and a new one. An absent member keeps up to its share but
+/// gains nothing, because it has no process to work on more shards.
 fn even(shards: usize, mut loads: Vec<Load>) -> Quotas {
     loads.sort_by_key(|load| (Reverse(load.shards), load.is_absent, load.member));
     let absent = shares(shards, &loads).filter(|(load, _)| load.is_absent);
@@ -59,7 +64,8 @@ fn even(shards: usize, mut loads: Vec<Load>) -> Quotas {
     let left = shards - total(&quotas);
     loads.retain(|load| !load.is_absent);
     if loads.iter().any(|load| load.rank.is_some()) {
-        // Otherwise the first members of a service would keep the remainder of each of its layouts.
+        // Use the ranks, because a service's oldest members would otherwise get the extra shards of every
+        // resource that the service uses.
         let smaller_share = left / loads.len();
         let competes = |load: &Load| load.shards > smaller_share || (load.is_new && load.rank.is_some());
         loads.sort_by_key(|load| (!competes(load), load.rank));
@@ -68,14 +74,17 @@ fn even(shards: usize, mut loads: Vec<Load>) -> Quotas {
     quotas
 }
 
-/// Divides shards among members. The first members get the remainder.
+/// Divides `shards` evenly among `loads`. The first members get one extra shard each to cover the remainder.
 fn shares(shards: usize, loads: &[Load]) -> impl Iterator<Item = (&Load, usize)> {
     let share = move |rank| shards / loads.len() + usize::from(rank < shards % loads.len());
     loads.iter().enumerate().map(move |(rank, load)| (load, share(rank)))
 }
 
-/// Each member keeps its shards. Those without a member go to the new release, where they can stay. A member of
-/// that release is preferred until it has twice its even share, or one share if it is a suspect.
+/// Computes the quotas during a deployment, in which every member keeps the shards that it has.
+///
+/// Unassigned shards preferably go to the new application version, so that they don't have to move again. A
+/// member with that version is preferred until it has two shares, or one share if it is a suspect. Once no
+/// member is preferred, the least loaded members get the rest.
 fn during_deployment(shards: usize, mut loads: Vec<Load>) -> Quotas {
     let share = shards.div_ceil(loads.len());
     let turn = |at: usize, load: &Load| {
@@ -92,8 +101,10 @@ fn during_deployment(shards: usize, mut loads: Vec<Load>) -> Quotas {
     loads.iter().map(|load| (load.member, load.shards)).collect()
 }
 
-/// Frees a shard if the new release has none, so that a canary shows at once whether it works. Among the members
-/// that have most, the oldest gives it, because a deployment tends to replace that one first.
+/// Frees one shard if the new application version has none, so that a canary immediately gets some work.
+///
+/// The shard comes from the running member with the most shards, unless that member has only one. Ties go to
+/// the oldest member, because a deployment tends to replace that member first.
 pub(super) fn free_one_for_canary(loads: &mut [Load]) {
     if loads.iter().any(|load| load.is_deployed && load.shards > 0) {
         return;

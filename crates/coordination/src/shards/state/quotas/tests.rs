@@ -1,4 +1,4 @@
-//! Quotas for loads that joins alone do not produce.
+//! Tests of quotas for loads that can't be produced by joins alone.
 
 use atomix_resource::Index;
 

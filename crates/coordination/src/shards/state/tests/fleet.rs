@@ -1,5 +1,7 @@
-//! The processes of a service, and the steps that a history consists of. A live process claims and releases its
-//! shards immediately. A crashed one does nothing until its session expires.
+//! Simulates the processes of a service, and defines the steps that make up a history.
+//!
+//! A live process claims and releases its shards immediately. A crashed process does nothing until its
+//! session expires.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -262,7 +264,7 @@ pub(super) fn name_of(member: &Member) -> usize {
     member.name.parse().unwrap()
 }
 
-/// Returns the number of shards assigned to a member. Trials and loans don't change it.
+/// Returns the number of shards assigned to a member. Test moves and loans don't change it.
 pub(super) fn load(shards: &Shards, member: MemberId) -> usize {
     shards.slots.values().filter(|slot| slot.member == Some(member)).count()
 }

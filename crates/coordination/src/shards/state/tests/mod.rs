@@ -1,11 +1,11 @@
-//! An exhaustive search over the small histories of a service, on the real state machine (L21, L32).
+//! An exhaustive search that runs every short history of a service on the real state machine (L21, L32).
 //!
-//! | file | content |
+//! | Module | Contents |
 //! |---|---|
-//! | `server` | the shards under the current rules, or under those of 0.1.5 |
-//! | `fleet` | the processes, and the steps that can come next |
-//! | `promises` | what must hold |
-//! | `situations` | ordinary histories that are too long for the search |
+//! | `server` | The shards resource, under the current rules or those of 0.1.5 |
+//! | `fleet` | The simulated processes, and the steps that can come next |
+//! | `promises` | The properties that must hold |
+//! | `situations` | Common histories that are too long for the search |
 //!
 //! The state remembers the exact times of recent joins and exits, so different histories almost never lead to
 //! the same state. The search therefore doesn't try to recognize states that it has already seen.

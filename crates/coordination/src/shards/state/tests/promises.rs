@@ -1,4 +1,4 @@
-//! What the search checks after every log entry, and in every state that it reaches.
+//! The properties that the search checks after every log entry and in every state that it reaches.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

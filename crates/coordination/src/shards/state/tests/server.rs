@@ -1,4 +1,4 @@
-//! A server with one set of shards, under the current rules or those of 0.1.5.
+//! A test server that hosts one shards resource, under either the current rules or those of 0.1.5.
 
 use std::ops::{Deref, DerefMut};
 use std::time::Duration;

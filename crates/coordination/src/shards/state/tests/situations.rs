@@ -1,4 +1,4 @@
-//! Ordinary situations during a crash loop that take more steps than the search can afford (L32).
+//! Tests of common crash loop scenarios that have too many steps for the exhaustive search (L32).
 
 use super::fleet::Step::{self, Crash, Exit, Join, Wait};
 use super::fleet::loads;
