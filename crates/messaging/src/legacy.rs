@@ -1,12 +1,13 @@
-//! Frozen code that only earlier releases need.
+//! Code that exists only for compatibility with older versions of Atomix, and must not change.
 //!
-//! A *legacy* client of a bus has a release up to 0.1.1. `bus::handle::frame` describes how its peers detect that.
+//! A *legacy* bus client is one that runs 0.1.1 or older. See `bus::handle::frame` for how other clients
+//! detect one.
 
 use std::time::Duration;
 
 use crate::bus::Producer;
 
-/// Requests that the queue of a legacy consumer holds.
+/// The maximum number of requests in a legacy consumer's queue.
 pub(crate) const LEGACY_QUEUE: usize = 1_024;
 
 /// # Deprecated names from 0.1.2 and older

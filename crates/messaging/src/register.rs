@@ -1,4 +1,4 @@
-//! Registration of this crate's resources.
+//! Registers this crate's resource types.
 
 use atomix_resource::Registry;
 
@@ -18,14 +18,14 @@ pub fn register(registry: Registry) -> Registry {
     registry.with::<Topic>().with::<Bus>()
 }
 
-/// Returns a loop-back that audits each kind of this crate.
+/// Returns a loopback that audits every resource type in this crate.
 #[cfg(test)]
 pub(crate) fn loopback() -> atomix_testkit::loopback::Loopback {
     atomix_testkit::loopback::Loopback::new(register(Registry::new())).audit::<Topic>().audit::<Bus>()
 }
 
-/// As [`loopback`], for a test with thousands of commands. The audits would take most of its time, so it has
-/// them only at the full size of the tests.
+/// Like [`loopback`], but for tests with thousands of commands. Audits would take most of such a test's time,
+/// so they are enabled only when the tests run at full size.
 #[cfg(test)]
 pub(crate) fn bulk_loopback() -> atomix_testkit::loopback::Loopback {
     test_sizes::pick(atomix_testkit::loopback::Loopback::new(register(Registry::new())), loopback())

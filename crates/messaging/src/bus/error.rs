@@ -1,4 +1,4 @@
-//! Why a request has no answer, or a bus can't be used.
+//! The error type for the message bus.
 
 use atomix_resource::encoding::EncodingError;
 use atomix_resource::{Effect, HasEffect, ResourceError};

@@ -1,4 +1,6 @@
-//! The replicated state of a bus: who listens where. Requests and replies never pass it.
+//! The replicated state of a bus, which is a directory of clients. Each client's registration, called a
+//! *place*, contains its address and the names that it serves. Requests and responses never go through this
+//! state.
 
 use std::ops::Bound;
 
@@ -12,11 +14,12 @@ use serde::{Deserialize, Serialize};
 
 use super::op::{BusEvent, BusOperations, Leave, Place, PlaceId, Places, Show, Unwatch, Watch};
 
-/// Maximum bytes of an address and names.
+/// The maximum size of one registration in bytes, as estimated by `size`.
 const PLACE_BYTES: usize = 64 << 10;
-/// Maximum bytes of a page, unless its first place has more.
+/// The maximum size of a page of registrations, in bytes. A page always has room for at least one
+/// registration.
 const PAGE_BYTES: usize = 512 << 10;
-/// Maximum number of places of an ended session that one entry of the log removes.
+/// The maximum number of registrations that one log entry removes when a session ends.
 const PER_ENTRY: usize = 128;
 
 /// The replicated state of a message bus, which records each client's address and the names that it serves.
@@ -122,7 +125,7 @@ impl Answer<Places> for Bus {
 }
 
 fn size(place: &Place) -> usize {
-    // Each name and each place has some bytes beside its text.
+    // Allow for a fixed overhead for each name and for the registration itself.
     place.names.iter().map(|name| name.len() + 8).sum::<usize>() + place.address.len() + 32
 }
 

@@ -1,4 +1,4 @@
-//! The handle of a topic.
+//! The client-side handle for a topic, and its stream of messages.
 
 use std::fmt;
 use std::future::poll_fn;
@@ -223,7 +223,7 @@ impl HasEffect for MessageError {
 #[must_use = "dropping the stream ends the subscription"]
 pub struct Messages<T> {
     messages: ValueWatch<Bytes>,
-    /// The [`Stream`] has returned its last item.
+    /// Whether the [`Stream`] already yielded its last item.
     is_over: bool,
     types: PhantomData<fn() -> T>,
 }

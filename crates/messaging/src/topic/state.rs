@@ -49,7 +49,7 @@ impl Resource for Topic {
     }
 }
 
-/// The hooks.
+/// The functions that `HOOKS` refers to.
 impl Topic {
     fn state_size(&self) -> StateSize {
         StateSize::of_requests(self.subscriptions.len())

@@ -1,4 +1,5 @@
-//! What a topic promises, against a naive model, and the bytes of its operations and events.
+//! Checks a topic's guarantees against a simple model, and tests the wire format of its operations and
+//! events.
 
 use std::collections::BTreeMap;
 use std::pin::{Pin, pin};

@@ -1,4 +1,4 @@
-//! A topic as a part of a transaction.
+//! Publishing to a topic as part of a transaction.
 
 use std::borrow::Borrow;
 use std::fmt;

@@ -1,4 +1,4 @@
-//! Consumers, and the requests that they get.
+//! The receiving side of a bus: consumers and the requests that they handle.
 
 use std::fmt;
 use std::future::{pending, poll_fn};
@@ -29,11 +29,12 @@ use crate::bus::error::BusError;
 #[derive(Debug)]
 pub(super) struct Consumers {
     inbox: Mutex<Inbox>,
-    /// Weak: the driver keeps no bus open.
+    /// A weak sender, because the driver owns this struct and must not keep its own channel open.
     instructions: mpsc::WeakUnboundedSender<Instruction>,
 }
 
-/// A request is unwind-safe, as released. No code of the program runs while the inbox is locked.
+/// Keeps `Request` unwind-safe, which is part of the released API. This is sound because no application code
+/// runs while the inbox is locked.
 impl std::panic::RefUnwindSafe for Consumers {}
 
 impl Consumers {
@@ -41,12 +42,13 @@ impl Consumers {
         Arc::new(Consumers { inbox: Mutex::default(), instructions })
     }
 
-    /// Changes the inbox, and carries out the effects.
+    /// Calls `change` with the inbox locked, and then carries out the resulting effects.
     pub(super) fn with<T>(&self, change: impl FnOnce(&mut Inbox) -> T) -> T {
         let mut inbox = self.inbox.lock();
         let result = change(&mut inbox);
         let mut wakers = Vec::new();
-        // Orders are sent with the lock held, so that no refusal follows a later report of readiness.
+        // Send instructions while holding the lock, so that a rejection can't reach the driver after a
+        // `Ready` that was produced later.
         for effect in inbox.take_effects() {
             match effect {
                 Effect::Wake(waker) => wakers.push(waker),
@@ -60,17 +62,18 @@ impl Consumers {
     }
 
     fn instruct(&self, instruction: Instruction) {
-        // If the bus is closed, the caller has lost its connection.
+        // If the bus is closed, the caller has lost its connection, so there is nobody to notify.
         if let Some(instructions) = self.instructions.upgrade() {
             let _ = instructions.send(instruction);
         }
     }
 }
 
-/// Answers a request. If it is dropped without an answer, the caller gets an error.
+/// Sends a request's outcome to the driver when dropped. Unless `end` was called, the caller gets
+/// `BusError::Unanswered`.
 struct Responder {
     consumers: Arc<Consumers>,
-    /// Keeps the driver running until the answer is there.
+    /// A strong sender, which keeps the driver running until the response is sent.
     instructions: mpsc::UnboundedSender<Instruction>,
     asker: Asker,
     end: End,
@@ -86,7 +89,7 @@ impl Drop for Responder {
     fn drop(&mut self) {
         self.consumers.with(|inbox| inbox.finish(self.asker));
         let end = std::mem::replace(&mut self.end, End::Unanswered);
-        // If the bus is closed, the caller has lost its connection.
+        // If the bus is closed, the caller has lost its connection, so there is nobody to respond to.
         let _ = self.instructions.send(Instruction::Answer(self.asker, end));
     }
 }
@@ -103,7 +106,7 @@ pub struct Consumer<Q, A> {
     bus: Arc<BusInner>,
     name: Arc<str>,
     number: u64,
-    /// Whether the stream has returned its error.
+    /// Whether the stream already yielded its final error.
     is_over: bool,
     types: PhantomData<fn(Q) -> A>,
 }
@@ -133,7 +136,7 @@ impl<Q: DeserializeOwned, A: Serialize> Consumer<Q, A> {
 
     fn poll(&self, cx: &mut Context<'_>) -> Poll<Result<Request<Q, A>, StreamEnd>> {
         loop {
-            // A consumer with a long queue must let the driver run.
+            // Use tokio's cooperative budget, so that a consumer with a long queue doesn't starve the driver.
             let budget = ready!(coop::poll_proceed(cx));
             let consumers = &self.bus.consumers;
             let taken = ready!(consumers.with(|inbox| inbox.take(&self.name, self.number, cx.waker())));
@@ -150,7 +153,7 @@ impl<Q: DeserializeOwned, A: Serialize> Consumer<Q, A> {
     }
 }
 
-/// A consumer in [`Consumer::next`]. If that is cancelled, the consumer loses its turn.
+/// Removes a consumer from the list of idle consumers if its call to [`Consumer::next`] is canceled.
 struct WaitGuard<'a, Q, A>(Option<&'a Consumer<Q, A>>);
 
 impl<Q, A> Drop for WaitGuard<'_, Q, A> {
@@ -233,7 +236,7 @@ impl<Q, A: Serialize> Request<Q, A> {
             if let Some(mut watch) = watch
                 && watch.wait_for(|is_abandoned| *is_abandoned).await.is_err()
             {
-                // The request was answered in time.
+                // The request finished without being abandoned, so this future never completes.
                 pending().await
             }
         })

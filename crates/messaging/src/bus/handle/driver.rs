@@ -1,4 +1,5 @@
-//! The task of an open bus: moves frames between the connections and the core, which decides.
+//! The background task of an open bus. The driver feeds frames, instructions and timeouts to `Core`, and
+//! carries out the actions that `Core` returns.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -22,29 +23,28 @@ use crate::bus::error::BusError;
 use crate::bus::op::{Place, PlaceId};
 use crate::bus::state::Bus;
 
-/// Maximum number of events that are taken before their outputs are carried out.
+/// The maximum number of events that the driver collects before it processes them and their outputs.
 const EVENTS_PER_BATCH: usize = 256;
-/// Time that a consumer has to take the request for which it was woken. Then the other consumers of its name
-/// are woken.
+/// How long a woken consumer has to pick up a request before we wake the other consumers with the same name.
 const PICKUP_TIMEOUT: Duration = Duration::from_millis(5);
 
-/// What the program wants.
+/// A message to the driver from a producer or a consumer.
 #[derive(Debug)]
 pub(super) enum Instruction {
-    /// An answer to a message, in this time. The driver stores the number of the request for the next two
-    /// orders.
+    /// Send a request with the timeout `within`. The driver stores the request's number in `number`, so that
+    /// a later `Detach` or `Abandon` can refer to it.
     Ask { name: Arc<str>, message: Bytes, within: Duration, number: Arc<AtomicU64>, asking: PendingRequest },
-    /// The request is one-way.
+    /// Make a request one-way, because the application dropped its future without polling it.
     Detach(Arc<AtomicU64>),
-    /// The program has stopped waiting for the request.
+    /// Abandon a request, because the application stopped waiting for it.
     Abandon(Arc<AtomicU64>),
-    /// A consumer is done with a request.
+    /// Report the outcome of an incoming request to its caller.
     Answer(Asker, End),
-    /// The consumers of a name have taken all requests of this caller.
+    /// Tell a caller that none of its requests for this name are still queued.
     Ready(u64, Arc<str>),
 }
 
-/// A request of the program that has not ended.
+/// An unfinished request that the application sent.
 #[derive(Debug)]
 pub(super) struct PendingRequest {
     pub(super) reservation: BufferReservation,
@@ -53,7 +53,8 @@ pub(super) struct PendingRequest {
 
 impl PendingRequest {
     fn end(self, result: Result<Bytes, BusError>) {
-        // The program may use the buffer as soon as it has the result.
+        // Free the reservation first, because the application may send another request as soon as it has the
+        // result.
         drop(self.reservation);
         let _ = self.answer.send(result);
     }
@@ -65,10 +66,10 @@ pub(super) struct Driver {
     pub(super) view: View<Bus>,
     pub(super) consumers: Arc<Consumers>,
     pub(super) begin: Instant,
-    /// The places that the core knows.
+    /// The registrations that were last passed to the core.
     pub(super) places: OrdMap<PlaceId, Place>,
     pub(super) answers: BTreeMap<u64, PendingRequest>,
-    /// When all consumers are woken for requests that are still queued.
+    /// When to wake all consumers for the requests that still haven't been picked up.
     pub(super) pickup_deadline: Option<Duration>,
 }
 
@@ -78,7 +79,7 @@ enum Event {
 }
 
 impl Driver {
-    /// Runs until the program has dropped the bus, or the client has ended.
+    /// Runs until the application drops the bus, the client stops, or the bus is deleted.
     pub(super) async fn run(mut self, mut instructions: mpsc::UnboundedReceiver<Instruction>) {
         let mut change = pin!(next(self.view.clone(), self.view.changes()));
         let mut alarm = pin!(sleep_until(self.begin));
@@ -86,8 +87,8 @@ impl Driver {
         loop {
             let limit = self.core.next_limit().into_iter().chain(self.pickup_deadline).min();
             let limit = limit.map(|at| self.begin + at);
-            // Most limits end before their time, so an alarm that is too early costs less than a new one for
-            // each.
+            // Most deadlines are canceled before they are due, so never postpone a pending timer. An
+            // occasional early wakeup is cheaper than resetting the timer for every request.
             if let Some(limit) = limit
                 && (alarm.is_elapsed() || alarm.deadline() > limit)
             {
@@ -128,7 +129,8 @@ impl Driver {
         instructions.close();
         self.consumers.with(Inbox::end);
         let now = self.begin.elapsed();
-        // A one-way request may have been sent just before the client was closed.
+        // Process the remaining instructions, because the application may have sent a one-way request just
+        // before it closed the client.
         while let Ok(instruction) = instructions.try_recv() {
             self.take(now, Event::Instruction(instruction));
         }
@@ -145,8 +147,11 @@ impl Driver {
         }
     }
 
-    /// A client learns that its place is known after the views have it. So the driver finds the place for
-    /// each later request, if it looks after it has received the request.
+    /// Passes the latest registrations to the core.
+    ///
+    /// This must run after a batch of events is received and before it is processed. Registering a consumer
+    /// completes only once every client's view contains it, so the core then knows about that consumer for
+    /// any request that was sent afterward.
     fn refresh_places(&mut self) {
         let places = self.view.values();
         if !places.ptr_eq(&self.places) {
@@ -205,7 +210,7 @@ impl Driver {
     }
 }
 
-/// Waits for the next change of the places.
+/// Waits for the next change to the registrations. Lagging counts as a change.
 async fn next(view: View<Bus>, mut changes: ViewChanges<Bus>) -> Result<ViewChanges<Bus>, StreamEnd> {
     match changes.next().await {
         Ok(_) => Ok(changes),

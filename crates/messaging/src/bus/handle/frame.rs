@@ -1,50 +1,53 @@
-//! The frames between two clients. Wire format: a released frame never changes, and a new one comes at the
-//! end.
+//! The frames that bus clients send to each other. These are a wire format, so a released frame must never
+//! change, and new frames must be added at the end.
 //!
-//! A *legacy* client knows only the first four frames, and closes the connection at any other. So the client
-//! that accepts a connection sends [`Frame::OFFER`], which a legacy client ignores. The other frames follow
-//! only after it.
+//! A *legacy* client supports only the first four frames, and closes the connection if it receives any other.
+//! To negotiate the newer frames, the client that accepts a connection sends [`Frame::OFFER`], which a legacy
+//! client ignores. A current client accepts the offer with a `Read` frame. Neither side sends the newer
+//! frames until it knows that the other supports them.
 
 use atomix_resource::Bytes;
 use serde::{Deserialize, Serialize, Serializer};
 
-/// The version of these frames.
+/// The protocol version that is sent in `Hello`.
 pub(in crate::bus) const VERSION: u16 = 1;
-/// Bytes of a request or reply beside its message and name, at most.
+/// The space to preallocate for a frame in addition to its message and name, in bytes.
 const HEADER: usize = 32;
 
 /// A frame on a connection between two clients.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::bus) enum Frame<'a> {
-    /// The first frame of the client that connects. `to` is the identity of the place that it wants to reach.
+    /// The first frame from the connecting client. `to` is the identity of the client that it wants to reach.
     Hello { version: u16, to: u64 },
-    /// The other end is that place. Requests may follow.
+    /// Confirms that the accepting client has the identity in `Hello`. The caller can now send requests.
     Welcome,
-    /// A request to a name. Its number is unique on the connection.
+    /// A request for the consumers of `name`. The request's number is unique on this connection.
     Request { number: u64, name: &'a str, message: Body<'a> },
-    /// What became of a request.
+    /// The outcome of a request.
     Reply {
         number: u64,
         #[serde(borrow)]
         end: End<Body<'a>>,
     },
-    /// The caller has read this many further bytes of replies. The first of these frames accepts
+    /// Acknowledges that the caller read this many more bytes of replies. The first `Read` frame also accepts
     /// [`Frame::OFFER`].
     Read { bytes: usize },
-    /// The caller wants no answer to this request. It is to be handled even if the caller goes.
+    /// The caller doesn't want a response to this request. The request should be handled even if the caller
+    /// disconnects.
     OneWay { number: u64 },
-    /// The caller has stopped waiting for this request. It needs no reply.
+    /// The caller stopped waiting for this request, and no longer needs a reply.
     Abandon { number: u64 },
-    /// The caller asks for `Alive` now, and for `Ready` later. Up to `recall` of its queued requests are to
-    /// end as busy.
+    /// Asks for an `Alive` frame immediately, and for a `Ready` frame once none of the caller's requests for
+    /// `name` are queued. The receiver also returns up to `recall` of those requests with `End::Busy`.
     Probe { name: &'a str, recall: usize },
-    /// The connection works.
+    /// The immediate response to a `Probe`, which shows that the connection works.
     Alive,
-    /// A consumer of this name waits for requests, and none of this caller is queued.
+    /// The final response to a `Probe`. None of the caller's requests for `name` are queued, and either a
+    /// consumer is ready for more or no consumer is left.
     Ready { name: &'a str },
 }
 
-/// The bytes of a message or an answer.
+/// The encoded message of a request or a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 pub(in crate::bus) struct Body<'a>(pub(in crate::bus) &'a [u8]);
 
@@ -82,8 +85,8 @@ impl<B> End<B> {
 }
 
 impl<'a> Frame<'a> {
-    /// Follows `Welcome`, and offers the frames that a legacy client does not know. No request has this
-    /// number.
+    /// The frame that follows `Welcome` to offer the frames that legacy clients don't support. A legacy
+    /// client ignores this reply, because no request has the number 0.
     pub(in crate::bus) const OFFER: Self = Frame::Reply { number: 0, end: End::NoConsumer };
 
     pub(in crate::bus) fn encode(&self) -> Bytes {
@@ -92,7 +95,7 @@ impl<'a> Frame<'a> {
             Frame::Reply { end: End::Answered(answer), .. } => answer.0.len(),
             _ => 0,
         };
-        // Nothing in a frame can fail to encode.
+        // Encoding a frame can't fail.
         postcard::to_extend(self, Vec::with_capacity(HEADER + body)).unwrap_or_default().into()
     }
 

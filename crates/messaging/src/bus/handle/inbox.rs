@@ -1,4 +1,7 @@
-//! The requests that wait for the consumers of this client, and those that they have taken. Does no I/O.
+//! Queues incoming requests for this client's consumers, and tracks each request until its consumer finishes
+//! it. This module performs no I/O.
+//!
+//! A queued request is *wanted* unless its caller abandoned it. One-way requests count as wanted.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
@@ -12,41 +15,42 @@ use super::core::{Asker, Notice};
 use super::frame::End;
 use super::limits::{ABANDONED_BYTES, QUEUE_BYTES, QUEUE_BYTES_PER_CALLER, charge};
 
-/// What the caller of the inbox has to do after it has released the lock.
+/// An action that the inbox asks `Consumers::with` to perform.
 #[derive(Debug)]
 pub(super) enum Effect {
     /// Wake a consumer.
     Wake(Waker),
-    /// Reply to a request that no consumer has seen.
+    /// Reject a request that no consumer has seen.
     Refuse(Asker, End),
-    /// Tell a caller that its requests to a name are taken.
+    /// Tell a caller that none of its requests for this name are still queued.
     Ready(u64, Arc<str>),
 }
 
-/// A request that no consumer has taken.
+/// A request that no consumer has taken yet.
 #[derive(Debug)]
 struct QueuedRequest {
     asker: Asker,
     message: Bytes,
 }
 
-/// The queue that the consumers of one name share. So a consumer that is stuck holds no request but its own.
+/// The requests for one name. All of the name's consumers share this queue, so a stuck consumer only holds up
+/// the requests that it already took.
 #[derive(Debug, Default)]
 struct Queue {
     consumers: usize,
-    /// Consumers that wait for a request, the next one first.
+    /// The consumers that are waiting for a request, in the order in which they will be woken.
     idle: VecDeque<(u64, Waker)>,
-    /// Requests by their caller and arrival. Callers take turns.
+    /// The wanted requests, keyed by caller and arrival number. Callers are served round-robin.
     wanted: BTreeMap<(u64, u64), QueuedRequest>,
-    /// The caller whose turn is next.
+    /// The lowest caller ID to consider for the next request, before wrapping around.
     next_caller: u64,
-    /// Requests that no caller waits for, by their arrival.
+    /// The abandoned requests, keyed by arrival number.
     abandoned: BTreeMap<u64, QueuedRequest>,
-    /// Invariant: the charge of `wanted`.
+    /// The total `charge` of the requests in `wanted`.
     bytes: usize,
-    /// Invariant: the charge of `abandoned`.
+    /// The total `charge` of the requests in `abandoned`.
     abandoned_bytes: usize,
-    /// Callers that want to know when their requests are taken.
+    /// The callers that asked to be told when none of their requests are queued anymore.
     probing: BTreeSet<u64>,
 }
 
@@ -55,7 +59,8 @@ impl Queue {
         self.wanted.range((caller, 0)..=(caller, u64::MAX)).next().map(|(key, _)| *key)
     }
 
-    /// Returns the oldest request of the first caller in `from..` that reads its answers.
+    /// Returns the key of the oldest request from the first caller whose ID is at least `from`. Skips callers
+    /// that are behind in reading their responses.
     fn first_from(&self, mut from: u64, behind: &BTreeSet<u64>) -> Option<(u64, u64)> {
         loop {
             let (&(caller, arrival), _) = self.wanted.range((from, 0)..).next()?;
@@ -76,7 +81,7 @@ impl Queue {
         Some(oldest)
     }
 
-    /// Drops the oldest abandoned request. Its caller needs no reply.
+    /// Drops the oldest abandoned request. No reply is sent, because its caller is no longer waiting.
     fn drop_abandoned(&mut self, known: &mut BTreeMap<Asker, RequestRecord>) {
         if let Some(oldest) = self.pop_abandoned() {
             known.remove(&oldest.asker);
@@ -102,27 +107,27 @@ impl Queue {
     }
 }
 
-/// A request that is queued or taken.
+/// The status of a request that is queued or being handled.
 #[derive(Debug)]
 struct RequestRecord {
-    /// The name and the arrival, until a consumer takes it.
+    /// The request's queue name and arrival number, or `None` once a consumer has taken it.
     queued: Option<(Arc<str>, u64)>,
     is_one_way: bool,
     is_abandoned: bool,
-    /// Informs the handler, if it has asked for that.
+    /// Notifies the handler when the request is abandoned. Created on the first call to `Inbox::watch`.
     watchers: Option<watch::Sender<bool>>,
 }
 
-/// The requests of all callers to the consumers of this client.
+/// The incoming requests for all of this client's consumers.
 #[derive(Debug, Default)]
 pub(super) struct Inbox {
     queues: BTreeMap<Arc<str>, Queue>,
     known: BTreeMap<Asker, RequestRecord>,
-    /// Number of other clients that are connected.
+    /// The number of other clients that are connected as callers.
     callers: usize,
-    /// Callers that are behind in reading their answers.
+    /// The callers that are behind in reading their responses. Consumers don't receive their requests.
     behind: BTreeSet<u64>,
-    /// Names with several consumers, of which only one was woken for a request.
+    /// The names for which we woke one consumer while others remained idle.
     woken: BTreeSet<Arc<str>>,
     last_arrival: u64,
     last_consumer: u64,
@@ -139,7 +144,7 @@ impl Inbox {
         self.queues.keys().map(|name| name.to_string()).collect()
     }
 
-    /// Adds a consumer, and returns its number.
+    /// Adds a consumer for `name`, and returns the consumer's ID.
     pub(super) fn add(&mut self, name: &Arc<str>) -> u64 {
         if !self.is_over {
             self.queues.entry(name.clone()).or_default().consumers += 1;
@@ -148,7 +153,9 @@ impl Inbox {
         self.last_consumer
     }
 
-    /// Removes a consumer. Returns whether it was the last one of its name.
+    /// Removes a consumer. If it was the last one for `name`, rejects the queued requests. Returns whether
+    /// the client must update its registration, which is the case if the name is gone and the bus is still
+    /// open.
     pub(super) fn remove(&mut self, name: &str, consumer: u64) -> bool {
         self.stop_waiting(name, consumer);
         let Some(queue) = self.queues.get_mut(name) else { return false };
@@ -165,7 +172,8 @@ impl Inbox {
         !self.is_over
     }
 
-    /// Queues a request, or refuses it.
+    /// Queues a request and wakes one consumer. Rejects the request if `name` has no consumer, if its queue
+    /// is full, or if the request is a duplicate.
     pub(super) fn deliver(&mut self, name: Arc<str>, asker: Asker, message: Bytes) {
         let Some(queue) = self.queues.get_mut(&name).filter(|_| !self.is_over) else {
             return self.effects.push(Effect::Refuse(asker, End::NoConsumer));
@@ -188,10 +196,10 @@ impl Inbox {
             .insert(asker, RequestRecord { queued, is_one_way: false, is_abandoned: false, watchers: None });
     }
 
-    /// Takes the next request for a consumer. `None` if no more will come.
+    /// Takes the next request for a consumer. Returns `Ready(None)` if no more requests will arrive.
     ///
-    /// A wanted request comes before abandoned ones. Those that it overtakes are dropped, so that no order is
-    /// reversed.
+    /// Wanted requests take priority over abandoned ones. Any abandoned requests that a wanted request
+    /// overtakes are dropped, so that they aren't handled out of order.
     pub(super) fn take(
         &mut self,
         name: &Arc<str>,
@@ -227,7 +235,8 @@ impl Inbox {
         Poll::Ready(Some((asker, message)))
     }
 
-    /// A consumer no longer waits. If it was woken for a request, another one is.
+    /// Records that a consumer stopped waiting. If requests are queued, wakes another consumer, because this
+    /// one may have been woken to handle them.
     pub(super) fn stop_waiting(&mut self, name: &str, consumer: u64) {
         let Some(queue) = self.queues.get_mut(name) else { return };
         queue.idle.retain(|(idle, _)| *idle != consumer);
@@ -238,13 +247,14 @@ impl Inbox {
         }
     }
 
-    /// Returns whether [`Inbox::wake_others`] is due soon.
+    /// Returns whether we woke only one of several idle consumers, in which case the driver must call
+    /// [`Inbox::wake_others`] soon.
     pub(super) fn has_woken_one(&self) -> bool {
         !self.woken.is_empty()
     }
 
-    /// Wakes all consumers for the requests that are still there. A stream that has been polled may never be
-    /// polled again.
+    /// Wakes the remaining idle consumers for requests that are still queued. The consumer that we woke first
+    /// may be a stream that the application never polls again.
     pub(super) fn wake_others(&mut self) {
         for name in mem::take(&mut self.woken) {
             if let Some(queue) = self.queues.get_mut(&name).filter(|queue| !queue.is_empty()) {
@@ -253,7 +263,7 @@ impl Inbox {
         }
     }
 
-    /// Forgets a request that a consumer is done with.
+    /// Forgets a request after its consumer responded to it or dropped it.
     pub(super) fn finish(&mut self, asker: Asker) {
         self.known.remove(&asker);
     }
@@ -262,7 +272,8 @@ impl Inbox {
         self.known.get(&asker).is_none_or(|known| known.is_abandoned)
     }
 
-    /// Returns a receiver of [`Inbox::is_abandoned`]. Its sender is dropped when the request is finished.
+    /// Returns a receiver that tracks [`Inbox::is_abandoned`]. The channel closes when the request is
+    /// finished.
     pub(super) fn watch(&mut self, asker: Asker) -> Option<watch::Receiver<bool>> {
         let known = self.known.get_mut(&asker)?;
         Some(known.watchers.get_or_insert_with(|| watch::Sender::new(known.is_abandoned)).subscribe())
@@ -297,7 +308,7 @@ impl Inbox {
         }
     }
 
-    /// No more requests come. Consumers still get those that are queued.
+    /// Stops accepting requests. Consumers can still take the requests that are already queued.
     pub(super) fn end(&mut self) {
         self.is_over = true;
         self.behind.clear();
@@ -328,7 +339,8 @@ impl Inbox {
         let Some(queue) = self.queues.get_mut(&name) else {
             return self.effects.push(Effect::Ready(caller, name));
         };
-        // The caller may have forgotten a one-way request, and could then give it to no other consumer.
+        // Never hand back a one-way request. The caller may have forgotten about it, and then couldn't
+        // redirect it to another consumer.
         let is_awaited = |_: &_, queued: &mut QueuedRequest| {
             self.known.get(&queued.asker).is_none_or(|known| !known.is_one_way)
         };

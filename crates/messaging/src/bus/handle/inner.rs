@@ -1,4 +1,5 @@
-//! The place of this client on a bus, also through recoveries.
+//! The shared state of an open bus. This module keeps the client's registration up to date, and renews it
+//! when the client recovers from a lost session.
 
 use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Weak};
@@ -13,7 +14,8 @@ use crate::bus::error::BusError;
 use crate::bus::op::{Leave, Place, Show};
 use crate::bus::state::Bus;
 
-/// An open bus. Handles, producers and consumers share it. When it is dropped, the driver ends.
+/// An open bus, which is shared by its handles, producers and consumers. Dropping it removes the registration
+/// and lets the driver stop.
 #[derive(Debug)]
 pub(super) struct BusInner {
     pub(super) handle: Handle<Bus>,
@@ -22,23 +24,26 @@ pub(super) struct BusInner {
     pub(super) identity: u64,
     pub(super) consumers: Arc<Consumers>,
     pub(super) instructions: mpsc::UnboundedSender<Instruction>,
-    /// Bytes of the requests that have not ended.
+    /// The total size of this client's unfinished requests, in bytes.
     pub(super) unfinished: Arc<AtomicUsize>,
-    /// Held from reading the names until they are submitted: the last command has the latest names.
+    /// Held while we read the consumer names and submit them, so that the last `Show` command always has the
+    /// latest names.
     pub(super) showing: Mutex<()>,
 }
 
 impl BusInner {
-    /// Returns whether the driver runs.
+    /// Returns whether the driver is still accepting instructions.
     pub(super) fn is_open(&self) -> bool {
         !self.instructions.is_closed()
     }
 
-    /// Tells all clients where this one listens, and which names it serves. Completes when they know.
+    /// Registers this client's address and the names that it serves. Completes once all live clients of the
+    /// bus have received the registration.
     pub(super) fn show(self: &Arc<Self>) -> impl Future<Output = Result<(), BusError>> + Send + use<> {
         let opened = self.clone();
         let view = self.view.clone();
-        // An attempt in a later session names the consumers of that time.
+        // Build the command for each attempt, so that a retry in a new session has the current consumer
+        // names.
         let shown = self
             .handle
             .in_open_session(move |present| opened.with_place(|show| present.command_delivered(show)));
@@ -49,7 +54,7 @@ impl BusInner {
                 )
             };
             shown.await?.1.then_some(()).ok_or_else(too_long)?;
-            // Just after a recovery, this client may not follow the places yet.
+            // Right after a session recovery, this client's own view may not be up to date yet.
             if !view.is_confirmed() {
                 view.refresh().await?;
             }
@@ -57,23 +62,23 @@ impl BusInner {
         }
     }
 
-    /// As above, without waiting for the reply.
+    /// Submits the current registration like `show`, but doesn't wait for the response.
     pub(super) fn show_detached(&self) {
         self.with_place(|show| self.handle.command_detached(show));
     }
 
-    /// Calls `submit` with the command that names the present consumers.
+    /// Calls `submit` with a `Show` command that lists the current consumer names.
     fn with_place<T>(&self, submit: impl FnOnce(&Show) -> T) -> T {
         let _in_order = self.showing.lock();
         let names = self.consumers.with(|inbox| inbox.names());
         submit(&Show { place: Place { address: self.address.clone(), identity: self.identity, names } })
     }
 
-    /// Registers the address again in each later session of the client.
+    /// Arranges for the registration to be renewed whenever the client opens a new session.
     pub(super) fn renew_in_each_session(self: &Arc<Self>) {
         if let Some(client) = self.handle.session().client() {
             let renewal: Weak<dyn Renewal> = Arc::downgrade(&(self.clone() as Arc<dyn Renewal>));
-            // The client can open its next session in between.
+            // Retry if the client opens another session between the calls to `current` and `renew`.
             while !client.renew(&client.current(), renewal.clone()) {}
         }
     }
@@ -85,7 +90,8 @@ impl Renewal for BusInner {
             if !opened.handle.recovered().await {
                 return false;
             }
-            // Not `show`: a silent client would hold up the recovery of this one.
+            // Don't use `show`, which waits for all other clients. An unresponsive one would delay this
+            // client's recovery.
             let shown = opened.with_place(|show| opened.handle.reserved().command(show)).await;
             shown.err().is_none_or(|error| error == ResourceError::Deleted || error.is_denied())
         })

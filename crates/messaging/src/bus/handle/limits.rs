@@ -1,25 +1,25 @@
-//! The limits of a bus. The page of the module states them for users.
+//! The size limits of a bus. The `bus` module's documentation describes them for users.
 
-/// Maximum size of a request or answer in bytes.
+/// The maximum size of a request or response, in bytes.
 pub(in crate::bus) const MESSAGE_BYTES: usize = 2 << 20;
-/// Default for the bytes of a client's requests that have not ended.
+/// The default limit on the total size of a client's unfinished requests.
 pub(in crate::bus) const UNFINISHED_BYTES: usize = 256 << 20;
-/// Bytes of requests that a consumer has not taken, at which a client sends it no more.
+/// A client stops sending to a consumer once this many bytes of its requests may still be queued there.
 pub(in crate::bus) const SENT_BYTES: usize = 4 << 20;
-/// Bytes of requests that may wait for the consumers of one name in one client.
+/// The base limit on the size of the requests that are queued for one name in one client.
 pub(in crate::bus) const QUEUE_BYTES: usize = 64 << 20;
-/// Further room in that queue for each connected client. So a client that obeys [`SENT_BYTES`] is not
-/// refused.
+/// How much a queue's limit grows for each connected client, so that a client that respects [`SENT_BYTES`]
+/// doesn't have its requests rejected.
 pub(in crate::bus) const QUEUE_BYTES_PER_CALLER: usize = 8 << 20;
-/// Bytes of abandoned requests that stay in that queue, for a consumer with nothing else to do. The newest
-/// one always stays.
+/// How many bytes of abandoned requests a queue keeps in case a consumer has nothing else to do. The newest
+/// abandoned request is kept even if it exceeds this limit.
 pub(in crate::bus) const ABANDONED_BYTES: usize = 64 << 10;
-/// Bytes of answers that a client has not read, at which consumers get no more of its requests.
+/// Once a client has this many bytes of unread responses, consumers stop receiving its requests.
 pub(in crate::bus) const UNREAD_BYTES: usize = 16 << 20;
-/// A client that leaves more bytes of its connection unread is disconnected.
+/// A client is disconnected if more than this many bytes are waiting to be sent to it.
 pub(in crate::bus) const LINK_BYTES: usize = 256 << 20;
 
-/// Returns the bytes that a request counts for: its message, and its entries in tables.
+/// Returns how many bytes a request counts for in the limits, which is its message plus bookkeeping overhead.
 pub(in crate::bus) fn charge(message: &[u8]) -> usize {
     message.len() + 256
 }

@@ -1,5 +1,10 @@
-//! Runs on clients: the handle of a bus, and all that moves requests between clients. `core` and `inbox`
-//! decide, and `driver` does the I/O.
+//! The client side of a bus, including its handle and the code that carries requests between clients.
+//!
+//! `core` routes requests and `inbox` queues them for this client's consumers. Neither performs any I/O,
+//! which is left to the task in `driver`.
+//!
+//! In these modules, a *place* is a client's registration with the bus, a *caller* is a client that sends
+//! requests, and a *link* is a connection between two clients.
 
 pub(super) mod consumer;
 pub(super) mod core;
@@ -55,15 +60,15 @@ struct Shared {
     siblings: Arc<Siblings>,
 }
 
-/// The open bus that a handle uses.
+/// A handle's reference to an open bus.
 #[derive(Clone, Debug)]
 struct Attachment {
     inner: Arc<BusInner>,
-    /// Whether the program has called `open` on this handle.
+    /// Whether the application called `open` on this handle, as opposed to another handle for the same path.
     is_own: bool,
 }
 
-/// The handles of one path in one client.
+/// All of one client's handles for the same path.
 #[derive(Default)]
 struct Siblings {
     handles: Mutex<Vec<Weak<Shared>>>,
@@ -77,14 +82,15 @@ impl Shared {
 
     fn attach(&self, inner: Arc<BusInner>, is_own: bool) {
         let last = self.attachment.lock().replace(Attachment { inner, is_own });
-        // It uses the session if it closes the bus.
+        // Drop the old attachment outside the lock, because dropping the last one closes the bus, which uses
+        // the session.
         drop(last);
     }
 }
 
 impl Siblings {
-    /// Adds a handle, if there is a new one. Then each handle without an open bus gets that of another
-    /// handle.
+    /// Registers the handle `new`, if any. If one of the handles has an open bus, shares that bus with the
+    /// handles that have none.
     fn share(&self, new: Option<&Arc<Shared>>) {
         let mut handles = self.handles.lock();
         handles.retain(|handle| handle.strong_count() > 0);
@@ -95,7 +101,8 @@ impl Siblings {
         let Some(Attachment { inner, .. }) = live.iter().find_map(|shared| shared.attachment()) else {
             return;
         };
-        // A handle of a deleted bus never reaches a later one at its path.
+        // Compare resource IDs, because a handle to a deleted bus must never attach to a newer bus at the
+        // same path.
         let resource = inner.handle.resource();
         for shared in
             live.iter().filter(|shared| shared.attachment().is_none() && shared.handle.resource() == resource)
@@ -194,7 +201,8 @@ impl DistributedMessageBus {
             unfinished: Arc::default(),
             showing: Mutex::default(),
         });
-        // Until here, giving up frees the address at once. Clients that connect wait for the listener.
+        // Keep the listener in this future until registration completes, so that a failed or canceled call
+        // frees the address immediately. Clients that connect in the meantime wait until we start accepting.
         attachment.renew_in_each_session();
         attachment.show().await?;
         let limits = LinkLimits { queued_bytes: LINK_BYTES, ..LinkLimits::default() };
@@ -307,7 +315,8 @@ impl DistributedMessageBus {
     }
 }
 
-/// Returns the address that other clients dial to reach a listener at `bound`.
+/// Returns the address that other clients should connect to. This is `bound` unless `advertise` is set, in
+/// which case a port of zero is replaced by the port of `bound`.
 fn advertised(advertise: Option<&str>, bound: String) -> String {
     let Some(advertise) = advertise else { return bound };
     match (advertise.strip_suffix(":0"), bound.rsplit_once(':')) {

@@ -1,4 +1,4 @@
-//! Producers, and their requests until the answer.
+//! The sending side of a bus: producers and the futures that wait for their responses.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -18,7 +18,6 @@ use super::limits::{UNFINISHED_BYTES, charge};
 use super::message::encode;
 use crate::bus::error::BusError;
 
-/// Default timeout of a request.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The sending side of a message bus, returned by [`DistributedMessageBus::producer`]. A producer sends its
@@ -109,7 +108,7 @@ impl Producer {
     }
 }
 
-/// The bytes of one unfinished request. Dropping this frees them.
+/// The buffer space that one unfinished request uses. Dropping the reservation frees the space.
 #[derive(Debug)]
 pub(super) struct BufferReservation {
     used: Arc<AtomicUsize>,
@@ -117,7 +116,8 @@ pub(super) struct BufferReservation {
 }
 
 impl BufferReservation {
-    /// Returns `None` if the total would exceed `max`. A single request always fits.
+    /// Reserves `bytes`, or returns `None` if the total would exceed `max`. A request of any size is allowed
+    /// if it is the only unfinished one.
     fn reserve(used: &Arc<AtomicUsize>, bytes: usize, max: usize) -> Option<Self> {
         let before = used.fetch_add(bytes, Ordering::Relaxed);
         let reservation = BufferReservation { used: used.clone(), bytes };
@@ -131,11 +131,11 @@ impl Drop for BufferReservation {
     }
 }
 
-/// The answer to a request. If this is dropped before, the driver learns whether the program has ever waited
-/// for it.
+/// A future that resolves to a request's response. Dropping it early makes the request one-way if the future
+/// was never polled, and abandons the request otherwise.
 struct Answer {
     receiver: oneshot::Receiver<Result<Bytes, BusError>>,
-    /// Weak: a request keeps no bus open.
+    /// A weak sender, so that a pending request doesn't keep the bus open.
     instructions: mpsc::WeakUnboundedSender<Instruction>,
     number: Arc<AtomicU64>,
     when_dropped: Option<fn(Arc<AtomicU64>) -> Instruction>,
@@ -157,7 +157,7 @@ impl Drop for Answer {
         if let Some(instruction) = self.when_dropped
             && let Some(instructions) = self.instructions.upgrade()
         {
-            // If the bus is closed, the request has ended.
+            // If the bus is closed, the request has already finished.
             let _ = instructions.send(instruction(self.number.clone()));
         }
     }

@@ -1,4 +1,4 @@
-//! Clients of this version beside legacy ones, which know only the first four frames.
+//! Tests of current clients together with legacy clients, which support only the first four frame types.
 
 use std::collections::VecDeque;
 

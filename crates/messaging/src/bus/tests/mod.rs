@@ -1,4 +1,4 @@
-//! Clients of a bus over an in-process network, and the bytes of its operations.
+//! Tests of bus clients over an in-process network, and of the wire format of the bus's operations.
 
 mod legacy;
 mod places;

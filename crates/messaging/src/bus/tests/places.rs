@@ -1,4 +1,4 @@
-//! The replicated places: their limits, and a reference model.
+//! Tests the limits on registrations, and compares the replicated state with a reference model.
 
 use std::collections::BTreeMap;
 

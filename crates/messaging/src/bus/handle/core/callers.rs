@@ -1,4 +1,5 @@
-//! The side that answers: the connections of other clients, and the pace at which they read their answers.
+//! Handles connections from other clients that send requests to this one. If such a caller reads its replies
+//! too slowly, this module holds back further replies and tells the inbox to pause the caller's requests.
 
 use std::collections::VecDeque;
 
@@ -8,23 +9,23 @@ use super::{Asker, Notice, Output};
 use crate::bus::handle::frame::{Body, End, Frame};
 use crate::bus::handle::limits::UNREAD_BYTES;
 
-/// Messages below this length are copied out of their frame. A slice would keep the connection's whole buffer
-/// in memory.
+/// Messages shorter than this are copied out of their frames, because a slice would keep the connection's
+/// whole read buffer in memory.
 const COPIED_BYTES: usize = 64 << 10;
 
-/// A client that has connected, and sends requests.
+/// Another client that connected to this one to send requests.
 #[derive(Debug, Default)]
 pub(super) struct Caller {
-    /// Whether it has accepted [`Frame::OFFER`].
+    /// Whether the caller accepted [`Frame::OFFER`], which means that it supports the newer frames.
     pub(super) is_current: bool,
-    /// Bytes of the replies that were sent, and that it has not confirmed.
+    /// The number of bytes of replies that we sent but the caller hasn't acknowledged yet.
     unread: usize,
-    /// Replies that wait until it has read earlier ones.
+    /// The replies that are held back until the caller has read earlier ones.
     held: VecDeque<Bytes>,
 }
 
 impl Caller {
-    /// Handles a frame of this client. Returns false if callers send no such frame.
+    /// Handles a frame from the caller. Returns `false` if callers never send this type of frame.
     pub(super) fn frame(
         &mut self,
         link: u64,
@@ -61,7 +62,7 @@ impl Caller {
         true
     }
 
-    /// Sends a reply, as soon as the client has read enough of the earlier ones.
+    /// Sends a reply, or holds it back if the caller is behind in reading earlier ones.
     pub(super) fn reply(&mut self, link: u64, number: u64, end: &End, outputs: &mut Vec<Output>) {
         let reply = Frame::Reply { number, end: end.map(|answer| Body(answer)) }.encode();
         if self.is_behind() {
@@ -74,7 +75,7 @@ impl Caller {
         }
     }
 
-    /// Sends all replies, because the bus closes.
+    /// Sends all replies that were held back. Called when the bus closes.
     pub(super) fn flush(&mut self, link: u64, outputs: &mut Vec<Output>) {
         outputs.extend(self.held.drain(..).map(|reply| Output::Send(link, reply)));
     }

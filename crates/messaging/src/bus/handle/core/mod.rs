@@ -1,7 +1,10 @@
-//! Decides to which client each request goes, and how it ends. Does no I/O. A request goes to a second client
-//! only after the first has reported that no consumer has seen it. So it is handled at most once.
+//! The state machine that routes each request to a client and determines its outcome. It performs no I/O.
 //!
-//! This file has the connections. `routing` has the requests of this client, and `callers` those of others.
+//! A request is redirected to a second client only if it was never sent to the first, or if the first
+//! reported that no consumer saw it. A request is therefore handled at most once.
+//!
+//! This file manages connections. `routing` tracks the requests that this client sends, `shares` chooses
+//! their consumers, and `callers` handles connections from other clients.
 
 mod callers;
 mod routing;
@@ -21,13 +24,15 @@ use super::frame::{End, Frame, VERSION};
 use crate::bus::error::BusError;
 use crate::bus::op::Place;
 
-/// A client that does not complete the handshake in this time counts as unreachable.
+/// A connection is closed if its handshake takes longer than this. A client that we were connecting to then
+/// counts as unreachable.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(1);
-/// A place that was not reached gets no requests for this time, if there are others.
+/// How long we prefer other clients after failing to connect to one.
 const AVOID_DURATION: Duration = Duration::from_secs(5);
-/// Bytes of replies after which this client confirms that it has read them.
+/// This client acknowledges replies with a `Read` frame each time it has read this many bytes of them.
 const CONFIRMED_BYTES: usize = 1 << 20;
-/// Stands for this client where callers are named by their link. No link has this number.
+/// The caller ID for requests that this client sends to itself. Other callers are identified by their
+/// connection IDs, which start at 1.
 pub(super) const OWN: u64 = 0;
 
 /// Identifies an incoming request and its sender, so that the response can be sent back.
@@ -40,7 +45,7 @@ pub enum Asker {
 }
 
 impl Asker {
-    /// Returns the link of the caller, or [`OWN`].
+    /// Returns the ID of the caller's connection, or [`OWN`] if this client sent the request.
     pub(super) fn caller(self) -> u64 {
         match self {
             Asker::Own(_) => OWN,
@@ -110,13 +115,14 @@ pub enum Notice {
 
 #[derive(Debug)]
 enum Link {
-    /// This client connects to a place. Its requests wait.
+    /// An outgoing connection whose handshake is in progress. The requests in `waiting` are sent once it
+    /// completes.
     Greeting { place: u64, waiting: BTreeSet<u64> },
-    /// The place has greeted.
+    /// An outgoing connection that completed its handshake.
     Open(Open),
-    /// Another client has connected, and has not greeted.
+    /// An incoming connection on which we haven't received `Hello` yet.
     AwaitingHello,
-    /// It sends requests.
+    /// An incoming connection that completed its handshake, and on which we receive requests.
     Caller(Caller),
 }
 
@@ -124,36 +130,36 @@ enum Link {
 #[derive(Debug, Default)]
 struct Open {
     place: u64,
-    /// Number of requests that were sent on it, and have not ended.
+    /// The number of unfinished requests that were sent on this connection.
     sent: usize,
-    /// When the place has last sent something.
+    /// When we last received a frame on this connection.
     heard: Duration,
-    /// Whether the place has sent [`Frame::OFFER`].
+    /// Whether the other client sent [`Frame::OFFER`], which means that it supports the newer frames.
     is_current: bool,
-    /// Bytes of replies that this client has not confirmed.
+    /// The number of bytes of replies that we read but haven't acknowledged yet.
     unconfirmed: usize,
-    /// Names of the requests that have ended without a reply. A late answer shows that their consumers work
-    /// again.
+    /// The consumer names of the requests that timed out or were abandoned. A late response is taken as a
+    /// sign that those consumers are working again.
     unanswered_names: BTreeSet<Arc<str>>,
 }
 
-/// What is due at some time.
+/// What a deadline applies to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Limit {
     Request(u64),
     Greeting(u64),
-    /// A new look at the consumers of a name.
+    /// The requests and consumers of this name need to be reevaluated.
     Service(Arc<str>),
 }
 
-/// The connections of one client.
+/// This client's incoming and outgoing connections.
 #[derive(Debug, Default)]
 struct Connections {
-    /// The identity of this client's place.
+    /// The identity in this client's own registration.
     own: u64,
-    /// Connections to places, by their identity.
+    /// Maps the identity of another client to the ID of the connection that new requests to it use.
     dialled: BTreeMap<u64, u64>,
-    /// Places that were not reached, and until when they are avoided.
+    /// The clients that we failed to connect to, each with the time until which we avoid it.
     avoided: BTreeMap<u64, Duration>,
     links: BTreeMap<u64, Link>,
     last_link: u64,
@@ -190,11 +196,11 @@ impl Connections {
 pub struct Core {
     connections: Connections,
     names: BTreeMap<Arc<str>, Service>,
-    /// Names whose requests the next tick looks at.
+    /// The names whose requests and consumers need to be reevaluated on the next tick.
     changed: BTreeSet<Arc<str>>,
     requests: BTreeMap<u64, Request>,
     last_request: u64,
-    /// As [`Open::unanswered_names`], for the consumers of this client.
+    /// Like [`Open::unanswered_names`], but for requests that this client sent to its own consumers.
     own_unanswered_names: BTreeSet<Arc<str>>,
     limits: BTreeSet<(Duration, Limit)>,
     outputs: Vec<Output>,
@@ -227,7 +233,8 @@ impl Core {
             known.extend(service.shares.drain(..).map(|share| ((&**name, share.place), share)));
         }
         let mut present = BTreeSet::new();
-        // While a client recovers, its place can be there for two sessions.
+        // Skip duplicates. While a client recovers, it can be registered under both its old and its new
+        // session.
         for place in places.filter(|place| present.insert(place.identity)) {
             let address: Arc<str> = place.address.as_str().into();
             for name in &place.names {
@@ -300,15 +307,15 @@ impl Core {
             (None, _) => true,
             (Some(_), _) => false,
         };
-        // It is another process, or speaks another version.
+        // An unexpected frame usually means that the peer is trying to reach a different process, or speaks a
+        // different protocol version.
         if !is_expected {
             self.outputs.push(Output::Close(link));
             self.closed(now, link);
         }
     }
 
-    /// Handles a frame of a place that this client has dialled. Returns false if consumers send no such
-    /// frame.
+    /// Handles a frame on an outgoing connection. Returns `false` if consumers never send this type of frame.
     fn consumer_frame(&mut self, now: Duration, link: u64, frame: Frame<'_>, bytes: &Bytes) -> bool {
         let Some(open) = self.connections.open(link) else { return false };
         open.heard = now;
@@ -349,7 +356,8 @@ impl Core {
                 for number in lost {
                     self.end(number, Err(BusError::Disconnected));
                 }
-                // The next connection begins without a probe, so no report of readiness would come.
+                // Probes don't carry over to the next connection, so no `Ready` frame would arrive to end the
+                // penalty for a rejected request. End the penalty now.
                 self.update_all(place, |share| share.progressed(now));
             }
             Some(Link::Caller(Caller { is_current, .. })) => {
@@ -362,7 +370,8 @@ impl Core {
     /// Sends any waiting requests that a consumer now has capacity for. This method also times out overdue
     /// requests and handshakes.
     pub fn tick(&mut self, now: Duration) {
-        // Even a request without any time goes to a consumer that has room.
+        // Dispatch before checking the deadlines, so that even a request with a zero timeout is sent if a
+        // consumer has capacity.
         self.dispatch_changed(now);
         while self.next_limit().is_some_and(|at| at <= now) {
             match self.limits.pop_first() {
@@ -402,7 +411,8 @@ impl Core {
         }
     }
 
-    /// Changes the share of a place in a name, if it has one.
+    /// Applies `change` to the share that the client `place` has for `name`, if any, and marks the name for
+    /// reevaluation.
     fn update(&mut self, name: &str, place: u64, change: impl FnOnce(&mut Share)) {
         let Some((name, _)) = self.names.get_key_value(name) else { return };
         let name = name.clone();
@@ -412,7 +422,7 @@ impl Core {
         self.changed.insert(name);
     }
 
-    /// Changes all shares of a place.
+    /// Applies `change` to each share of the client `place`, and marks the affected names for reevaluation.
     fn update_all(&mut self, place: u64, change: impl Fn(&mut Share)) {
         for (name, service) in &mut self.names {
             if let Some(share) = service.share(place) {
@@ -422,7 +432,7 @@ impl Core {
         }
     }
 
-    /// Returns the link to a place. Dials it if there is none.
+    /// Returns the ID of the connection to the client `place`, and starts connecting if there is none.
     fn link_to(&mut self, now: Duration, place: u64, address: &str) -> u64 {
         if let Some(link) = self.connections.dialled.get(&place) {
             return *link;
@@ -442,7 +452,8 @@ impl Core {
         link
     }
 
-    /// A request that was sent on a link is over.
+    /// Records that a request that was sent on `link` is no longer outstanding. Closes the connection if it
+    /// was retired and this was its last request.
     fn leave(&mut self, link: u64) {
         let Some(open) = self.connections.open(link) else { return };
         open.sent -= 1;
@@ -453,7 +464,8 @@ impl Core {
         }
     }
 
-    /// Later requests to the place connect anew. The link closes when its requests have ended.
+    /// Stops using a connection for new requests, which will open a new one. The connection closes once its
+    /// outstanding requests have finished.
     fn retire(&mut self, link: u64) {
         let Some(&mut Open { place, sent, .. }) = self.connections.open(link) else { return };
         self.connections.forget(place, link);

@@ -1,4 +1,4 @@
-//! The requests of this client, from the call to their end (L10).
+//! Tracks each request that this client sends, from submission until it finishes (L10).
 
 use std::collections::BTreeSet;
 use std::mem;
@@ -14,12 +14,13 @@ use crate::bus::error::BusError;
 use crate::bus::handle::frame::{Body, End, Frame};
 use crate::bus::handle::limits::charge;
 
-/// No request takes longer.
+/// Longer request timeouts are reduced to this value.
 const MAX_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 60 * 60);
-/// Maximum time without an answer before a consumer counts as stalled. It is also the maximum wait for a
-/// window.
+/// The maximum time that a consumer can go without responding before it counts as stalled. This is also how
+/// long a request can wait before it may exceed a consumer's window.
 const OVERDUE_AFTER: Duration = Duration::from_millis(100);
-/// A one-way request that still waits for room at its timeout gets this much more time, again and again.
+/// If a one-way request still hasn't been sent when it times out, its deadline is extended by this much, as
+/// often as necessary.
 const EXTENSION: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
@@ -28,9 +29,9 @@ pub(super) struct Request {
     message: Bytes,
     asked_at: Duration,
     until: Duration,
-    /// [`OVERDUE_AFTER`], or less if the timeout is short.
+    /// [`OVERDUE_AFTER`], or a quarter of the request's timeout if that is shorter.
     overdue_after: Duration,
-    /// Places that could not be reached, or that have no consumer any more.
+    /// The clients to skip for this request, because they couldn't be reached or no longer had a consumer.
     tried: BTreeSet<u64>,
     is_one_way: bool,
     stage: RequestStage,
@@ -38,11 +39,12 @@ pub(super) struct Request {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum RequestStage {
-    /// It waits for a consumer with room.
+    /// The request is waiting for a consumer with capacity.
     Waiting,
-    /// It waits for the handshake of a link.
+    /// The request is waiting for a connection's handshake to complete.
     Dialling { place: u64, link: u64 },
-    /// A consumer may have it. It has no link if the place is this client's.
+    /// The request was sent, so a consumer may have received it. `link` is `None` if this client sent the
+    /// request to itself.
     Sent { place: u64, link: Option<u64>, at: Duration },
 }
 
@@ -86,12 +88,13 @@ impl Core {
     /// Abandons a request that the application is no longer waiting for. If the request was already sent, its
     /// consumer handles other requests first.
     pub fn abandon(&mut self, now: Duration, number: u64) {
-        // A request that was asked in this turn has had no chance yet.
+        // Dispatch first, because the request may have been submitted in the same batch of events and not had
+        // a chance to be sent.
         self.dispatch_changed(now);
         self.give_up(number, |share| share.withdrawn(now));
     }
 
-    /// Ends a request whose time is up.
+    /// Fails a request that reached its deadline. An unsent one-way request gets more time instead.
     pub(super) fn time_out(&mut self, now: Duration, number: u64) {
         let Some(request) = self.requests.get_mut(&number) else { return };
         let stage = request.stage;
@@ -101,7 +104,8 @@ impl Core {
             return;
         }
         self.give_up(number, |share| share.lost(now));
-        // The connection may be dead, and only a new one shows that.
+        // If nothing arrived since the request was sent, the connection may be dead. Use a new one for later
+        // requests to find out.
         if let RequestStage::Sent { link: Some(link), at, .. } = stage
             && self.connections.open(link).is_some_and(|open| open.heard <= at)
         {
@@ -109,7 +113,8 @@ impl Core {
         }
     }
 
-    /// Ends a request without a reply. `judge` gets the share of its consumer.
+    /// Fails a request without waiting any longer for its reply. If the request was assigned to a consumer,
+    /// `judge` is called to update that consumer's share.
     fn give_up(&mut self, number: u64, judge: impl FnOnce(&mut Share)) {
         let Some(request) = self.requests.get(&number) else { return };
         let name = request.name.clone();
@@ -133,8 +138,8 @@ impl Core {
         }
     }
 
-    /// Informs the consumer that may have a request: with `notice` in this client, and with `frame` in
-    /// another.
+    /// Notifies the consumer that a request was sent to. Uses `notice` if the consumer is in this client, and
+    /// `frame` if it is in another client that supports the frame.
     fn notify(&mut self, number: u64, notice: fn(Asker) -> Notice, frame: Frame<'_>) {
         match self.requests.get(&number).map(|request| request.stage) {
             Some(RequestStage::Sent { link: None, .. }) => {
@@ -149,7 +154,8 @@ impl Core {
         }
     }
 
-    /// Accepts the offer of a place, and sends the frames that it could not get before.
+    /// Accepts another client's offer of the newer frames, and catches up on the one-way marks and probes
+    /// that we couldn't send before.
     pub(super) fn accept_offer(&mut self, link: u64, place: u64) {
         for number in self.sent_on(link) {
             if self.requests.get(&number).is_some_and(|request| request.is_one_way) {
@@ -175,7 +181,8 @@ impl Core {
         }
     }
 
-    /// Gives the waiting requests of a name to consumers, oldest first, until one has to wait.
+    /// Assigns the waiting requests for `name` to consumers, oldest first, until a request has to keep
+    /// waiting.
     fn dispatch(&mut self, now: Duration, name: &str) {
         while let Some(service) = self.names.get_mut(name)
             && let Some(&number) = service.waiting.first()
@@ -200,8 +207,8 @@ impl Core {
         }
     }
 
-    /// Probes the consumers of a name that have stalled or are full. Returns whether requests have come back
-    /// at once.
+    /// Probes the consumers of `name` that are stalled or full. Returns whether any requests were taken back
+    /// immediately, which happens if they were still waiting for a handshake.
     fn probe(&mut self, now: Duration, name: &Arc<str>) -> bool {
         let Some(service) = self.names.get_mut(name) else { return false };
         let mut returned = Vec::new();
@@ -232,13 +239,14 @@ impl Core {
         !returned.is_empty()
     }
 
-    /// Plans the next look at a name. Forgets a name that has neither consumers nor requests.
+    /// Schedules the next reevaluation of `name`. Forgets the name if it has neither consumers nor requests.
     fn set_alarm(&mut self, now: Duration, name: Arc<str>) {
         let Some(service) = self.names.get_mut(&name) else { return };
         let first = service.waiting.first().and_then(|number| self.requests.get(number));
         let overdue = first.map(|request| request.asked_at + request.overdue_after).filter(|at| *at > now);
         let next = service.next_change(now).into_iter().chain(overdue).min();
-        // An alarm that is too early costs less than a new one for each request.
+        // Only move the alarm earlier. An occasional early alarm is cheaper than rescheduling for every
+        // request.
         let is_earlier = next.is_some_and(|next| service.alarm.is_none_or(|alarm| next < alarm));
         if is_earlier || service.shares.is_empty() {
             if let Some(alarm) = mem::replace(&mut service.alarm, next) {
@@ -255,7 +263,7 @@ impl Core {
         }
     }
 
-    /// Sends a request to a place, or lets it wait for the connection.
+    /// Sends a request to the client `place`, or queues it until the connection's handshake completes.
     fn forward(&mut self, now: Duration, number: u64, place: u64, address: &str) {
         let link = if place == self.connections.own { None } else { Some(self.link_to(now, place, address)) };
         let Some(request) = self.requests.get_mut(&number) else { return };
@@ -273,7 +281,7 @@ impl Core {
         }
     }
 
-    /// Sends a request on an open link. From now on, a consumer may have it.
+    /// Sends a request on an established connection. From this point on, a consumer may have received it.
     pub(super) fn send(&mut self, now: Duration, number: u64, link: u64) {
         let (Some(request), Some(open)) = (self.requests.get_mut(&number), self.connections.open(link))
         else {
@@ -288,7 +296,8 @@ impl Core {
         }
     }
 
-    /// Sends the one-way requests that still wait to consumers that are connected, whatever room these have.
+    /// Sends all unsent one-way requests to other clients that are already connected, ignoring their
+    /// capacity. Called when the bus closes.
     pub(super) fn flush_one_way(&mut self, now: Duration) {
         let is_due = |request: &Request| request.is_one_way && !request.is_sent();
         let due = self.requests.iter().filter(|(_, request)| is_due(request));
@@ -305,7 +314,8 @@ impl Core {
         }
     }
 
-    /// Handles the reply to a request, which has come over `from`.
+    /// Handles the reply to a request. `from` is the connection on which the reply arrived, or `None` if it
+    /// came from this client.
     pub(super) fn replied(&mut self, now: Duration, number: u64, from: Option<u64>, end: End) {
         let request = self.requests.get(&number);
         let Some((request, RequestStage::Sent { place, .. })) = request
@@ -318,14 +328,15 @@ impl Core {
             return;
         };
         let name = request.name.clone();
-        // The consumer of a one-way request has no reason to answer.
+        // Dropping a one-way request doesn't count against the consumer, because nobody expects a response.
         let is_lost = end == End::Unanswered && !request.is_one_way;
         let result = match end {
             End::Answered(answer) => Ok(answer),
             End::Unanswered => Err(BusError::Unanswered),
             End::Unreadable(why) => Err(BusError::Unreadable(brief(why))),
             End::Busy => return self.take_back(number, |share| share.refused(now)),
-            // Its last consumer has gone meanwhile: it was not handled there.
+            // The client's last consumer for this name is gone, so the request wasn't handled and can be
+            // redirected.
             End::NoConsumer => return self.try_elsewhere(now, number),
         };
         self.end(number, result);
@@ -347,7 +358,8 @@ impl Core {
         }
     }
 
-    /// Lets a request that no consumer has seen wait for any place but its last one.
+    /// Requeues a request that no consumer has seen, and excludes the client that it was assigned to from
+    /// further attempts.
     pub(super) fn try_elsewhere(&mut self, now: Duration, number: u64) {
         if let Some(request) = self.requests.get_mut(&number)
             && let RequestStage::Dialling { place, .. } | RequestStage::Sent { place, .. } = request.stage
@@ -357,8 +369,8 @@ impl Core {
         }
     }
 
-    /// Lets a request that no consumer has seen wait again, ahead of later ones. `judge` gets the share that
-    /// has had it.
+    /// Requeues a request that no consumer has seen, ahead of newer requests. `judge` is called to update the
+    /// share that the request was assigned to.
     fn take_back(&mut self, number: u64, judge: impl FnOnce(&mut Share)) {
         if let Some((name, place)) = self.release(number) {
             self.update(&name, place, judge);
@@ -372,7 +384,8 @@ impl Core {
         self.changed.insert(request.name.clone());
     }
 
-    /// Takes a request out of its queue, share and link. Returns its name and place, if it had a place.
+    /// Removes a request from the queue, share or connection that is tracking it. If the request was assigned
+    /// to a client, returns the consumer name and that client's identity.
     fn release(&mut self, number: u64) -> Option<(Arc<str>, u64)> {
         let request = self.requests.get_mut(&number)?;
         let name = request.name.clone();

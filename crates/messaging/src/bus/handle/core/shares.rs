@@ -1,4 +1,11 @@
-//! The share of requests that each consumer of a name gets. It follows the consumer's answers.
+//! Balances requests across the consumers of a name, based on how they respond.
+//!
+//! A `Share` tracks one client's consumers for one name, which this module treats as a single consumer. Its
+//! *window* is the number of unanswered requests that it should have at most. The window grows as the
+//! consumer responds while other requests are waiting, so fast consumers get more requests.
+//!
+//! A consumer is *stalled* if its next response is overdue. We then *probe* it, and may *recall* its queued
+//! requests to send them to another consumer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -7,63 +14,66 @@ use std::time::Duration;
 use crate::bus::handle::limits::SENT_BYTES;
 use crate::legacy::LEGACY_QUEUE;
 
-/// Smallest window of a consumer whose last request was answered.
+/// The minimum window of a consumer that responded to its last request.
 const MIN_HEALTHY_WINDOW: usize = 4;
-/// Pause after a refusal, in which the consumer gets no requests at all.
+/// How long a consumer gets no requests at all after it rejects one.
 const PAUSE: Duration = Duration::from_millis(50);
-/// Time after a refusal in which other consumers are preferred, unless this one reports that it is ready.
+/// How long other consumers are preferred after one rejects a request. The penalty ends early if the consumer
+/// responds or reports that it is ready.
 const REFUSING: Duration = Duration::from_secs(5);
-/// Time after a lost request in which other consumers are preferred. It doubles with each further loss.
+/// How long other consumers are preferred after one loses a request. The time doubles for each consecutive
+/// penalty, up to `DOUBLINGS` times.
 const FAILING: Duration = Duration::from_secs(1);
 const DOUBLINGS: u32 = 4;
 
-/// How well a consumer works. Requests go only to the best consumers of their name.
+/// A consumer's health, ordered from best to worst. Requests go only to the healthiest consumers of a name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Health {
     Working,
-    /// Its next answer is overdue.
+    /// The consumer's next response is overdue.
     Stalled,
-    /// It has refused or lost a request, and has not answered since.
+    /// The consumer recently rejected or lost a request, and its penalty hasn't ended yet.
     Failing,
     Unreachable,
 }
 
-/// What this client knows of the connection to a place.
+/// The state of this client's connection to another client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Peer {
     Unreachable,
-    /// There is no connection yet.
+    /// No connection has been established yet.
     Unknown,
-    /// The place knows no flow control.
+    /// The other client hasn't offered the newer frames, so it may not support flow control.
     Legacy,
     Current,
 }
 
-/// The consumers of one name at one place.
+/// The load and health of one client's consumers for one name.
 #[derive(Debug, Default)]
 pub(super) struct Share {
     pub(super) place: u64,
     pub(super) address: Arc<str>,
-    /// The unanswered requests, each with its bytes. They are zero once the consumer is known to have taken
-    /// it.
+    /// Maps the number of each unanswered request to its size. The size is set to zero once we know that the
+    /// consumer took the request from its queue.
     unanswered: BTreeMap<u64, usize>,
-    /// Invariant: the sum of `unanswered`.
+    /// The sum of the sizes in `unanswered`.
     bytes: usize,
-    /// Unanswered requests at which other consumers are preferred. It is 1 until the consumer has answered.
+    /// The number of unanswered requests at which new requests wait or go to other consumers. The window is 1
+    /// until the consumer responds, and drops back to 1 when it rejects or loses a request.
     window: usize,
-    /// When the next answer is overdue. A request that is withdrawn does not reset it.
+    /// When the next response becomes overdue. Abandoning a request doesn't reset this time.
     due: Option<Duration>,
-    /// Time from one answer until the next is overdue.
+    /// How long after one response the next one becomes overdue.
     overdue_after: Duration,
     answered_at: Duration,
     paused_until: Duration,
     refusing_until: Duration,
     failing_until: Duration,
-    /// Losses since the last answer.
+    /// The number of penalties for lost requests since the last response, capped at `DOUBLINGS`.
     losses: u32,
-    /// Whether the place was probed since its last request.
+    /// Whether we probed the consumer since we last assigned it a request.
     is_probed: bool,
-    /// Whether a recall has brought no request back so far.
+    /// Whether we sent a recall that hasn't returned any request yet.
     is_recalled: bool,
 }
 
@@ -73,7 +83,8 @@ impl Share {
     }
 
     pub(super) fn assign(&mut self, now: Duration, number: u64, bytes: usize, overdue_after: Duration) {
-        // After a rest, the consumer may have stopped meanwhile.
+        // Shrink the window after an idle period, because the consumer may have stopped working in the
+        // meantime.
         if self.unanswered.is_empty() && self.answered_at + self.overdue_after < now {
             self.window = self.window.min(MIN_HEALTHY_WINDOW);
         }
@@ -85,18 +96,22 @@ impl Share {
         self.is_recalled = false;
     }
 
-    /// Removes a request without judging the consumer.
+    /// Removes a request without affecting the consumer's health.
     pub(super) fn remove(&mut self, number: u64) {
         self.bytes -= self.unanswered.remove(&number).unwrap_or(0);
     }
 
-    /// Notes a sign of work: an answer, also a late one, or a new connection.
+    /// Restarts the time until the next response is overdue, and ends any penalty for a rejected request.
+    ///
+    /// Called when the consumer responds, when a connection to it opens or closes, and when a request is
+    /// redirected because it had no consumer or couldn't be reached.
     pub(super) fn progressed(&mut self, now: Duration) {
         self.due = (!self.unanswered.is_empty()).then(|| now + self.overdue_after);
         self.refusing_until = Duration::ZERO;
     }
 
-    /// Notes an answer. The window grows while requests wait for it, and shrinks when it is unused.
+    /// Records a response. The window grows if `has_backlog` is set, and otherwise shrinks if the consumer
+    /// has no requests left.
     pub(super) fn answered(&mut self, now: Duration, has_backlog: bool) {
         self.progressed(now);
         self.answered_at = now;
@@ -110,7 +125,7 @@ impl Share {
         self.window = self.window.max(MIN_HEALTHY_WINDOW);
     }
 
-    /// Notes that a request came back unhandled.
+    /// Records that a request came back without being handled, because it was rejected or recalled.
     pub(super) fn refused(&mut self, now: Duration) {
         self.paused_until = now + PAUSE;
         self.refusing_until = now + REFUSING;
@@ -118,7 +133,8 @@ impl Share {
         self.distrust();
     }
 
-    /// Notes that a request has timed out, or that the consumer has dropped it.
+    /// Records that a request was *lost*, meaning that it timed out or the consumer dropped it without
+    /// responding.
     pub(super) fn lost(&mut self, now: Duration) {
         if self.failing_until <= now {
             self.failing_until = now + FAILING * (1 << self.losses);
@@ -127,14 +143,15 @@ impl Share {
         self.distrust();
     }
 
-    /// Notes that a caller has stopped waiting. That counts against the consumer only if it is overdue.
+    /// Records that the application abandoned a request. The request counts as lost only if the consumer's
+    /// response was already overdue.
     pub(super) fn withdrawn(&mut self, now: Duration) {
         if self.due.is_some_and(|due| due <= now) {
             self.lost(now);
         }
     }
 
-    /// Notes that the consumer has taken all requests of this client, and waits for more.
+    /// Records that the consumer took all of this client's requests from its queue, and is ready for more.
     pub(super) fn ready(&mut self) {
         for bytes in self.unanswered.values_mut() {
             *bytes = 0;
@@ -144,7 +161,8 @@ impl Share {
         self.refusing_until = Duration::ZERO;
     }
 
-    /// Forgets the probes that were due before the place could get any.
+    /// Allows the consumer to be probed again. Probes that were due before the connection supported them were
+    /// never sent.
     pub(super) fn probe_again(&mut self) {
         self.is_probed = false;
         self.is_recalled = false;
@@ -171,39 +189,40 @@ impl Share {
         }
     }
 
-    /// Returns whether the consumer's queue has room for a further request.
+    /// Returns whether the consumer's queue can accept another request.
     fn has_capacity(&self, now: Duration, peer: Peer) -> bool {
         let fits_legacy_queue = self.bytes < SENT_BYTES && self.unanswered.len() < LEGACY_QUEUE;
         self.paused_until <= now
             && match peer {
                 Peer::Current => self.bytes < SENT_BYTES,
-                // A legacy consumer may have taken all requests, and can't report that.
+                // A legacy consumer can't report that it emptied its queue, so try sending more once it
+                // stalls.
                 Peer::Legacy => fits_legacy_queue || self.is_stalled(now) && self.refusing_until <= now,
                 Peer::Unknown | Peer::Unreachable => fits_legacy_queue,
             }
     }
 }
 
-/// Where a request goes.
+/// The result of choosing a consumer for a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Choice {
-    /// To the share at this position.
+    /// Send the request to the share at this index in `Service::shares`.
     Share(usize),
-    /// It waits for room.
+    /// The request must wait until a consumer has capacity.
     Later,
     /// No consumer is left to try.
     None,
 }
 
-/// The consumers of a name, and the requests that wait for one.
+/// All consumers of one name, and the requests that are waiting to be assigned to one of them.
 #[derive(Debug, Default)]
 pub(super) struct Service {
     pub(super) shares: Vec<Share>,
-    /// Position of the share that is next among equals.
+    /// The index of the share that wins the next tie, so that equally good consumers are used round-robin.
     next_share: usize,
-    /// Requests without a consumer, oldest first.
+    /// The numbers of the requests that aren't assigned to a consumer yet, oldest first.
     pub(super) waiting: BTreeSet<u64>,
-    /// The earliest time at which the core looks at this name again.
+    /// When the core is next scheduled to reevaluate this name.
     pub(super) alarm: Option<Duration>,
 }
 
@@ -212,23 +231,25 @@ impl Service {
         self.shares.iter_mut().find(|share| share.place == place)
     }
 
-    /// Returns whether requests that `place` could have wait here, or at another consumer that has stalled.
+    /// Returns whether there is more work for the client `place`, because requests are either unassigned or
+    /// waiting at another consumer that has stalled.
     pub(super) fn has_backlog(&self, now: Duration, place: u64) -> bool {
         !self.waiting.is_empty()
             || self.shares.iter().any(|share| share.place != place && share.is_stalled(now))
     }
 
-    /// Returns the place of the healthiest consumer that is connected.
+    /// Returns the identity of the connected client that has the healthiest consumer.
     pub(super) fn healthiest(&self, now: Duration, is_connected: impl Fn(u64) -> bool) -> Option<u64> {
         let connected = self.shares.iter().filter(|share| is_connected(share.place));
         connected.min_by_key(|share| share.health(now, Peer::Current)).map(|share| share.place)
     }
 
-    /// Chooses among the healthiest consumers the one with the fewest unanswered requests. Equal ones take
-    /// turns.
+    /// Chooses a consumer for a request, skipping the clients in `tried`. Of the healthiest consumers, the
+    /// one with capacity and the fewest unanswered requests wins. Ties are broken round-robin.
     ///
-    /// Windows limit the requests that a consumer takes with it if it stops. They hold back no request that
-    /// `is_overdue`, unless the consumer has yet to answer.
+    /// Windows limit how many requests are affected if a consumer stops. We ignore a window if the consumer
+    /// is the only one or isn't healthy. We also ignore it for a request that `is_overdue`, unless the window
+    /// is 1, which means that the consumer still has to show that it works.
     pub(super) fn choose(
         &mut self,
         now: Duration,
@@ -258,7 +279,10 @@ impl Service {
         }
     }
 
-    /// Returns the places to probe now, each with the number of requests that it is to give back.
+    /// Returns the clients to probe now, each with the number of requests to recall from it.
+    ///
+    /// We probe consumers that are stalled or full. Requests are recalled only from stalled consumers, and
+    /// only if healthy ones have capacity for them.
     pub(super) fn probes(&mut self, now: Duration, peer: impl Fn(u64) -> Peer) -> Vec<(u64, usize)> {
         let needs_probe = |share: &Share| share.is_stalled(now) || share.bytes >= SENT_BYTES;
         if !self.shares.iter().any(needs_probe) {
@@ -281,7 +305,8 @@ impl Service {
         probes
     }
 
-    /// Returns the next time at which a consumer stalls, or may get requests again.
+    /// Returns the next time when a consumer stalls or one of its penalties ends. Returns `None` if there are
+    /// no requests, or if no such time is pending.
     pub(super) fn next_change(&self, now: Duration) -> Option<Duration> {
         if self.waiting.is_empty() && self.shares.iter().all(|share| share.unanswered.is_empty()) {
             return None;
