@@ -1,6 +1,6 @@
-//! What the examples have in common.
+//! Shared setup for the documentation examples.
 
-/// An example over a loop-back session.
+/// Wraps `$lines` in a doctest in which `session` is a loopback session.
 macro_rules! example {
     ($lines:literal) => {
         concat!(

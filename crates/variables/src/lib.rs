@@ -13,8 +13,8 @@
 //!
 //! Use [`register()`] to add these resource types to a server.
 
-// Each resource is a folder. `mod` states its guarantees, and `op` is its wire format. `state` runs on
-// servers, and `handle` on clients.
+// Each resource has its own directory, in which `mod` documents the guarantees and `op` defines the wire
+// format. The `state` module runs on servers, and `handle` runs on clients.
 
 #![forbid(unsafe_code)]
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]

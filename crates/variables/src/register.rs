@@ -1,4 +1,4 @@
-//! Registration of this crate's resources.
+//! Registers this crate's resource types.
 
 use atomix_resource::Registry;
 
@@ -20,7 +20,7 @@ pub fn register(registry: Registry) -> Registry {
     registry.with::<Value>().with::<Long>().with::<Ids>()
 }
 
-/// Returns a loop-back that audits each kind of this crate.
+/// Returns a loopback that audits every resource type in this crate.
 #[cfg(test)]
 pub(crate) fn loopback() -> atomix_testkit::loopback::Loopback {
     atomix_testkit::loopback::Loopback::new(register(Registry::new()))

@@ -1,4 +1,4 @@
-//! The handle of an id generator.
+//! The client-side handle for an ID generator.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -9,7 +9,8 @@ use tokio::sync::Mutex;
 use super::op::Take;
 use super::state::Ids;
 
-/// How many bits of an id count within a block.
+/// The number of low bits of an ID that hold its position within a block. The remaining bits are the log
+/// index of the command that reserved the block.
 const BLOCK_BITS: u32 = 12;
 
 /// A handle to a generator of IDs that are unique across the cluster, such as order numbers.
@@ -25,11 +26,12 @@ pub struct DistributedIdGenerator {
     reserved: Arc<Reservation>,
 }
 
-/// The ids that a client has reserved at one generator.
+/// The IDs that a client reserved from one generator. All of the client's handles to the generator share
+/// them.
 #[derive(Debug)]
 struct Reservation {
     generator: Handle<Ids>,
-    /// What is left of the last block.
+    /// The unused IDs in the most recent block.
     ids: Mutex<Range<u64>>,
 }
 
@@ -44,7 +46,8 @@ impl DistributedIdGenerator {
     /// has ended. It is safe to retry the call or to drop its future. At worst, some IDs are never used.
     // Implements L14 of protocol/data-and-messaging.md.
     pub async fn next_id(&self) -> Result<u64, ResourceError> {
-        // While one call reserves more ids, the others wait for it.
+        // Hold the lock while reserving a new block, so that concurrent calls wait and then use the same
+        // block.
         let mut reserved = self.reserved.ids.lock().await;
         if let Some(id) = reserved.next() {
             return Ok(id);

@@ -1,4 +1,4 @@
-//! The replicated state of an id generator.
+//! The replicated state of an ID generator.
 
 use atomix_resource::{Apply, BadConfiguration, CommandContext, Hooks, NoEvent, Resource, StateSize};
 use serde::{Deserialize, Serialize};
@@ -28,7 +28,7 @@ impl Resource for Ids {
     }
 }
 
-/// The hooks.
+/// The functions that `HOOKS` refers to.
 impl Ids {
     fn state_size(&self) -> StateSize {
         StateSize::default()

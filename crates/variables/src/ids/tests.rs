@@ -1,4 +1,4 @@
-//! No id is given out twice.
+//! Tests that IDs are unique and increasing, and that the wire format doesn't change.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The handle of a number.
+//! The client-side handle for a counter.
 
 use std::sync::Arc;
 
@@ -22,7 +22,8 @@ use super::state::Long;
 #[derive(Clone, Debug)]
 pub struct DistributedLong {
     handle: Handle<Long>,
-    /// The handle for commands that change the number. It may be fenced.
+    /// The handle for commands that change the counter. Unlike `handle`, it may carry a fencing token or an
+    /// idempotency key.
     pub(super) writer: Handle<Long>,
     consistency: Consistency,
 }

@@ -1,4 +1,4 @@
-//! The replicated state of a number. Each addition is one command, so it counts once (L14).
+//! The replicated state of a counter. Each addition is a single command, so it is never applied twice (L14).
 
 use atomix_resource::footprint::{Keys, KeysRead, KeysWritten, Precondition};
 use atomix_resource::parts::Watchers;
@@ -49,7 +49,7 @@ impl Resource for Long {
     }
 }
 
-/// The hooks.
+/// The functions that `HOOKS` refers to.
 impl Long {
     fn state_size(&self) -> StateSize {
         StateSize::new(1, size_of::<i64>()).with_requests(self.watchers.len())
@@ -60,11 +60,12 @@ impl Long {
     }
 
     fn keys_written(command: u16, body: &Bytes) -> KeysWritten {
-        // In postcard, an addition of zero is one byte.
+        // Postcard encodes an `Add` with a delta of zero as a single zero byte.
         let is_zero = body[..] == [0];
         match command {
             Add::NUMBER if !is_zero => KeysWritten::Sets(Keys::ONLY, Precondition::Always),
-            // Without a condition, only one byte follows the value, whose last byte is the first below 128.
+            // Detect an unconditional `Set` without decoding it. The value is a varint, which ends at the
+            // first byte below 128. If there is no condition, exactly one more byte follows.
             Set::NUMBER if body.iter().position(|byte| *byte < 128) == body.len().checked_sub(2) => {
                 KeysWritten::Stores(body.slice(..body.len().saturating_sub(1)))
             }
@@ -74,7 +75,7 @@ impl Long {
     }
 
     fn has_written(&self, command: u16) -> bool {
-        // A write of zero counts too.
+        // Decide by the command rather than the value, because writing zero also counts as a write.
         !Self::COMMANDS_OF_READERS.contains(&command)
     }
 }

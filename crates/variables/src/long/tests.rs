@@ -1,4 +1,4 @@
-//! A number against a naive model, and the bytes of its operations.
+//! Compares a counter with a simple model, and tests the wire format of its operations.
 
 use atomix_resource::{CallError, Registry, Resource, Sequence};
 use atomix_testkit::loopback::ready;

@@ -1,4 +1,4 @@
-//! A number as a part of a transaction.
+//! Reading and changing a counter as part of a transaction.
 
 use atomix_resource::transaction::{Deferred, Scope};
 use atomix_resource::{ResourceError, Transaction, TransactionError};
@@ -35,12 +35,12 @@ assert_eq!(sum.get()?, 5);
 #[derive(Debug)]
 pub struct LongWithin<'a>(Scope<'a, Long>);
 
-/// What the effects of a transaction have done to a number so far.
+/// The changes that a transaction has made to a counter so far, so that its reads can include them.
 #[derive(Clone, Copy, Default)]
 struct Overlay {
-    /// The last number that was set.
+    /// The value from the transaction's last `set`, if any.
     base: Option<i64>,
-    /// The sum of the additions since.
+    /// The sum of the additions since the last `set`, or since the transaction started.
     delta: i128,
 }
 

@@ -1,4 +1,4 @@
-//! The errors of a value.
+//! The error type for operations on a value.
 
 use atomix_resource::encoding::EncodingError;
 use atomix_resource::fencing::FenceRefusal;

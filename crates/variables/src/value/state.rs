@@ -1,5 +1,7 @@
-//! The replicated state of a value. A write with a condition names the version that it read, so no update of
-//! another client is lost (L11, L14).
+//! The replicated state of a value, including its TTL (L11).
+//!
+//! A conditional write can carry the version that the client read. The write takes effect only if that
+//! version is still current, so it never overwrites another client's update (L14).
 
 use std::time::Duration;
 
@@ -24,10 +26,10 @@ use super::op::{
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Value {
     held: Option<Held>,
-    /// When the value expires. Invariant: empty without a value.
+    /// When the value expires. Always empty if no value is set.
     expiry: Deadlines<()>,
     watchers: Watchers<()>,
-    /// Greatest token seen of each lock that guards the value.
+    /// The highest fencing token seen so far from each lock that guards the value.
     fences: Fences,
     #[serde(default, skip_serializing_if = "Turns::is_empty", deserialize_with = "Turns::read_last")]
     turns: Turns,
@@ -87,7 +89,7 @@ impl Value {
     }
 }
 
-/// The hooks.
+/// The functions that `HOOKS` refers to.
 impl Value {
     fn state_size(&self) -> StateSize {
         let bytes = self.held.as_ref().map_or(0, |held| held.value.len());
@@ -104,7 +106,7 @@ impl Value {
         let (value, when) = written_by(command, body)?;
         let after = value.map_or(0, |value| value.len());
         let before = self.held.as_ref().map_or(0, |held| held.value.len());
-        // A write whose condition fails frees nothing.
+        // A write whose condition fails frees no space, so don't report that the value shrinks.
         let before = if self.meets(when) { before } else { before.min(after) };
         Some(SizeChange { key: Bytes::new(), before, after })
     }
@@ -137,7 +139,8 @@ impl Value {
     }
 }
 
-/// Returns the value and the condition of a command that sets the value or removes it.
+/// Decodes a `Set` or `SetKeeping` command, and returns its value and condition. Returns `None` for any other
+/// command.
 fn written_by(command: u16, body: &Bytes) -> Option<(Option<Bytes>, When)> {
     let set = decode_as::<Set>(command, body).map(|set| (set.value, set.when));
     set.or_else(|| decode_as::<SetKeeping>(command, body).map(|set| (set.value, set.when)))
@@ -159,7 +162,7 @@ impl Value {
         match when {
             When::Always => true,
             When::Absent => self.held.is_none(),
-            // Another client has written since the read.
+            // A different version means that the value was written again after the client read it.
             When::Version(version) => self.held.as_ref().is_some_and(|held| held.version == version),
         }
     }

@@ -1,4 +1,4 @@
-//! A value against a naive model, and the bytes of its operations.
+//! Compares a value with a simple model, and tests the wire format of its operations.
 
 use std::future::poll_fn;
 use std::pin::Pin;

@@ -1,4 +1,4 @@
-//! Runs on clients: the handle of a value.
+//! The client-side handle for a value.
 
 pub(super) mod values;
 pub(super) mod versioned;
@@ -41,14 +41,14 @@ pub struct DistributedValue<T> {
     handle: Handle<Value>,
     consistency: Consistency,
     fence: Option<FencingToken>,
-    /// How long values live that this handle writes.
+    /// The TTL settings for writes through this handle.
     lifetime: Lifetime,
     updates: Arc<Updates>,
     erased_fields: ErasedFields,
     types: PhantomData<fn() -> T>,
 }
 
-/// The future of a submitted write.
+/// A future that resolves to the log index and the response of a write that was already submitted.
 type WriteFuture<T> = Pin<Box<dyn Future<Output = Result<(Index, T), ValueError>> + Send>>;
 
 /// # Reading and writing
@@ -440,7 +440,10 @@ impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
 }
 
 impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
-    /// Reads, lets `decide` return what to write and the result, and writes if nothing has changed meanwhile.
+    /// Performs a read-modify-write, and retries if another write happens in between.
+    ///
+    /// `decide` receives the current value, and returns what to write along with the result for the caller.
+    /// The write is `None` to leave the value unchanged, or `Some(None)` to clear it.
     async fn exchange<R>(
         &self,
         mut decide: impl FnMut(Option<&Bytes>) -> Result<(Option<Option<Bytes>>, R), ValueError>,
@@ -483,7 +486,7 @@ impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
         }
     }
 
-    /// Submits a command immediately, with the fencing token of this handle.
+    /// Submits a command immediately, attaching this handle's fencing token if it has one.
     fn send<O>(&self, operation: O) -> WriteFuture<O::Reply>
     where
         O: Fenceable<Reply: 'static>,

@@ -1,4 +1,4 @@
-//! The stream of a value's changes.
+//! The stream of changes to a value.
 
 use std::fmt;
 use std::marker::PhantomData;

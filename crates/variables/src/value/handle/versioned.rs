@@ -1,4 +1,4 @@
-//! A write that returns its version, for gateways. HTTP needs it for its `ETag`.
+//! A write that returns the new version, which the HTTP gateway needs for its `ETag` header.
 
 use atomix_resource::Version;
 use atomix_resource::encoding::Any;

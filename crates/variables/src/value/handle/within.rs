@@ -1,4 +1,4 @@
-//! A value as a part of a transaction.
+//! Reading and writing a value as part of a transaction.
 
 use std::borrow::Borrow;
 use std::fmt;
@@ -26,7 +26,8 @@ pub struct ValueWithin<'a, T> {
     pub(super) scope: Scope<'a, Value>,
 }
 
-/// The write of a transaction. There is one at most, so a version names one value.
+/// A transaction's pending write to the value. A later write replaces an earlier one, because both would get
+/// the same version, and a version must identify a single value.
 #[derive(Clone)]
 struct Written {
     id: EffectId,
@@ -135,7 +136,8 @@ impl<T: Serialize + DeserializeOwned> ValueWithin<'_, T> {
         if let Some(first) = self.scope.local(Option::<Written>::take) {
             self.scope.withdraw(first.id);
             if lifetime.keeps_deadline {
-                // The first write has decided about the deadline, or has left no value.
+                // This write keeps the existing TTL, so it inherits the lifetime of the write that it
+                // replaces. If that write cleared the value, there is no TTL to keep.
                 let new = Lifetime { keeps_deadline: false, ..lifetime };
                 lifetime = if first.value.is_some() { first.lifetime } else { new };
             }
