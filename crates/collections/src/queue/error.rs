@@ -1,4 +1,4 @@
-//! Errors of queues.
+//! The error type for operations on plain queues and task queues.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! How a queue is configured.
+//! A queue's settings, and the formats in which they are sent and stored.
 
 use std::fmt;
 use std::time::Duration;
@@ -47,15 +47,14 @@ pub struct QueueSettings {
     pub(super) rate: Option<Rate>,
 }
 
-/// Workers get at most `tasks` within any period.
+/// A rate limit, which allows at most `tasks` deliveries in any period of `period_ms` milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Rate {
     pub(super) tasks: u32,
     pub(super) period_ms: u64,
 }
 
-/// The settings that all released versions know. They are the configuration with which a client opens a
-/// queue.
+/// The settings that every version of Atomix supports. A request to open a queue carries only these settings.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename = "QueueSettings")]
 pub(super) struct Limits {
@@ -64,7 +63,7 @@ pub(super) struct Limits {
     pub(super) capacity: Option<u64>,
 }
 
-/// The settings that concern only the workers of a task queue.
+/// The backoff and the time limit, which apply only to the workers of a task queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Timing {
     pub(super) first_wait_ms: u64,
@@ -72,7 +71,7 @@ pub(super) struct Timing {
     pub(super) time_limit_ms: Option<u64>,
 }
 
-/// Servers use these values too, so they never change.
+/// The replicated state machine uses these defaults too, so they must never change.
 impl Default for Timing {
     fn default() -> Self {
         Timing { first_wait_ms: 250, longest_wait_ms: 300_000, time_limit_ms: None }
@@ -84,8 +83,10 @@ impl Timing {
         *self == Timing::default()
     }
 
-    /// Returns the wait after this many failures. `random` moves it by up to an eighth, so that tasks which
-    /// have failed together return apart.
+    /// Returns the backoff after `failures` failed attempts.
+    ///
+    /// `random` adds jitter of up to one eighth in either direction, so that tasks that failed together
+    /// aren't all retried at the same moment.
     pub(super) fn wait_after(&self, failures: u32, random: u64) -> Duration {
         let factor = 2u64.saturating_pow(failures.saturating_sub(1));
         let wait = self.first_wait_ms.saturating_mul(factor).min(self.longest_wait_ms);
@@ -281,7 +282,7 @@ impl QueueSettings {
     }
 }
 
-/// Returns whole milliseconds, rounded up so that nothing happens early.
+/// Converts a duration to milliseconds, rounding up so that no delay or timeout elapses early.
 pub(super) fn milliseconds(duration: Duration) -> u64 {
     u64::try_from(duration.as_micros().div_ceil(1_000)).unwrap_or(u64::MAX)
 }
@@ -306,7 +307,7 @@ impl fmt::Display for QueueSettings {
     }
 }
 
-/// [`QueueSettings`] in a format that names its fields.
+/// The representation of [`QueueSettings`] in human-readable formats, such as JSON.
 #[derive(Serialize, Deserialize)]
 #[serde(rename = "QueueSettings")]
 struct Readable {

@@ -1,6 +1,6 @@
-//! Tells a queue that is full for now from a batch that could never fit into it.
+//! Distinguishes a queue that is temporarily full from a batch that could never fit into it.
 //!
-//! The servers reject both in the same way. The client therefore looks up the capacity after a rejection.
+//! The servers reject both in the same way, so the client looks up the queue's capacity after a rejection.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -17,7 +17,7 @@ use crate::queue::state::Queue;
 #[derive(Default)]
 pub(super) struct Demand {
     without_key: u64,
-    /// Tasks with the same key take only one place.
+    /// The distinct deduplication keys. Tasks with the same key count as one task.
     keys: BTreeSet<String>,
     /// Whether the transaction completes a task of this queue, which may be the running handler's.
     completes_task: bool,
@@ -52,8 +52,10 @@ impl Demand {
         self.without_key + self.keys.len() as u64
     }
 
-    /// Returns whether the task of the running handler needs a place in `queue` in addition to the batch. A
-    /// batch with keys may include that task.
+    /// Returns whether the running handler's own task takes up capacity in `queue` in addition to the batch.
+    ///
+    /// The result is `false` for a batch with keys, because one of its tasks may be a duplicate of the
+    /// handler's task.
     pub(super) fn competes_with_handler(&self, queue: &Handle<Queue>) -> bool {
         self.keys.is_empty() && !self.completes_task && rejections::is_handler_of(queue.path())
     }
@@ -67,10 +69,10 @@ pub(super) struct Oversized {
 }
 
 impl Oversized {
-    /// Finds out why `queue` rejected a batch as full, and notes the result for workers. Returns `None` if the
-    /// batch may fit later, or if the capacity can't be read.
+    /// Determines why `queue` rejected a batch as full, and records the result for workers. Returns `None` if
+    /// the batch may fit later, or if the capacity can't be read.
     pub(super) async fn check(queue: &Handle<Queue>, task_count: u64, competes: bool) -> Option<Oversized> {
-        // A single task is never too many. A queue with a capacity of zero simply counts as full.
+        // A single task is never treated as oversized. A queue with a capacity of zero simply counts as full.
         let found = if task_count > 1 { status(queue).await.ok() } else { None };
         let capacity = found.and_then(|found| QueueSettings::from(found.settings).get_capacity());
         let oversized = capacity

@@ -1,5 +1,7 @@
-//! Runs on clients: the handle of a queue. The handle of a task queue is in `tasks`, with its `worker` and
-//! its `schedule`.
+//! The client-side handle of a plain queue.
+//!
+//! The handle of a task queue is in `tasks`. Its workers are in `worker`, and its schedules are in
+//! `schedule`.
 
 mod capacity;
 pub(super) mod schedule;
@@ -49,7 +51,7 @@ use super::state::Queue;
 /// as soon as you call it, without waiting for the returned future to be polled.
 pub struct DistributedQueue<T> {
     queue: Arc<Requests<Queue>>,
-    /// The handle for commands that add or remove items. It may be fenced.
+    /// The handle that sends the commands that add or remove items. It may carry a fencing token.
     writer: Handle<Queue>,
     types: PhantomData<fn() -> T>,
 }
@@ -309,7 +311,7 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
 }
 
 impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
-    /// Requests an item, for the program's call at `location`.
+    /// Requests an item. `location` identifies the application's call in logs and errors.
     fn request(
         &self,
         location: &'static Location<'static>,
@@ -348,12 +350,12 @@ where
     queue.encoder().readable_value::<T, Q>(value).map_err(EncodingError::not_sent)
 }
 
-/// Decodes an item that is still in the queue.
+/// Decodes an item for a call that didn't remove it, so an error has the effect "not done".
 fn read<T: DeserializeOwned>(value: &Bytes) -> Result<T, QueueError> {
     read_after(Effect::NotDone, value)
 }
 
-/// Decodes an item. An error has the given effect.
+/// Decodes an item. If decoding fails, the error reports `effect` as the effect of the call.
 fn read_after<T: DeserializeOwned>(effect: Effect, value: &Bytes) -> Result<T, QueueError> {
     decode_value(value).map_err(|reason| {
         let reason = reason.with_effect(effect);

@@ -1,4 +1,4 @@
-//! An item that this program has taken out of a queue.
+//! An item that this client took from a plain queue and is processing.
 
 use std::fmt;
 use std::ops::Deref;
@@ -24,10 +24,10 @@ pub struct Taken<T> {
     pub(super) lease: Lease,
 }
 
-/// The right to an item.
+/// This client's ownership of a taken item.
 pub(super) struct Lease {
     pub(super) queue: Arc<Requests<Queue>>,
-    /// The handle that removes the item. It may be fenced.
+    /// The handle that sends the command to remove the item. It may carry a fencing token.
     pub(super) writer: Handle<Queue>,
     pub(super) hold: Hold,
     pub(super) attempts: u32,
@@ -36,8 +36,10 @@ pub(super) struct Lease {
 }
 
 impl Lease {
-    /// Submits a command about the item. It waits out backpressure. It goes only to the session that has the
-    /// item: in a later one, its sequence number could name another item.
+    /// Submits a command about the item, waiting instead of failing under backpressure.
+    ///
+    /// The command is sent only in the session that holds the item. In a newer session, the same sequence
+    /// number could refer to a different item.
     fn report<O: Operation>(
         &self,
         handle: &Handle<Queue>,
@@ -58,18 +60,19 @@ impl Lease {
         }
     }
 
-    /// The item is done.
+    /// Completes the item, which removes it from the queue. Resolves to `false` if this client had lost the
+    /// item.
     pub(super) fn done(self) -> impl Future<Output = Result<bool, QueueError>> + Send + use<> {
         let done = self.report(&self.writer, &Done { request: self.hold.request() });
         async move {
-            // After an error, dropping the hold returns the item, unless it was done.
+            // On an error, dropping the hold returns the item to the queue, unless the command took effect.
             let (_, is_done) = done?.await?;
             self.hold.ended();
             Ok(is_done || self.completion.is_done())
         }
     }
 
-    /// The item returns to its place.
+    /// Returns the item to its position in the queue.
     pub(super) fn give_back(
         self,
         because: Returned,

@@ -1,4 +1,4 @@
-//! The changes of a queue, as a stream.
+//! The stream that reports the changes to a queue.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -44,7 +44,7 @@ pub struct QueueStream<T> {
 }
 
 impl<T: DeserializeOwned> QueueStream<T> {
-    /// Immediately registers the watch.
+    /// Submits the command that starts the watch, without waiting for the returned future to be polled.
     pub(super) fn start(
         queue: &Handle<Queue>,
     ) -> impl Future<Output = Result<Self, QueueError>> + Send + use<T> {

@@ -1,4 +1,4 @@
-//! Queues, task queues and the item in progress, as parts of a transaction.
+//! Handles for using queues, task queues and tasks in progress within a transaction.
 
 use std::borrow::Borrow;
 use std::fmt;
@@ -67,7 +67,10 @@ impl<T: Serialize + DeserializeOwned> QueueWithin<'_, T> {
         self.scope.effect("pop", &Pop {}).and_then(|item| item.map(|item| decode_value(&item)).transpose())
     }
 
-    /// A plain `Push` would not do: the id of its item is the index, which all parts share.
+    /// Adds an item when the transaction commits.
+    ///
+    /// This method can't use `Push`. In a queue that isn't extended, `Push` uses the log index as the item's
+    /// ID, and all operations in a transaction have the same index.
     fn enqueue<Q: Serialize + ?Sized>(
         &self,
         method: &'static str,
@@ -94,7 +97,8 @@ impl<T: Serialize + DeserializeOwned> QueueWithin<'_, T> {
     }
 }
 
-/// Tracks how many places a transaction needs in `queue`, so that its error can tell if they will never be free.
+/// Updates the number of tasks that the transaction needs `queue` to hold. If the transaction is rejected
+/// because the queue is full, its error can then explain whether those tasks could ever fit.
 fn change_demand(scope: &Scope<'_, Queue>, queue: &Handle<Queue>, change: impl FnOnce(&mut Demand)) {
     let (places, competes) = scope.local(|demand: &mut Demand| {
         change(demand);
@@ -163,7 +167,7 @@ impl<T: Serialize + DeserializeOwned> TaskQueueWithin<'_, T> {
     }
 }
 
-/// The result of the last transaction that was to complete a task.
+/// The result of the most recent transaction that tried to complete a task.
 #[derive(Default)]
 pub(super) struct Completion(Mutex<Option<Deferred<bool>>>);
 
@@ -178,7 +182,8 @@ impl Completion {
 /// [transaction](atomix_resource::transaction).
 pub struct TakenWithin<'a> {
     pub(super) transaction: &'a Transaction,
-    /// The queue in the session that has the task, or why that session has ended.
+    /// A handle to the queue in the session that holds the task. If that session ended, this is the error to
+    /// report instead.
     pub(super) queue: Result<Handle<Queue>, (&'a Handle<Queue>, ResourceError)>,
     pub(super) request: Sequence,
     pub(super) completion: &'a Completion,

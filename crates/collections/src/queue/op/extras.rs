@@ -1,4 +1,4 @@
-//! Arguments and replies of the operations that versions before 0.1.3 lack.
+//! Arguments and responses of the operations that were added in version 0.1.3 or later.
 
 use atomix_resource::Index;
 use serde::{Deserialize, Serialize};
@@ -8,7 +8,7 @@ use super::{NAME_BYTES, NewTask, Overview, RatedSettings, Rejected};
 /// The maximum total size of a task's headers, in bytes. Each header counts as the length of its name and
 /// value plus 16 bytes.
 pub const HEADER_BYTES: usize = 16 << 10;
-/// Bytes that a header counts beside its name and its value.
+/// The fixed overhead of each header, which is added to the length of its name and value.
 const BYTES_PER_HEADER: usize = 16;
 
 /// The options of a task that aren't part of [`NewTask`]: its group, its headers and whether it is a rerun.
@@ -38,7 +38,7 @@ impl Extras {
         self.headers.iter().map(|(name, value)| name.len() + value.len() + BYTES_PER_HEADER).sum()
     }
 
-    /// Checks the limits of these extras and their task.
+    /// Checks the task's key, group name and headers against their size limits.
     pub(in crate::queue) fn check(&self, task: &NewTask) -> Result<(), Rejected> {
         if task.key.iter().chain(&self.group).any(|name| name.len() > NAME_BYTES) {
             return Err(Rejected::NameTooLong);

@@ -1,4 +1,4 @@
-//! The content of a queue, as an export reads it and an import writes it.
+//! The records that represent a queue's contents in exports and imports.
 
 use atomix_resource::Index;
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,4 @@
-//! Arguments and replies of the operations that only task queues use.
+//! Arguments and responses of the operations that only task queues use.
 
 use atomix_resource::{Effect, HasEffect, Index};
 use bytes::Bytes;
@@ -244,14 +244,15 @@ pub struct Span {
 }
 
 impl Span {
-    /// Maximum number of spans of a schedule. Beyond that, the oldest gap counts as covered.
+    /// The maximum number of spans that a schedule keeps. Beyond this limit, the two oldest spans are merged,
+    /// so the gap between them counts as covered.
     const MAX_KEPT: usize = 8;
 
     pub(in crate::queue) fn any_covers(spans: &[Span], tick: u64) -> bool {
         spans.iter().any(|span| span.from < tick && tick <= span.to)
     }
 
-    /// Adds this span to ascending ones that have gaps between them.
+    /// Adds this span to a sorted list of disjoint spans, merging any spans that touch or overlap.
     pub(in crate::queue) fn add_to(self, spans: &mut Vec<Span>) {
         spans.push(Span { from: self.from.min(self.to), to: self.to });
         spans.sort_unstable();

@@ -1,16 +1,19 @@
-//! Counts the tasks that are due after any time, without a visit to each.
+//! Counts the tasks that become due after a given time, without scanning all tasks.
+//!
+//! Time is divided into periods at several levels of granularity, and each period has a count of the due
+//! times that fall within it.
 
 use std::ops::Bound::{Excluded, Included};
 
 use atomix_resource::ClusterTime;
 use imbl::OrdMap;
 
-/// A period has 2 to the power of this many periods of the level below. Those of level zero are milliseconds.
+/// Each period consists of `2^BITS` periods of the level below it. A period at level zero is one millisecond.
 const BITS: u8 = 10;
-/// The periods of the highest level last 12 days.
+/// The number of levels. A period at the highest level lasts about 12 days.
 const LEVELS: u8 = 4;
 
-/// The number of times in each period that has any, by level and period.
+/// The number of due times in each nonempty period, keyed by level and period.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Calendar(OrdMap<(u8, u64), usize>);
 
@@ -34,7 +37,8 @@ impl Calendar {
         }
     }
 
-    /// Counts the times after `now`. On each level, these are the later periods within the same one above.
+    /// Counts the due times after `now`. Each level contributes the periods that come after `now` but lie
+    /// within the same period of the next higher level.
     pub(super) fn count_after(&self, now: ClusterTime) -> usize {
         let later = |(level, period): (u8, u64)| {
             let last = if level + 1 == LEVELS { u64::MAX } else { period | ((1 << BITS) - 1) };

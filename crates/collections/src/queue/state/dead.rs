@@ -1,4 +1,4 @@
-//! Dead tasks are revived or discarded, singly or in bulk.
+//! The operations that list dead tasks, and that revive or discard them individually or in bulk.
 
 use std::ops::Bound::{Excluded, Unbounded};
 
@@ -19,7 +19,7 @@ impl Queue {
         }
         let Some(mut task) = self.dead.remove(&id) else { return false };
         task.item.attempts = 0;
-        // A late worker may have buried the task during its backoff.
+        // The due time can be in the future if a late worker failed the task permanently during its backoff.
         task.details.due = task.details.due.min(cx.time());
         self.add_waiting(id, task);
         self.lead_group(id);
@@ -32,7 +32,7 @@ impl Queue {
         true
     }
 
-    /// Changes as many dead tasks as one entry may.
+    /// Applies `change` to the next batch of dead tasks, which is limited to what one log entry may process.
     fn in_bulk(
         &mut self,
         cx: &mut Context<'_>,
@@ -42,7 +42,8 @@ impl Queue {
         self.extend();
         let last = self.dead.get_max().map_or(Index::ZERO, |(id, _)| *id);
         let Cursor { after, through } = from.unwrap_or(Cursor { after: Index::ZERO, through: last });
-        // Watchers get the value of each removed task, so the bytes count too.
+        // Limit the batch by size as well as by count, because watchers receive the value of each discarded
+        // task.
         let ids = page(&self.dead, after).map(|(id, _)| id).take_while(|id| *id <= through);
         let ids = Vec::from_iter(ids.take(BATCH_TASKS));
         let tasks = ids.iter().filter(|id| change(self, cx, **id)).count() as u64;

@@ -1,4 +1,5 @@
-//! Reads a stored queue, for an export. This follows the order of the fields in [`snapshot`](super::snapshot).
+//! Reads a queue from a snapshot for an export. The fields must be read in the order in which
+//! [`snapshot`](super::snapshot) writes them.
 
 use std::collections::BTreeMap;
 use std::iter::{self, Peekable};
@@ -15,7 +16,7 @@ use crate::queue::op::{Item, QueueRecord, Span};
 use crate::queue::settings::Timing;
 
 type Read<T> = Result<T, RestoreError>;
-/// A task with its id, or a schedule.
+/// An exported record, with its ID if it is a task or `None` if it is a schedule.
 type Record = (Option<Index>, QueueRecord);
 type Items = Box<dyn Iterator<Item = Read<(Index, Item)>>>;
 
@@ -33,7 +34,8 @@ pub struct StoredQueue<I> {
     pub records: I,
 }
 
-/// The tasks of one state. A snapshot has their parts in three lists.
+/// Reads the tasks that are in one state, by joining the three lists in which a snapshot stores their items,
+/// details and additions.
 struct Tasks {
     items: Peekable<Items>,
     details: StoredList<Details>,
@@ -56,7 +58,8 @@ impl Tasks {
         }
     }
 
-    /// An error has the lowest id, so that it is reported next.
+    /// Returns the ID of the next task. A read error is given the lowest ID, so that the caller reports it
+    /// next.
     fn next_id(&mut self) -> Option<Index> {
         Some(self.items.peek()?.as_ref().map_or(Index::ZERO, |(id, _)| *id))
     }
@@ -139,7 +142,8 @@ pub fn stored_queue_with_ids(
     Ok(StoredQueue { settings, is_configured, is_paused: pacing.is_paused, records: tasks.chain(schedules) })
 }
 
-/// Reads the beginning of a last field, which is an `Option` that the snapshot leaves out if it is `None`.
+/// Returns whether an optional trailing field follows, and consumes its `Option` tag. A snapshot omits such a
+/// field entirely if it is `None`.
 fn has_more(queue: &mut Stored) -> Read<bool> {
     Ok(!queue.is_empty() && queue.read()?)
 }

@@ -1,8 +1,8 @@
-//! Handing tasks out, and taking them back.
+//! Delivers tasks to requests, and takes them back when an attempt fails or is abandoned.
 //!
-//! A [`Take`](crate::queue::op::Take) gets its item as released: the item returns at once, and to its old
-//! place. A [`Claim`](crate::queue::op::Claim) gets a lease: its task waits after a failure, and a late
-//! result counts until the lease is revoked.
+//! A [`Take`](crate::queue::op::Take) has the semantics of a plain queue: an item that isn't completed
+//! immediately returns to its original position. A [`Claim`](crate::queue::op::Claim) gets a lease instead.
+//! Its task is retried after a backoff, and the queue accepts a late result until the lease is revoked.
 
 use std::time::Duration;
 
@@ -16,29 +16,32 @@ use super::{BYTES_PER_ENTRY, Queue, decide};
 use crate::queue::op::{Assignment, Given, Item, Reader, Retry, Returned, Ticket};
 use crate::queue::settings::Timing;
 
-/// Pause before the queue checks again whether a session is congested or awaits a trial of 0.1.4.
+/// How long the queue waits before it rechecks a taker whose session is congested, or that is leaving a last
+/// attempt to another worker under the rule of version 0.1.4.
 const CONGESTION_PAUSE: Duration = Duration::from_millis(50);
 
-/// How often a task may be interrupted before that counts as an attempt. Otherwise a task that hangs would
-/// return for ever to a program that drops its worker after a timeout.
+/// The number of times a task can be interrupted without using up an attempt.
+///
+/// Without this limit, a task that hangs would be redelivered forever to an application that drops its worker
+/// after a timeout.
 const FREE_INTERRUPTIONS: u32 = 3;
 
-/// Bytes that a handed-out item counts beside its value.
+/// The fixed overhead that each delivered item counts toward `BYTES_PER_ENTRY`, in addition to its value.
 const ITEM_BYTES: usize = 64;
 
-/// The right of a request to a task.
+/// A request's ownership of a task.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(super) struct Grant {
     pub(super) task: Index,
-    /// `None` for a `Take`.
+    /// The lease of a `Claim`, or `None` for a `Take`.
     pub(super) lease: Option<Lease>,
-    /// When the request got the task, for operators. Released snapshots have no room for it, so it is `None`
-    /// after a snapshot was read.
+    /// When the task was delivered, which is only shown to operators. The snapshot format doesn't include
+    /// this field, so it is `None` after a restore.
     #[serde(skip)]
     pub(super) handed_out: Option<ClusterTime>,
 }
 
-/// Shows only the replicated fields, so that equal states print alike.
+/// Prints only the replicated fields, so that equal states have the same output.
 impl std::fmt::Debug for Grant {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Grant { task, lease, handed_out: _ } = self;
@@ -46,12 +49,12 @@ impl std::fmt::Debug for Grant {
     }
 }
 
-/// The terms on which a worker has a task.
+/// The fencing token, start time and time limit of a worker's attempt.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) struct Lease {
     pub(super) token: Index,
     pub(super) since: ClusterTime,
-    /// Time at which the lease is revoked.
+    /// When the attempt reaches its time limit, at which point the lease is revoked.
     limit: Option<ClusterTime>,
 }
 
@@ -62,14 +65,14 @@ impl Grant {
 }
 
 impl Lease {
-    /// Returns the time left until the limit.
+    /// Returns the time remaining until the time limit, or `None` if there is no limit.
     fn left(&self, now: ClusterTime) -> Option<Duration> {
         self.limit.map(|limit| limit.since(now))
     }
 }
 
 impl Queue {
-    /// Applies a request for a task. `claim` is the reader of a worker.
+    /// Handles a request for a task. `claim` is the worker's reader for a `Claim`, and `None` for a `Take`.
     pub(super) fn request(
         &mut self,
         cx: &mut CommandContext<'_>,
@@ -80,8 +83,9 @@ impl Queue {
         if let Some(reader) = claim {
             self.note_request(cx, taker.session, reader);
         }
-        // While a task is due, others wait only if one entry could not serve them all, if their sessions are
-        // congested or keep failing, or if they can't decode it or leave it to another worker.
+        // A new request may overtake the waiting ones only if none of them can receive a task now, for
+        // example because they are congested, throttled or unable to decode it. Requests that are waiting
+        // only because a log entry reached its delivery limit keep their precedence.
         let is_first = self.takers.first(cx).is_none()
             || (self.has_task(cx) && !cx.is_congested(taker.session) && self.next_taker(cx).is_none());
         let asks_once = matches!(wait, Wait::No | Wait::Milliseconds(0));
@@ -114,7 +118,8 @@ impl Queue {
         self.is_open(cx.time()) && self.waiting.next(Reader::ANY, cx.time()).is_some()
     }
 
-    /// Returns the first request that can get a task now. The others keep their places.
+    /// Returns the first waiting request that can receive a task now. Requests that are skipped keep their
+    /// positions.
     fn next_taker(&mut self, cx: &mut Context<'_>) -> Option<Caller> {
         self.takers.first(cx)?;
         self.takers.commands().find(|taker| {
@@ -126,13 +131,13 @@ impl Queue {
         })
     }
 
-    /// Hands out tasks to the requests that wait, in their order.
+    /// Delivers available tasks to the waiting requests in order, and then updates the alarm.
     pub(super) fn serve(&mut self, cx: &mut Context<'_>) {
         self.retire_legacy_streaks(cx);
         let mut bytes = 0;
         while self.has_task(cx) {
             let Some(taker) = self.next_taker(cx) else {
-                // An expelled session stays out of reach, so a later check would find the same.
+                // An expelled session never becomes reachable again, so there is no point in rechecking it.
                 let may_return = |taker: Caller| {
                     (!is_reachable(cx, &taker) || self.awaits_legacy_peer_attempt(cx, taker.session))
                         && !cx.is_expelled(taker.session)
@@ -144,7 +149,7 @@ impl Queue {
                 break;
             };
             if bytes >= BYTES_PER_ENTRY {
-                // The next entry goes on at once.
+                // This entry has delivered enough, so set an immediate timer to continue in another entry.
                 if self.rest.is_none() {
                     self.rest = Some(cx.set_timer(cx.time()));
                 }
@@ -160,7 +165,8 @@ impl Queue {
         self.set_alarm(cx);
     }
 
-    /// Has a timer fire when the next task becomes due or may be handed out, if a request waits for one.
+    /// Sets the alarm for the next time at which a task becomes due or deliverable. Clears the alarm if no
+    /// request is waiting or the queue is paused.
     pub(super) fn set_alarm(&mut self, cx: &mut Context<'_>) {
         let now = cx.time();
         let opening = || self.waiting.next(Reader::ANY, now).and_then(|_| self.next_opening(cx));
@@ -172,7 +178,7 @@ impl Queue {
         }
     }
 
-    /// Gives the next task to a request. A late owner of the task loses it (L15).
+    /// Delivers the next task to `taker`. If the task has a late owner, that owner's lease is revoked (L15).
     fn deliver(&mut self, cx: &mut Context<'_>, taker: Caller, claim: Option<Reader>) -> Option<Item> {
         let now = cx.time();
         let id = self.next_for(cx, taker, claim)?;
@@ -216,12 +222,12 @@ impl Queue {
         Some(item)
     }
 
-    /// Returns what has become of a request for a task.
+    /// Returns whether a request is still waiting, holds a task, or is gone.
     pub(super) fn standing(&self, request: Caller) -> Standing {
         let Some(grant) = self.grants.get(&request) else { return self.takers.standing(request) };
         let (task, until) = match self.in_hand.get(&grant.task) {
             Some(task) => (Some(task), self.late.remaining(&request, ClusterTime::ZERO)),
-            // The owner is late, so another request may get the task at any time.
+            // The owner is late, so the task may be delivered to another request at any time.
             None => (self.waiting.tasks().get(&grant.task), Some(Duration::ZERO)),
         };
         let Some(task) = task else { return Standing::Gone };
@@ -248,7 +254,7 @@ impl Queue {
         self.grants.insert(owner, grant);
     }
 
-    /// Ends the right of a request to its task. The task stays where it is.
+    /// Removes a request's grant and deadline, without moving its task.
     fn release(&mut self, cx: &mut Context<'_>, owner: Caller) -> Option<Grant> {
         self.late.clear(cx, &owner);
         let grant = self.grants.remove(&owner)?;
@@ -259,13 +265,13 @@ impl Queue {
         Some(grant)
     }
 
-    /// Ends the right of a request to its task, and takes the task out of the state.
+    /// Removes a request's grant, and takes its task out of the queue.
     pub(super) fn take_from(&mut self, cx: &mut Context<'_>, owner: Caller) -> Option<(Index, Task)> {
         let id = self.release(cx, owner)?.task;
         Some((id, self.in_hand.remove(&id).or_else(|| self.waiting.remove(id))?))
     }
 
-    /// Ends the lease of a late owner, if the task has one. Its worker cancels the handler (L17).
+    /// Revokes the lease of a task's late owner, if it has one. The worker then cancels its handler (L17).
     pub(super) fn revoke(&mut self, cx: &mut Context<'_>, id: Index) {
         if let Some(owner) = self.owners.get(&id).copied() {
             self.release(cx, owner);
@@ -273,10 +279,11 @@ impl Queue {
         }
     }
 
-    /// Takes a task back from a request that has no result. Returns whether the request had one (L15).
+    /// Takes a task back from a request that didn't report a result. Returns whether the request owned a task
+    /// (L15).
     pub(super) fn take_back(&mut self, cx: &mut Context<'_>, owner: Caller, because: Returned) -> bool {
         let Some(grant) = self.release(cx, owner) else { return false };
-        // The task of a late owner has returned already.
+        // If the owner is late, its task already returned to the queue when the timeout expired.
         let Some(mut task) = self.in_hand.remove(&grant.task) else { return true };
         task.item.returned = Some(because);
         if grant.is_claim() {
@@ -286,7 +293,7 @@ impl Queue {
         let runs_once = self.settings.limits.attempts == Some(1) && cx.is_on(Feature::Evidence);
         let is_free_interruption = is_interrupted && !runs_once && task.interrupt() <= FREE_INTERRUPTIONS;
         if because == Returned::Cancelled || is_free_interruption {
-            // This does not count as an attempt.
+            // The delivery doesn't count as an attempt, so undo its increment.
             task.item.attempts = task.item.attempts.saturating_sub(1);
             self.waiting.insert(grant.task, task);
         } else if grant.is_claim() {
@@ -301,7 +308,7 @@ impl Queue {
         true
     }
 
-    /// Handles the end of a grant's patience, or its time limit (L17).
+    /// Handles a grant that reached its visibility timeout or its time limit (L17).
     pub(super) fn on_timeout(&mut self, cx: &mut Context<'_>, owner: Caller) {
         let Some(Grant { task: id, lease: Some(lease), .. }) = self.grants.get(&owner).copied() else {
             self.take_back(cx, owner, Returned::TooSlow);
@@ -324,14 +331,14 @@ impl Queue {
         }
     }
 
-    /// Lets a worker keep its task for at least this long, within its time limit. Returns whether it still
-    /// owns the task.
+    /// Lets a worker keep its task for at least `by` from now, but not beyond the time limit. Returns whether
+    /// the worker still owns the task.
     pub(super) fn extend_grant(&mut self, cx: &mut Context<'_>, owner: Caller, by: Duration) -> bool {
         let Some(Grant { task: id, lease: Some(lease), .. }) = self.grants.get(&owner).copied() else {
             return false;
         };
         let left = match self.waiting.remove(id) {
-            // The worker is late, but no other one has taken the task.
+            // The worker is late, but its task hasn't been redelivered, so the attempt can continue.
             Some(mut task) => {
                 task.remove_last_error();
                 task.details.due = task.details.due.min(cx.time());
@@ -347,7 +354,8 @@ impl Queue {
         true
     }
 
-    /// Lets a task wait for its next attempt, or puts it aside as dead.
+    /// Queues a task for its next attempt. If the task failed permanently or has no attempts left, moves it
+    /// to the dead-letter queue instead.
     pub(super) fn retry(&mut self, cx: &mut Context<'_>, id: Index, mut task: Task, retry: Retry) {
         if !matches!(retry, Retry::Unreadable(_)) {
             task.forget_decliners();
@@ -360,7 +368,8 @@ impl Queue {
         let random = scrambled(id.0 ^ cx.index().0.rotate_left(32));
         let wait = match retry {
             Retry::After(wait) | Retry::Postponed(wait) => Duration::from_millis(wait),
-            // The queue's own backoff may be zero, and no limit of attempts ends this loop.
+            // Use the default backoff, because the queue's may be zero and decoding failures don't use up
+            // attempts. The task could otherwise be redelivered in a tight loop.
             Retry::Unreadable(reader) => Timing::default().wait_after(task.decline(reader), random),
             Retry::AfterBackoff | Retry::Never => self.settings.timing.wait_after(task.item.attempts, random),
         };
@@ -373,12 +382,12 @@ impl Queue {
     }
 }
 
-/// Returns whether a request can get an event with a task now.
+/// Returns whether the request's session can currently be sent a task.
 pub(super) fn is_reachable(cx: &Context<'_>, taker: &Caller) -> bool {
     !cx.is_congested(taker.session) && !cx.has_ended(taker.session) && !cx.is_expelled(taker.session)
 }
 
-/// Returns a number that looks random, by Fibonacci hashing. All servers compute the same.
+/// Returns a pseudorandom number, using Fibonacci hashing. The result is the same on every server.
 fn scrambled(number: u64) -> u64 {
     let product = number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
     product ^ (product >> 32)

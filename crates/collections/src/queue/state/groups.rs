@@ -1,7 +1,7 @@
-//! The tasks of a group run one after the other, in the order of their ids (L26).
+//! Task groups, whose tasks run one at a time in order of ID (L26).
 //!
-//! One task of each group is *current*, from its turn until it is done, dead or removed. The others are *behind*
-//! it, and in no lane. So the cost of a task does not depend on how many of them are blocked.
+//! Each group has one *current* task, which remains current until it is completed, dead-lettered or removed.
+//! The group's other tasks are *behind* it and aren't in any lane, so a delivery never has to scan past them.
 
 use atomix_resource::{Context, Index};
 use imbl::OrdSet;
@@ -10,14 +10,14 @@ use sha2::{Digest, Sha256};
 use super::Queue;
 use super::task::Task;
 
-/// Stands for the name of a group, so that a comparison follows no pointer.
+/// A hash of a group's name, which can be compared without following a pointer.
 type GroupId = u128;
 
 fn id_of(group: &str) -> GroupId {
     Sha256::digest(group).iter().take(size_of::<GroupId>()).fold(0, |id, byte| id << 8 | GroupId::from(*byte))
 }
 
-/// The place of a task in its group. The current task comes first.
+/// A task's position in its group. The current task sorts first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct GroupPosition {
     group: GroupId,
@@ -31,12 +31,12 @@ impl GroupPosition {
     }
 }
 
-/// The places of all tasks with a group that wait or are in progress.
+/// The positions of all grouped tasks that are waiting or in progress.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Groups(OrdSet<GroupPosition>);
 
 impl Groups {
-    /// Returns the groups of tasks that know their places.
+    /// Builds the index from tasks whose `is_behind` flags are already set.
     pub(super) fn of<'a>(tasks: impl Iterator<Item = (&'a Index, &'a Task)>) -> Self {
         Groups(tasks.filter_map(|(id, task)| GroupPosition::of(*id, task)).collect())
     }
@@ -50,7 +50,7 @@ impl Groups {
         self.0.range(start..).next().filter(|first| first.group == group).copied()
     }
 
-    /// Gives a new or revived task its place.
+    /// Adds a new or revived task to its group. The task becomes current only if the group was empty.
     pub(super) fn join(&mut self, id: Index, task: &mut Task) {
         let Some(group) = task.group().map(id_of) else { return };
         let is_behind = self.first(group).is_some();
@@ -58,7 +58,7 @@ impl Groups {
         self.0.insert(GroupPosition { group, is_behind, id });
     }
 
-    /// Removes a task. Returns the one that becomes current by that.
+    /// Removes a task from its group. Returns the task that becomes current as a result, if any.
     fn leave(&mut self, id: Index, task: &Task) -> Option<Index> {
         let left = self.0.remove(&GroupPosition::of(id, task)?).filter(|left| !left.is_behind)?;
         let next = self.first(left.group)?;
@@ -69,7 +69,8 @@ impl Groups {
 }
 
 impl Queue {
-    /// Lets a revived task go before the current one of its group, if that is younger and has had no attempt.
+    /// Makes a revived task current in its group, provided that the current task is newer and hasn't had an
+    /// attempt yet.
     pub(super) fn lead_group(&mut self, id: Index) {
         let tasks = self.waiting.tasks();
         let Some(own) = tasks.get(&id).and_then(|task| GroupPosition::of(id, task)) else { return };
@@ -87,7 +88,8 @@ impl Queue {
         }
     }
 
-    /// Lets the next task of a group have its turn, after this one has ended.
+    /// Removes a finished task from its group. If that task was current, starts the turn of the group's next
+    /// task.
     pub(super) fn leave_group(&mut self, cx: &Context<'_>, id: Index, task: &Task) {
         let Some(next) = self.groups.leave(id, task) else { return };
         let turn = (cx.time(), self.next_number(cx));

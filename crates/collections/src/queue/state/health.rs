@@ -1,7 +1,9 @@
-//! A worker slows down only while other workers do the tasks that it has failed (L28).
+//! Throttles a worker that fails tasks that other workers then complete (L28).
 //!
-//! Each such task is a *proof*, and adds to the worker's penalty. Pauses use the penalty up, so they cease
-//! without new proofs. One success clears the worker.
+//! Each such task is evidence that the worker is at fault, and adds to its *penalty*, which is the total time
+//! that the worker may have to pause. With enough evidence, the worker's next failure marks it as
+//! *unhealthy*, and it must then pause after each delivery. The pauses use up the penalty, so they stop
+//! unless there is new evidence. One success clears both the penalty and the unhealthy status.
 
 use std::time::Duration;
 
@@ -9,20 +11,25 @@ use atomix_resource::{ClusterTime, Index, SessionId};
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
-/// Proofs after which a further failure makes a worker sick. Flaky tasks give fewer by chance.
+/// Once other workers complete this many tasks that a worker failed, its next failure marks it as unhealthy.
+/// Flaky tasks could reach a lower threshold by chance.
 const UNHEALTHY_THRESHOLD: u32 = 3;
-/// A proof adds this multiple of the time that the other worker has needed.
+/// When another worker completes a failed task, this multiple of its run time is added to the failing
+/// worker's penalty.
 const PENALTY_FACTOR: u32 = 4;
-/// Each pause takes half of the penalty, so a repaired worker waits for half of this at most.
+/// The maximum penalty. Each pause uses up half of the penalty, so a repaired worker waits for at most half
+/// of this time.
 const MAX_PENALTY: Duration = Duration::from_secs(10);
-/// A queue does not hear of the end of a session that has closed its handle, so the oldest streak makes room.
+/// The maximum number of streaks, beyond which the oldest one is evicted. A limit is needed because the queue
+/// isn't notified when a session ends after it closed its handle.
 const MAX_STREAKS: usize = 128;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Health {
     #[serde(with = "atomix_resource::ordered")]
     streaks: OrdMap<SessionId, Streak>,
-    /// The worker and the entry of each task's last failure. Invariant: the task waits or is in progress.
+    /// The worker and log index of each task's most recent failure. Invariant: the task is waiting or in
+    /// progress.
     #[serde(with = "atomix_resource::ordered")]
     failures: OrdMap<Index, (SessionId, Index)>,
 }
@@ -30,12 +37,16 @@ pub(super) struct Health {
 /// The failures of a worker since its last success.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Streak {
-    /// The entry of the first failure.
+    /// The log index of the first failure.
     pub(super) since: Index,
+    /// The number of tasks that the worker failed during this streak and that other workers then completed.
     pub(super) proofs: u32,
-    /// Whether it has failed again after enough proofs. Otherwise a shared dependency may have recovered.
+    /// Whether the worker is unhealthy, which means that it failed again after `proofs` reached the
+    /// threshold. Without that additional failure, the cause may have been a shared dependency that has since
+    /// recovered.
     is_sick: bool,
-    /// Whether it has failed a last attempt. That ends the trials of 0.1.4.
+    /// Whether the worker failed a task's last attempt. Under the rule of version 0.1.4, such a worker no
+    /// longer leaves last attempts to other workers.
     has_killed: bool,
     penalty: Duration,
     resumes_at: ClusterTime,
@@ -54,7 +65,8 @@ impl Health {
         self.streaks.contains_key(&worker)
     }
 
-    /// Returns whether another worker's success at the task would be a proof for which 0.1.4 waits.
+    /// Returns whether, under the rule of version 0.1.4, another worker should try the task to show whether
+    /// `worker` is at fault.
     pub(super) fn needs_peer_attempt(&self, worker: SessionId, task: Index) -> bool {
         let Some(&(other, entry)) = self.failures.get(&task) else { return false };
         other == worker
@@ -93,7 +105,7 @@ impl Health {
         let Some((other, entry)) = self.failures.get(&task) else { return };
         if let Some(streak) = self.streaks.get_mut(other).filter(|streak| streak.since <= *entry) {
             streak.proofs = streak.proofs.saturating_add(1);
-            // Cluster time counts whole milliseconds.
+            // Cluster time has millisecond resolution, so a fast run can appear to take no time.
             let added = PENALTY_FACTOR * run_time.max(Duration::from_millis(1));
             streak.penalty = (streak.penalty + added).min(MAX_PENALTY);
         }

@@ -1,4 +1,5 @@
-//! What a queue tells the registry and its handles: see [`Hooks`](atomix_resource::Hooks).
+//! The queue's implementations of [`Hooks`](atomix_resource::Hooks), which support quotas, fencing, metrics
+//! and conflict prediction.
 
 use atomix_resource::fencing::FenceRefusal;
 use atomix_resource::footprint::{Keys, KeysRead, KeysWritten, Precondition};
@@ -12,9 +13,10 @@ use super::{Queue, of_session};
 use crate::queue::op::{self, Reader, Unwatch, Watch};
 use crate::queue::settings::QueueSettings;
 
-/// Memory of the first nodes of a queue's maps and indexes. They stay when the queue is drained.
+/// The memory of the root nodes of a queue's maps and indexes, which remain allocated after the queue is
+/// drained.
 const NODES_MEMORY: usize = 6 << 10;
-/// Memory of a schedule with the longest name and text.
+/// The memory of a schedule whose name and description have the maximum length.
 const SCHEDULE_MEMORY: usize = 3 * op::NAME_BYTES + 1_024;
 
 impl Queue {
@@ -28,7 +30,7 @@ impl Queue {
         StateSize::new(self.len(), bytes).with_memory(memory).with_requests(requests)
     }
 
-    /// Returns whether the queue stays when no session has it open.
+    /// Returns whether the queue must be kept even if no session has it open.
     pub(super) fn survives_sessions(&self) -> bool {
         let has_own_settings = self.is_extended() && self.settings != QueueSettings::default();
         let keeps_settings = self.extension.is_configured || has_own_settings || self.pacing.is_paused;
@@ -36,7 +38,8 @@ impl Queue {
         self.len() > 0 || keeps_settings || keeps_records || !self.outcomes.is_empty()
     }
 
-    /// Returns whether a command gives the queue settings for which it would stay.
+    /// Returns whether a command would leave the queue with settings or a paused state that keep it from
+    /// being removed when unused.
     fn gets_settings(&self, command: u16, body: &Bytes) -> bool {
         let is_own = |settings: QueueSettings| settings != QueueSettings::default();
         match command {
@@ -56,7 +59,7 @@ impl Queue {
 
     pub(super) fn keys_read(query: u16, _: &Bytes, reply: Option<&[u8]>) -> Option<KeysRead> {
         match query {
-            // A further item does not change the first one.
+            // Appending an item doesn't change the first item of a nonempty queue.
             op::Peek::NUMBER => Some(KeysRead::presence(Keys::ONLY).with_reply(reply)),
             op::Inspect::NUMBER => {
                 let inspection = reply.and_then(|reply| postcard::from_bytes::<op::Inspection>(reply).ok());
@@ -72,7 +75,8 @@ impl Queue {
         let appends =
             || postcard::from_bytes::<op::Enqueue>(body).is_ok_and(|added| added.tasks.iter().all(is_plain));
         match command {
-            // The other commands of readers remove or return an item.
+            // Unlike the other commands that need only read permission, these two never remove or return an
+            // item.
             Watch::NUMBER | Unwatch::NUMBER => KeysWritten::Nothing,
             op::Pop::NUMBER => KeysWritten::Removes(Keys::ONLY, Precondition::Always),
             op::Push::NUMBER => KeysWritten::Sets(Keys::ONLY, Precondition::Always),

@@ -1,7 +1,9 @@
-//! Imports tasks and schedules.
+//! Imports tasks and schedules, and skips the records that were already imported.
 //!
-//! A repeated import can't look for its tasks, because a worker may have done them meanwhile. So the queue keeps
-//! their origins. For records without an origin, it counts how many it got of each input.
+//! The queue can't detect a repeated import by looking for its tasks, because workers may have completed them
+//! in the meantime. Instead, it remembers the *origin* of each record, which identifies the exported queue
+//! and the task's ID there. For records without an origin, it counts how many records it has received from
+//! each input.
 
 use atomix_resource::{Answer, Apply, CommandContext, Context, Index, QueryContext, memory};
 use imbl::OrdMap;
@@ -15,12 +17,14 @@ use crate::queue::op::{
     SCHEDULES, ScheduleRecord, Span, TaskRecord,
 };
 
-/// Number of imports that a queue remembers.
+/// The number of imports for which a queue remembers its progress.
 const KEPT_IMPORTS: usize = 16;
 
-/// The ranges of ids that a queue has imported: the first id of each, by the exported queue and the last id.
-/// A range spans no other id, because an older export may still bring that task.
-/// Invariant: the ranges of one queue neither overlap nor touch.
+/// The ranges of task IDs that were imported. Each entry maps an exported queue and a range's last ID to the
+/// range's first ID.
+///
+/// A range never includes an ID that wasn't imported, because an older export may still contain that task.
+/// Invariant: the ranges of one exported queue neither overlap nor touch.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Origins(#[serde(with = "atomix_resource::ordered")] OrdMap<(u64, Index), Index>);
 
@@ -33,7 +37,7 @@ impl Origins {
         self.0.len() * memory::item::<(Origin, Index)>()
     }
 
-    /// Returns the first range that has one of the ids `from..=to`.
+    /// Returns the first and last ID of the first range that overlaps `from..=to`.
     fn overlapping(&self, queue: u64, from: u64, to: u64) -> Option<(Index, Index)> {
         let (&(found, last), &first) = self.0.range((queue, Index(from))..).next()?;
         (found == queue && first.0 <= to).then_some((first, last))
@@ -82,7 +86,8 @@ impl Queue {
             self.dead.insert(id, task);
             return;
         }
-        // The task that a rerun follows was in progress at the export, and waits now.
+        // A rerun's predecessor was in progress when it was exported, but it is waiting now. Pass the
+        // predecessor as an ending task so that the rerun still becomes its successor.
         let followed = task.key().and_then(|key| self.keys.get(key)).filter(|_| is_rerun);
         match task.key().map_or(Admission::Free, |key| self.admission(key, false, followed.as_slice())) {
             Admission::Taken(_) => return,
@@ -92,13 +97,14 @@ impl Queue {
         self.add(cx, task);
     }
 
-    /// Covers the ticks of a schedule. The queue's own record only grows, so no tick gets a second task.
+    /// Merges an imported schedule into the queue's record. The covered spans only grow, so no scheduled time
+    /// gets a second task.
     fn import_schedule(&mut self, name: String, new: ScheduleRecord, local: Vec<Span>) {
         let empty = || ScheduleRecord { text: new.text.clone(), ..ScheduleRecord::default() };
         let record = self.extension.schedules.entry(name.clone()).or_insert_with(empty);
         record.last_tick = record.last_tick.max(new.last_tick);
         new.covered.into_iter().for_each(|span| span.add_to(&mut record.covered));
-        // Local times of another schedule may be of another zone.
+        // If the descriptions differ, the imported local times may be in a different time zone.
         if record.text == new.text && !local.is_empty() {
             let covered = self.local_ticks.entry(name).or_default();
             local.into_iter().for_each(|span| span.add_to(covered));

@@ -1,4 +1,4 @@
-//! The operations that plain queues and task queues share. Released servers know them all.
+//! The basic operations that plain queues and task queues share. Every version of Atomix supports them.
 
 use std::collections::BTreeSet;
 use std::mem::replace;
@@ -19,7 +19,7 @@ use crate::queue::op::{
 };
 
 impl Queue {
-    /// Adds an item at the end, and returns its id.
+    /// Adds an item to the back of the queue, and returns its ID.
     fn push(&mut self, cx: &mut Context<'_>, value: Bytes) -> Result<Index, Full> {
         if !self.has_capacity() {
             return Err(Full);
@@ -28,7 +28,7 @@ impl Queue {
         Ok(self.add(cx, task))
     }
 
-    /// Removes a task that waits, and returns its value.
+    /// Removes a waiting task, and returns its value.
     pub(super) fn remove_waiting(&mut self, cx: &mut Context<'_>, id: Index) -> Option<Bytes> {
         let task = self.waiting.remove(id)?;
         let value = task.item.value.clone();
@@ -38,7 +38,8 @@ impl Queue {
         Some(value)
     }
 
-    /// Does what [`Queue::settle`] does for each of these removed tasks, without a visit to all of them.
+    /// Has the same effect as calling [`Queue::settle`] for each removed task, but visits only the tasks that
+    /// have an owner, a submitter or a tracked outcome.
     fn settle_all(&mut self, cx: &mut Context<'_>, removed: &OrdMap<Index, Task>) {
         let awaited = self.submitters.keys().chain(self.outcomes.present());
         let referred: BTreeSet<Index> = self.owners.keys().chain(awaited).copied().collect();
@@ -51,7 +52,8 @@ impl Queue {
         cx.discard(keys.bytes() + groups.bytes(), (keys, groups));
     }
 
-    /// Follows the end of a task, which may have unblocked another one. Released servers only set the alarm.
+    /// Serves the waiting requests if removing a task may have unblocked another one. Otherwise, only updates
+    /// the alarm, as version 0.1.2 always does.
     fn serve_after(&mut self, cx: &mut Context<'_>, may_unblock: bool) {
         if may_unblock { self.serve(cx) } else { self.set_alarm(cx) }
     }
@@ -145,14 +147,16 @@ impl Apply<Clear> for Queue {
         cx.audit_emptying("clear", removed.len());
         let are_many = removed.len() > self.owners.len() + self.submitters.len();
         for (id, task) in removed.tasks() {
-            // A watcher gets an event for each task, until it has no room left and loses its watch.
+            // Watchers need an event for each task, until they lag and lose their watches. Once there are no
+            // watchers, the remaining tasks can be settled in bulk.
             if are_many && self.watchers.is_empty() {
                 self.settle_all(cx, removed.tasks());
                 break;
             }
             self.remove(cx, *id, task.clone(), Outcome::Removed);
         }
-        // The copies in `removed` did not learn that they became current, so their places are left.
+        // The loop may have made a task current without updating its copy in `removed`. Removing that copy
+        // then left a stale position in the group index, so rebuild the index.
         if self.groups.bytes() > 0 {
             self.groups = Groups::of(self.in_hand.iter());
         }
@@ -193,7 +197,7 @@ impl Answer<Inspect> for Queue {
     }
 }
 
-/// Returns the tasks behind an id, as many as one reply holds.
+/// Returns the tasks whose IDs are greater than `after`, as many as fit in one response.
 pub(super) fn page(tasks: &OrdMap<Index, Task>, after: Index) -> impl Iterator<Item = (Index, &Task)> {
     let mut bytes = 0;
     let behind = tasks.range((Excluded(after), Unbounded)).map(|(id, task)| (*id, task));

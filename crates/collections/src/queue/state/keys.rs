@@ -1,4 +1,7 @@
-//! The keys of tasks. A key has at most one task that can run, and one *successor* that waits for its end.
+//! Tracks the deduplication keys of tasks.
+//!
+//! Each key has at most one task that can run, and at most one *successor* that waits for that task to
+//! finish.
 
 use atomix_resource::{Context, Index};
 use bytes::Bytes;
@@ -8,21 +11,21 @@ use super::Queue;
 use super::task::Task;
 use crate::queue::op::QueueEvent;
 
-/// The keys of the tasks that wait or are in progress.
+/// The keys of the tasks that are waiting or in progress.
 #[derive(Clone, Debug, Default)]
 pub(super) struct TaskKeys {
     first: OrdMap<String, Index>,
-    /// The successor of each first task that has one.
+    /// Maps the ID of a task in `first` to the ID of its successor, if it has one.
     successors: OrdMap<Index, Index>,
 }
 
-/// What a key means for a new task.
+/// Whether a new task can be added, given its deduplication key.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Admission {
     Free,
-    /// The task waits for the end of this one.
+    /// The new task is added as the successor of this task.
     After(Index),
-    /// This task stands for it.
+    /// The new task is a duplicate of this task, so it isn't added.
     Taken(Index),
 }
 
@@ -53,7 +56,7 @@ impl TaskKeys {
         };
     }
 
-    /// Removes a task. Returns its successor, which has the key from now on.
+    /// Removes a task from the index. Returns its successor, if any, which now holds the key.
     fn remove(&mut self, id: Index, task: &Task) -> Option<Index> {
         let key = task.key()?;
         if self.get(key) != Some(id) {
@@ -70,7 +73,7 @@ impl TaskKeys {
 }
 
 impl Queue {
-    /// Returns the tasks that the present transaction is still to complete.
+    /// Returns the sorted IDs of the tasks that the current transaction is going to complete.
     pub(super) fn ending(&self, cx: &Context<'_>) -> Vec<Index> {
         let mut tasks =
             Vec::from_iter(cx.completions().iter().filter_map(|owner| Some(self.grants.get(owner)?.task)));
@@ -79,7 +82,10 @@ impl Queue {
         tasks
     }
 
-    /// Decides about a new task with a key. `ending` are the tasks whose keys count as free.
+    /// Decides whether a new task with this key can be added.
+    ///
+    /// `ending` is a sorted list of tasks that are about to finish. The new task may become the successor of
+    /// one of them even if it isn't a rerun.
     pub(super) fn admission(&self, key: &str, is_rerun: bool, ending: &[Index]) -> Admission {
         let Some(first) = self.keys.get(key) else { return Admission::Free };
         let may_follow =
@@ -91,7 +97,7 @@ impl Queue {
         }
     }
 
-    /// Gives a waiting task the value of a rerun that it stands for.
+    /// Replaces a waiting task's value with that of a rerun that was deduplicated against it.
     pub(super) fn replace_value(&mut self, cx: &mut Context<'_>, id: Index, value: Bytes) {
         let Some(mut task) = self.waiting.remove(id) else { return };
         if task.item.value != value {
@@ -104,7 +110,8 @@ impl Queue {
         self.waiting.insert(id, task);
     }
 
-    /// Frees the key of a task that has ended, or passes it to the successor.
+    /// Releases the key of a finished task. If the task has a successor, the successor takes over the key and
+    /// is unblocked.
     pub(super) fn free_key(&mut self, id: Index, task: &Task) {
         if let Some(successor) = self.keys.remove(id, task) {
             self.waiting.change(successor, |additions| additions.predecessor = None);

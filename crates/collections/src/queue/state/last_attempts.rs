@@ -1,10 +1,12 @@
-//! Decides which worker gets a task's last attempt, so that one broken worker can't kill a whole backlog (L28).
+//! Decides which worker gets a task's last attempt, so that one broken worker can't dead-letter a whole
+//! backlog (L28).
 //!
 //! - A worker that keeps failing leaves every last attempt to the healthy workers, even if they are busy.
-//! - That wait is limited, because a busy worker may be hung, draining, or waiting for this very task. Whenever the
-//!   healthy workers make no progress for [`MAX_WAIT`], the queue *releases* the oldest last attempt to a failing worker.
-//! - Apart from that, no task waits. A worker only skips the last attempt of a task that failed nowhere else, and only
-//!   if a worker that is no worse can take the task immediately.
+//! - That wait is limited, because a busy worker may be hung, shutting down, or waiting for this very task.
+//!   Whenever the healthy workers make no progress for [`MAX_WAIT`], the queue *releases* the oldest last
+//!   attempt to a failing worker.
+//! - In all other cases, no task waits. A worker skips a last attempt only if the task failed nowhere else,
+//!   and if another worker that has failed at most as many tasks can take it immediately.
 
 use std::time::Duration;
 
@@ -17,11 +19,15 @@ use super::workers::WorkerRecord;
 use super::{Queue, requests_of};
 use crate::queue::op::Reader;
 
-/// A blocked queue moves again after this time, and a broken worker next to slow ones kills one task per period.
+/// How long last attempts wait for healthy workers that make no progress.
+///
+/// This bounds how long the queue can be blocked. In exchange, a broken worker can dead-letter one task in
+/// each such period while the healthy workers run slow tasks.
 const MAX_WAIT: Duration = Duration::from_secs(300);
 
 impl Queue {
-    /// Returns the task that a request gets next. `claim` is the reader of a worker.
+    /// Returns the next task that `taker` may receive. `claim` is the worker's reader for a `Claim`, and
+    /// `None` for a `Take`.
     pub(super) fn next_for(&self, cx: &Context<'_>, taker: Caller, claim: Option<Reader>) -> Option<Index> {
         let (worker, now) = (taker.session, cx.time());
         let Some(reader) = claim else { return self.waiting.next(Reader::ANY, now) };
@@ -44,8 +50,11 @@ impl Queue {
         })
     }
 
-    /// Notes that a worker receives a task, which must still be waiting. A release restarts the wait, unless
-    /// the worker will probably return the task because it can't decode it.
+    /// Records that a task is being delivered to a worker. The task must not have been removed from `waiting`
+    /// yet.
+    ///
+    /// Delivering a released last attempt restarts the wait for the next release, unless the worker will
+    /// probably return the task because it can't decode it.
     pub(super) fn note_delivery(&mut self, cx: &Context<'_>, worker: SessionId, reader: Reader, id: Index) {
         if cx.is_on(Feature::BoundedWaits)
             && self.released_to(cx, worker) == Some(id)
@@ -56,7 +65,8 @@ impl Queue {
         self.workers.note_activity(cx, worker);
     }
 
-    /// Notes that a worker asks for a task. A worker that finds nothing to do is idle, not stalled.
+    /// Records that a worker asked for a task. If there is nothing for it to do, that counts as activity,
+    /// because the worker is idle rather than stalled.
     pub(super) fn note_request(&mut self, cx: &Context<'_>, worker: SessionId, reader: Reader) {
         self.note_presence(cx, worker, reader);
         if self.waiting.next(reader, cx.time()).is_none() {
@@ -75,7 +85,8 @@ impl Queue {
         })
     }
 
-    /// Returns a worker to which `worker` leaves the last attempt of a task, for `atomix doctor`.
+    /// Returns a worker for which `worker` is skipping the task's last attempt, if there is one.
+    /// `atomix doctor` reports this wait.
     pub(super) fn awaited_by(&self, worker: SessionId, id: Index, task: &Task) -> Option<SessionId> {
         if self.workers.records().get(&worker)?.activity.is_none() {
             return self.legacy_awaited_by(worker, id, task);
@@ -83,7 +94,8 @@ impl Queue {
         self.awaited_peers(worker, task.decliners(), task.details.due).map(|(peer, _)| peer).next()
     }
 
-    /// If `worker` keeps failing, returns the healthy workers that are present and may be able to decode a task.
+    /// Returns the healthy workers that are present and may be able to decode a task with these decliners.
+    /// The result is empty unless `worker` keeps failing.
     fn awaited_peers(
         &self,
         worker: SessionId,
@@ -101,18 +113,19 @@ impl Queue {
     }
 
     fn end_of_wait_for(&self, peer: &WorkerRecord) -> ClusterTime {
-        // For a record from before the upgrade, the end of its presence is the best estimate.
+        // A record from before the upgrade has no activity, so the end of its presence is the best estimate.
         let progress = peer.activity.map_or(peer.present_until, |activity| activity.at);
         progress.max(self.workers.last_release).plus(MAX_WAIT)
     }
 
-    /// Returns the oldest last attempt for which `worker` has waited long enough.
+    /// Returns the oldest last attempt that is released to `worker` because the healthy workers have stalled.
     fn released_to(&self, cx: &Context<'_>, worker: SessionId) -> Option<Index> {
         let now = cx.time();
         if !self.keeps_failing(worker) {
             return None;
         }
-        // A healthy worker that has been idle for a long time made no progress either, but it can take the task now.
+        // A healthy worker that has been idle for a long time made no progress either. It isn't stalled,
+        // though, because it can take the task now.
         let is_stalled = |(peer, record): (SessionId, &WorkerRecord)| {
             self.end_of_wait_for(record) <= now
                 && !requests_of(&self.extension.claims, peer).any(|(taker, _)| self.can_receive(cx, taker))
@@ -129,7 +142,8 @@ impl Queue {
         overdue.min_by_key(|(id, task)| (task.details.due, *id)).map(|(id, _)| id)
     }
 
-    /// Returns whether another worker, which has failed no more than `worker`, can take a task immediately.
+    /// Returns whether another worker, which has failed no more tasks than `worker`, can immediately take a
+    /// task with these decliners.
     fn has_idle_peer(&self, cx: &Context<'_>, worker: SessionId, decliners: Decliners) -> bool {
         let failures =
             |worker| self.workers.records().get(&worker).map(|it| (it.keeps_failing(), it.failed_tasks));

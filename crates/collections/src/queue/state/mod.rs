@@ -1,8 +1,18 @@
-//! Runs on servers: the replicated state of a queue.
+//! The replicated state machine of a queue, which runs on the servers.
 //!
-//! A queue is *extended* from its first operation of task queues on. Until then it behaves exactly as in
-//! released servers, and its snapshot has their bytes. No earlier server applies such an operation, so none
-//! can differ afterwards.
+//! Plain queues and task queues share this state machine. A queue becomes *extended* when it first applies a
+//! command that only task queues use. Until then, it behaves exactly as in version 0.1.1 and writes the same
+//! snapshot bytes. Servers of that version never apply such a command, so extending a queue can't make their
+//! state diverge.
+//!
+//! The submodules use these terms:
+//!
+//! - A *taker* is a `Take` or `Claim` request that is waiting for a task.
+//! - A task's *owner* is the request that the task was delivered to, and a *grant* records that ownership.
+//! - An owner is *late* if it is a `Claim` whose visibility timeout expired. Its task is waiting again, but
+//!   the owner can still complete the task until its lease is revoked.
+//! - A *submitter* is a `Submit` request that is waiting for the outcome of its task.
+//! - A *reader* identifies the type that a worker decodes its tasks into.
 
 mod calendar;
 mod dead;
@@ -57,11 +67,12 @@ use super::op::{
 };
 use super::settings::QueueSettings;
 
-/// Bytes of items after which one log entry hands out no more, and one reply lists no more.
+/// The number of bytes after which a log entry stops delivering items, and a response stops listing them.
 const BYTES_PER_ENTRY: usize = 256 << 10;
-/// Maximum number of items of an ended session that return with one log entry.
+/// The maximum number of an ended session's grants, submitters or claims that one log entry cleans up. The
+/// limit applies to each of the three separately.
 const PER_SLICE: usize = 128;
-/// Lowest integer that a float of 64 bits can't tell from the next one.
+/// The smallest integer that an `f64` can't distinguish from the next integer.
 const FIRST_ROUNDED: u64 = 1 << f64::MANTISSA_DIGITS;
 
 /// The replicated state machine that servers run for both plain queues and task queues.
@@ -73,38 +84,39 @@ const FIRST_ROUNDED: u64 = 1 << f64::MANTISSA_DIGITS;
 pub struct Queue {
     settings: QueueSettings,
     waiting: WaitingTasks,
-    /// Invariant: each of these tasks has an owner.
+    /// The tasks in progress. Invariant: each of these tasks has an owner.
     in_hand: TaskMap,
     dead: TaskMap,
-    /// The requests that own a task. If the task waits, its owner is late, and can still finish it.
+    /// The grant of each request that owns a task. If the task is in `waiting`, its owner is late but can
+    /// still complete it.
     grants: OrdMap<Caller, Grant>,
-    /// The owner of each task. Invariant: derived from `grants`, one to one.
+    /// The owner of each task. Invariant: this map is the inverse of `grants`.
     owners: OrdMap<Index, Caller>,
-    /// The request with each valid fencing token. Invariant: derived from `grants`.
+    /// The request that holds each valid fencing token. Invariant: derived from `grants`.
     tokens: OrdMap<Index, Caller>,
-    /// Invariant: derived from `waiting` and `in_hand`.
+    /// The index of deduplication keys. Invariant: derived from `waiting` and `in_hand`.
     keys: TaskKeys,
-    /// Invariant: derived from `waiting` and `in_hand`.
+    /// The index of task groups. Invariant: derived from `waiting` and `in_hand`.
     groups: Groups,
     pacing: Pacing,
     health: Health,
     workers: Workers,
-    /// The local times that each schedule has covered.
+    /// The spans of local time that each cron schedule has already handled.
     local_ticks: OrdMap<String, Vec<Span>>,
-    /// The last imports, newest first, each with the number of records that it has added.
+    /// The most recent imports, newest first, each with the number of records received so far.
     imports: Vec<(ImportId, u64)>,
     origins: Origins,
-    /// Requests for an item. Invariant: none waits while it can get an item, unless `rest` or the alarm is
-    /// set.
+    /// The requests that are waiting for an item. Invariant: if one of them could receive an item, `rest` or
+    /// the alarm is set.
     takers: WaitQueue<()>,
-    /// Set if more items can be handed out than one entry does, or only to congested sessions. Fires to go
-    /// on.
+    /// A timer that resumes deliveries. It is set when a log entry reaches its delivery limit, or when a
+    /// taker has to be checked again later, for example because its session is congested.
     rest: Option<TimerId>,
-    /// Deadlines of the grants: the end of the patience, or the time limit.
+    /// The next deadline of each grant, which is either its visibility timeout or its time limit.
     late: Deadlines<Caller>,
-    /// The requests that wait for the outcome of an item. Invariant: the item exists.
+    /// The request that is waiting for each item's outcome. Invariant: the item is still in the queue.
     submitters: OrdMap<Index, Caller>,
-    /// The items of `submitters`. Invariant: one to one.
+    /// The item that each submitter is waiting for. Invariant: this map is the inverse of `submitters`.
     submitted: OrdMap<Caller, Index>,
     outcomes: Outcomes,
     watchers: Watchers<()>,
@@ -114,19 +126,23 @@ pub struct Queue {
 /// The part of the state that only an extended queue has.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct Extension {
-    /// The last id or fencing token. `None` until the queue is extended.
+    /// The most recently allocated number, such as a task ID or fencing token. This is `None` until the queue
+    /// is extended.
     last_number: Option<Index>,
-    /// Whether a client has declared the timing that belongs to the present limits.
+    /// Whether a client has declared the backoff and time limit that go with the current limits.
     is_timing_declared: bool,
-    /// Whether a call has set the settings, and no opening since.
+    /// Whether the settings were set by `Configure` or `Reconfigure`, and haven't been replaced by opening
+    /// the queue since.
     is_configured: bool,
-    /// The sessions with leases that their clients have closed, until their clean-up is done.
+    /// The sessions that their clients closed while they owned tasks. A session remains here until all of its
+    /// tasks have been taken back.
     #[serde(with = "atomix_resource::ordered")]
     closed: OrdMap<SessionId, ()>,
-    /// The takers that are workers.
+    /// The waiting `Claim` requests, each with its worker's reader.
     #[serde(with = "atomix_resource::ordered")]
     claims: OrdMap<Caller, Reader>,
-    /// While takers wait, the time at which the next task becomes due.
+    /// The next time at which a waiting taker may be able to receive a task, for example because a delay
+    /// elapses or the rate limit allows another attempt.
     alarm: Deadlines<()>,
     #[serde(with = "atomix_resource::ordered")]
     schedules: OrdMap<String, ScheduleRecord>,
@@ -174,7 +190,7 @@ impl Resource for Queue {
             self.extension.closed.remove(&session);
         }
         for owner in &owners {
-            // A worker whose client closes has stopped in good order.
+            // If the client closed its session, the worker didn't crash, so treat this as an interruption.
             let is_orderly = is_closed && self.grants.get(owner).is_some_and(Grant::is_claim);
             let because = if is_orderly { Returned::GivenBack } else { Returned::SessionEnded };
             self.take_back(cx, *owner, because);
@@ -210,7 +226,7 @@ impl Resource for Queue {
             self.on_timeout(cx, owner);
         }
         self.outcomes.expire(cx, timer);
-        // The alarm only has to be cleared: `serve` hands out what has become due.
+        // An expired alarm only needs to be removed, because `serve` delivers the tasks that became due.
         while self.extension.alarm.next_due(cx, timer).is_some() {}
         self.serve(cx);
     }
@@ -239,7 +255,7 @@ impl Resource for Queue {
     }
 }
 
-/// Returns the first requests of a session, as many as one log entry handles.
+/// Returns a session's first requests, up to the number that one log entry cleans up.
 fn of_session<V>(requests: &OrdMap<Caller, V>, session: SessionId) -> Vec<Caller> {
     requests_of(requests, session).map(|(request, _)| *request).take(PER_SLICE).collect()
 }
@@ -249,6 +265,7 @@ fn requests_of<V>(requests: &OrdMap<Caller, V>, session: SessionId) -> impl Iter
     requests.range(first..).take_while(move |(request, _)| request.session == session)
 }
 
+/// Sends the verdict on a request to the client that made it.
 fn decide(cx: &mut Context<'_>, request: Caller, verdict: Verdict<Given>) {
     let decided = GrantEvent::Decided { request: request.sequence, verdict };
     cx.publish([request], &QueueEvent::Grant(decided));
@@ -263,23 +280,27 @@ impl Queue {
         self.extension.last_number.get_or_insert(Index::ZERO);
     }
 
-    /// Returns the next id or fencing token. It follows from the index, so a later queue at the same path
-    /// does not repeat it.
+    /// Allocates the next task ID or fencing token.
+    ///
+    /// The number is derived from the log index, so a queue that is later created at the same path doesn't
+    /// reuse it. A queue that isn't extended uses the log index itself.
     fn next_number(&mut self, cx: &Context<'_>) -> Index {
         let Some(last) = &mut self.extension.last_number else { return cx.index() };
         *last = last.plus(1).max(Index(cx.index().0.saturating_mul(BATCH_TASKS as u64)));
         *last
     }
 
-    /// Returns the next fencing token. A rounded token names no task, because large tokens are odd: a float of
-    /// that size is even, and ends in a zero if it is printed with fewer digits.
+    /// Allocates the next fencing token.
+    ///
+    /// Large tokens are odd, so that a token that was rounded to an `f64` never matches a valid one. A float
+    /// of that size is always even, and it ends in a zero if it is printed with fewer significant digits.
     fn next_token(&mut self, cx: &Context<'_>) -> Index {
         let token = self.next_number(cx);
         let looks_rounded = token.0 >= FIRST_ROUNDED && token.0.is_multiple_of(2);
         if looks_rounded && cx.is_on(Feature::OddTokens) { self.next_number(cx) } else { token }
     }
 
-    /// Returns the number of all tasks.
+    /// Returns the total number of tasks, including those that are in progress or dead.
     fn len(&self) -> usize {
         self.waiting.len() + self.in_hand.len() + self.dead.len()
     }
@@ -288,7 +309,8 @@ impl Queue {
         self.settings.limits.capacity.is_none_or(|capacity| (self.len() as u64) < capacity)
     }
 
-    /// Adds a task, and returns its id. The caller has checked the capacity and the key.
+    /// Adds a task and returns its ID. The caller is responsible for checking the capacity and the
+    /// deduplication key.
     fn add(&mut self, cx: &mut Context<'_>, task: Task) -> Index {
         let id = self.next_number(cx);
         self.watchers.tell(cx, [()], &QueueEvent::Added(task.item.value.clone()));
@@ -296,27 +318,30 @@ impl Queue {
         id
     }
 
-    /// Lets a new or revived task wait.
+    /// Inserts a new or revived task into the waiting tasks, and registers its key and group.
     fn add_waiting(&mut self, id: Index, mut task: Task) {
         self.keys.insert(id, &task);
         self.groups.join(id, &mut task);
         self.waiting.insert(id, task);
     }
 
-    /// Puts a task aside as dead.
+    /// Moves a task to the dead-letter queue. The caller must already have removed the task from `waiting` or
+    /// `in_hand`.
     fn mark_dead(&mut self, cx: &mut Context<'_>, id: Index, task: Task) {
         self.settle(cx, id, &task, Outcome::Dead);
         self.dead.insert(id, task);
     }
 
-    /// Publishes that a task was removed.
+    /// Settles a task that the caller permanently removed from the queue, and notifies the watchers.
     fn remove(&mut self, cx: &mut Context<'_>, id: Index, task: Task, outcome: Outcome) {
         self.settle(cx, id, &task, outcome);
         self.watchers.tell(cx, [()], &QueueEvent::Removed(task.item.value));
     }
 
-    /// Ends what refers to a task that will not run again: its key, its place in its group, a late owner, and
-    /// the wait for its outcome.
+    /// Cleans up after a task that was completed, dead-lettered or removed.
+    ///
+    /// This method releases the task's key and its position in its group, revokes the lease of a late owner,
+    /// and reports the outcome to the submitter.
     fn settle(&mut self, cx: &mut Context<'_>, id: Index, task: &Task, outcome: Outcome) {
         self.health.forget_task(id);
         self.waiting.unmark(id);
@@ -330,7 +355,7 @@ impl Queue {
         }
     }
 
-    /// Removes the request that waits for the outcome of an item. Returns whether there was one.
+    /// Removes a request that is waiting for an item's outcome. Returns whether the request was waiting.
     fn forget(&mut self, submitter: Caller) -> bool {
         let id = self.submitted.remove(&submitter);
         id.and_then(|id| self.submitters.remove(&id)).is_some()

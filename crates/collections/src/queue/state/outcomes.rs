@@ -1,4 +1,5 @@
-//! Outcomes for submitters without a session, which may ask any server, and may ask late.
+//! Keeps the outcomes of tracked tasks for callers that have no session, such as HTTP clients. Such a caller
+//! may ask any server for an outcome, even after the task has left the queue.
 
 use std::mem::{replace, take};
 use std::time::Duration;
@@ -12,20 +13,24 @@ use serde::{Deserialize, Serialize};
 use super::Queue;
 use crate::queue::op::{AddTracked, Outcome, Rejected, Submitted, Track, Tracking};
 
-/// Minimum time for which an outcome stays after its task has left the queue, as long as the receipt of its
-/// submission. Outcomes expire by generations, because a deadline for each would cost a log entry for each.
+/// The minimum time that an outcome is kept after its task leaves the queue. This equals the lifetime of the
+/// submission's idempotency record.
+///
+/// Outcomes expire in two generations, because individual deadlines would cost one log entry for each
+/// outcome.
 const KEPT_FOR: Duration = Duration::from_secs(600);
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Outcomes {
-    /// The tracked tasks that are in the queue, also the dead ones.
+    /// The tracked tasks that are still in the queue, including dead ones.
     #[serde(with = "ordered")]
     present: OrdMap<Index, ()>,
     #[serde(with = "ordered")]
     recent: OrdMap<Index, Outcome>,
     #[serde(with = "ordered")]
     older: OrdMap<Index, Outcome>,
-    /// Fires when `recent` replaces `older`. Invariant: set while either has an outcome.
+    /// The timer that discards `older` and replaces it with `recent`. Invariant: the timer is set while
+    /// either generation has an outcome.
     timer: Option<TimerId>,
 }
 
@@ -34,7 +39,8 @@ impl Outcomes {
         self.present.is_empty() && self.timer.is_none()
     }
 
-    /// Counts an outcome from its submission on, because no quota may refuse the end of a task.
+    /// Returns the approximate memory use. Each outcome is counted from the time its task is submitted,
+    /// because a quota must never prevent a task from finishing.
     pub(super) fn memory(&self) -> usize {
         (self.present.len() + self.recent.len() + self.older.len()) * memory::item::<(Index, Outcome)>()
     }

@@ -1,4 +1,5 @@
-//! What holds due tasks back: a pause, the rate limit, and the pauses of workers that keep failing (L27, L28).
+//! Holds back due tasks while the queue is paused, its rate limit is reached, or a failing worker is
+//! throttled (L27, L28).
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -11,20 +12,23 @@ use super::legacy::Streaks;
 use super::task::Task;
 use crate::queue::settings::Rate;
 
-/// The rate limit remembers attempts in this many parts of its period.
+/// The number of slots into which the rate limit divides its period. Counting attempts per slot bounds the
+/// memory use.
 const SLOTS: u64 = 64;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Pacing {
     pub(super) is_paused: bool,
-    /// The attempts of the last period, oldest first. Each slot has the time of its last one, and their number.
+    /// The attempts that started within the last period, grouped into slots, oldest first. Each slot has the
+    /// time of its last attempt and its number of attempts.
     begun: VecDeque<(ClusterTime, u32)>,
-    /// The failing workers by the rules of 0.1.3, at their place in its snapshots.
+    /// The failing workers under the rules of version 0.1.3. The field is here because that version's
+    /// snapshots store it in this position.
     pub(super) legacy: Streaks,
 }
 
 impl Pacing {
-    /// Returns the earliest time from which the rate limit allows an attempt.
+    /// Returns the earliest time at which the rate limit allows another attempt.
     fn rate_allows_at(&self, rate: Rate) -> ClusterTime {
         let mut later = 0u64;
         let is_last_to_count = |(_, attempts): &&(ClusterTime, u32)| {
@@ -38,7 +42,8 @@ impl Pacing {
     fn count_attempt(&mut self, rate: Rate, now: ClusterTime) {
         let width = rate.period_ms.div_ceil(SLOTS).max(1);
         self.begun.retain(|(time, _)| now.0.saturating_sub(time.0) < rate.period_ms);
-        // After a change to a longer period, the earlier slots are narrower.
+        // If the period was lengthened, the existing slots are narrower than new ones, so there can be more
+        // than `SLOTS` of them. Cap their number by adding to the last slot.
         let is_full = self.begun.len() as u64 > 2 * SLOTS;
         match self.begun.back_mut().filter(|(time, _)| is_full || time.0 / width == now.0 / width) {
             Some(last) => *last = (now, last.1.saturating_add(1)),
@@ -48,13 +53,15 @@ impl Pacing {
 }
 
 impl Queue {
-    /// Returns whether the pause and the rate limit allow an attempt.
+    /// Returns whether an attempt may start, which requires that the queue is neither paused nor at its rate
+    /// limit.
     pub(super) fn is_open(&self, now: ClusterTime) -> bool {
         !self.pacing.is_paused
             && self.settings.rate.is_none_or(|rate| self.pacing.rate_allows_at(rate) <= now)
     }
 
-    /// Returns the next time at which the rate limit, a worker's pause or the wait for a worker ends.
+    /// Returns the next time at which a task may become deliverable because the rate limit allows it, a
+    /// worker's pause ends, or a last attempt stops waiting for a worker.
     pub(super) fn next_opening(&self, cx: &Context<'_>) -> Option<ClusterTime> {
         let by_rate = self.settings.rate.map(|rate| self.pacing.rate_allows_at(rate));
         let by_workers = self.health.pause_ends().chain(self.pacing.legacy.pause_ends());

@@ -1,4 +1,5 @@
-//! The workers that have tasks, and the clients that wait for tasks or for their outcomes.
+//! Lists a queue's participants for operators: the clients that hold tasks, wait for tasks or outcomes, or
+//! watch the queue, and the workers that are unhealthy.
 
 use atomix_resource::{FAILING, Participants};
 
@@ -24,12 +25,12 @@ impl Queue {
                 list.waiter(submitter.session).detail(format!("the outcome of task {id}")).item(id.0);
             match task.and_then(|task| task.details.added) {
                 Some(added) => waiter.since_time(added),
-                // Until the queue is extended, the id of a task is the index of its entry.
+                // In a queue that isn't extended, a task's ID is the index of the log entry that added it.
                 None => waiter.since_entry(*id),
             };
         }
         for (worker, streak) in self.health.confirmed_unhealthy_workers() {
-            // A worker that has stopped may keep its session.
+            // Skip a worker that has stopped taking tasks but whose session is still open.
             if of_session(&self.extension.claims, *worker).is_empty()
                 && of_session(&self.grants, *worker).is_empty()
             {
@@ -48,7 +49,8 @@ impl Queue {
         self.watchers.list_in(list);
     }
 
-    /// Adds the oldest last attempts that a worker leaves to another one. `atomix doctor` reads the detail.
+    /// Lists the oldest task in each lane of last attempts, if a worker is leaving that task to another
+    /// worker. `atomix doctor` parses the detail text.
     fn list_last_attempts(&self, list: &mut Participants) {
         for (id, task) in self.waiting.first_last_attempts() {
             let due = task.details.due;

@@ -1,10 +1,12 @@
-//! The ticks that have their tasks. Clients decide when a tick is due. The state only makes its task unique (L18).
+//! Ensures that a schedule adds at most one task for each *tick*, or scheduled time (L18). Clients decide
+//! when a tick is due.
 //!
-//! A schedule keeps spans of time, and not only its last tick. So a client whose clock is a year ahead can
-//! cover one tick in the future, and leave the ticks before it to the other clients.
+//! The queue records the spans of time that each schedule has *covered* (already handled), rather than just
+//! its last tick. If a client whose clock is a year ahead covers a future tick, the other clients can
+//! therefore still submit the ticks before it.
 //!
-//! Hosts can have different data about a time zone, and so disagree about the instant of a local time. So a cron
-//! schedule also keeps spans of local time.
+//! Hosts can have different data for a time zone, and may therefore convert the same local time to different
+//! instants. For a cron schedule, the queue also records the covered spans in local time.
 
 use atomix_resource::{Answer, Apply, CommandContext, Context, QueryContext};
 
@@ -29,13 +31,14 @@ impl Queue {
             record.text.clone_from(&text);
             self.local_ticks.remove(&name);
         }
-        // Local times of another schedule may be of another zone.
+        // If the descriptions differ, the client's local time may be in a different time zone.
         let local = local.filter(|_| record.text == text);
         let is_new_tick = span.from < span.to && !Span::any_covers(&record.covered, span.to);
         if is_new_tick && let Some(task) = task {
             let covered = self.local_ticks.get(&name).map_or(&[][..], Vec::as_slice);
             if local.is_some_and(|local| Span::any_covers(covered, local.to)) {
-                // To cover the instant would also cover ticks of the other hosts that have no task yet.
+                // This local time already has a task. Leave the span uncovered, because it may include ticks
+                // of other hosts that don't have a task yet.
                 return Ok(record);
             }
             let submitted = self.enqueue(cx, vec![task], Some(span.to))?;

@@ -1,4 +1,7 @@
-//! How clients agree on the settings of a queue, change them, and pause the queue.
+//! The operations that declare, change and report a queue's settings, and that pause the queue.
+//!
+//! A request to open a queue carries only the attempt limit, visibility timeout and capacity. The client then
+//! *declares* the remaining settings in a separate command.
 
 use atomix_resource::{Answer, Apply, CommandContext, Feature, QueryContext};
 
@@ -16,19 +19,22 @@ impl Queue {
             return;
         }
         if settings.is_none() && is_on(Feature::TaskQueues) {
-            // The settings stay, but no client insists on them until a worker declares them again.
+            // Keep the settings, but treat them as undeclared until a worker declares them again. In the
+            // meantime, they don't prevent a client with the default settings from opening the queue.
             self.extension.is_timing_declared = false;
         }
         if let Some(settings) = settings {
             self.settings.limits = settings.limits;
-            // A client that does not know the rate limit could not replace it.
+            // Clear the rate limit, because an older client that doesn't support it would have no way to
+            // replace it.
             self.settings.rate = None;
             self.extension.is_timing_declared = false;
             self.extension.is_configured = false;
         }
     }
 
-    /// Returns whether the opening has set these limits, and no client has declared the other settings since.
+    /// Returns whether the queue already has the limits in `wanted`, and is still waiting for a client to
+    /// declare the remaining settings.
     fn awaits(&self, wanted: &QueueSettings) -> bool {
         wanted.limits == self.settings.limits && !self.extension.is_timing_declared
     }
@@ -38,7 +44,7 @@ impl Queue {
         self.extension.is_timing_declared = true;
     }
 
-    /// Completes the settings of a client that does not know the rate limit.
+    /// Combines settings that don't include a rate limit with the queue's current rate limit.
     fn with_own_rate(&self, settings: AllSettings) -> QueueSettings {
         QueueSettings { rate: self.settings.rate, ..settings.into() }
     }
@@ -60,7 +66,7 @@ impl Apply<Agree> for Queue {
     fn apply(&mut self, cx: &mut CommandContext<'_>, Agree { settings }: Agree) -> RatedSettings {
         self.extend();
         let wanted = QueueSettings::from(settings);
-        // A producer may have created the queue before the first worker.
+        // A producer may have created the queue with the default settings before the first worker started.
         let has_none = self.settings == QueueSettings::default() && !self.extension.is_configured;
         if has_none || self.awaits(&wanted) {
             self.declare(wanted);

@@ -1,5 +1,9 @@
-//! A queue in a snapshot: the fields that released servers write, and a last field that only an extended
-//! queue has. That field ends with another one, for what versions before 0.1.3 lack.
+//! The snapshot format of a queue.
+//!
+//! A snapshot starts with the fields that version 0.1.1 writes. An extended queue appends an `ExtensionForm`,
+//! which in turn may end with an `AdditionsForm` for the state that was added in version 0.1.3 or later.
+//! Trailing fields that aren't needed are omitted, so a queue that uses no newer features has the same bytes
+//! as in older versions.
 
 use std::borrow::Cow;
 
@@ -23,7 +27,8 @@ use super::{Extension, Queue};
 use crate::queue::op::{ImportId, Item, Span};
 use crate::queue::settings::{Limits, QueueSettings, Rate, Timing};
 
-/// The form of a queue. For writing, `M` and `D` borrow the tasks, so that a large queue is not copied.
+/// The serialized form of a queue. When a snapshot is written, `M` and `D` borrow the tasks to avoid copying
+/// a large queue.
 #[derive(Serialize, Deserialize)]
 #[serde(rename = "Queue", bound(deserialize = "M: Deserialize<'de>, D: Deserialize<'de>"))]
 struct SnapshotForm<'a, M, D> {
@@ -50,7 +55,7 @@ struct ExtensionForm<'a, D> {
     extension: Extension,
     #[serde(with = "ordered")]
     leases: OrdMap<Caller, Grant>,
-    /// The details of the tasks that wait, are in progress, and are dead, each in the order of their ids.
+    /// The details of the waiting, in-progress and dead tasks. Each list is ordered by task ID.
     details: [D; 3],
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "read_last")]
     additions: Option<AdditionsForm<'a>>,
@@ -62,23 +67,23 @@ struct AdditionsForm<'a> {
     pacing: Pacing,
     #[serde(with = "ordered")]
     local_ticks: OrdMap<String, Vec<Span>>,
-    /// The additions of the tasks that wait, are in progress, and are dead, each in the order of their ids.
+    /// The additions of the waiting, in-progress and dead tasks. Each list is ordered by task ID.
     tasks: [Vec<(Index, Cow<'a, Additions>)>; 3],
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "read_last")]
     imports: Option<Vec<(ImportId, u64)>>,
-    /// Only its position names a field, so this one needs `imports` before it.
+    /// Fields are identified only by their position, so `imports` must be written whenever this field is.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "read_last")]
     origins: Option<Origins>,
-    /// Needs both fields before it.
+    /// If this field is written, the two optional fields before it must be written too.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "read_last")]
     health: Option<Health>,
-    /// Needs the three fields before it.
+    /// If this field is written, the three optional fields before it must be written too.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "read_last")]
     last_attempts: Option<LastAttemptsForm>,
-    /// Needs the four fields before it.
+    /// If this field is written, the four optional fields before it must be written too.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "read_last")]
     outcomes: Option<Outcomes>,
-    /// Needs the five fields before it.
+    /// If this field is written, the five optional fields before it must be written too.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "read_last")]
     bounded_waits: Option<BoundedWaitsForm>,
 }
@@ -97,7 +102,8 @@ impl LastAttemptsForm {
         (form != Self::default()).then_some(form)
     }
 
-    /// Comes before the waiting tasks, because their marks decide their lanes.
+    /// Restores the worker records and failure marks. This must happen before the waiting tasks are inserted,
+    /// because their marks determine their lanes.
     fn restore(self, queue: &mut Queue) {
         for (worker, stored) in self.workers {
             queue.workers.change(worker, |record| *record = stored);
@@ -108,7 +114,7 @@ impl LastAttemptsForm {
     }
 }
 
-/// What 0.1.6 added to [`LastAttemptsForm`].
+/// The state that version 0.1.6 added to [`LastAttemptsForm`].
 #[derive(Default, PartialEq, Serialize, Deserialize)]
 struct BoundedWaitsForm {
     activities: Vec<(SessionId, Activity)>,
@@ -135,8 +141,10 @@ fn additions_of(tasks: &OrdMap<Index, Task>) -> Vec<(Index, Cow<'_, Additions>)>
     tasks.iter().filter_map(|(id, task)| Some((*id, Cow::Borrowed(task.additions()?)))).collect()
 }
 
-/// Reads the last field, which a snapshot may have left out. Corrupt bytes are still refused, because a
-/// restored state must give the same bytes again.
+/// Reads a trailing field that the snapshot may have omitted, and treats any error as `None`.
+///
+/// Corrupt bytes are still rejected, because a restored state must encode to exactly the bytes that it was
+/// read from.
 fn read_last<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<Option<T>, D::Error> {
     Ok(Option::deserialize(deserializer).unwrap_or_default())
 }
@@ -275,7 +283,7 @@ impl<'de> Deserialize<'de> for Queue {
     }
 }
 
-/// Joins items with their details and additions. A queue that is not extended has none.
+/// Combines items with their details and additions. Both lists are empty if the queue isn't extended.
 fn tasks(
     items: OrdMap<Index, Item>,
     details: Vec<Details>,

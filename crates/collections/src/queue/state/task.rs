@@ -1,4 +1,4 @@
-//! One task in the state.
+//! A single task, with its options and its history of failed attempts.
 
 use std::time::Duration;
 
@@ -10,63 +10,67 @@ use crate::queue::op::{
     AttemptEnd, ERROR_BYTES, Extras, Item, KEPT_ERRORS, NewTask, Reader, Returned, TaskRecord,
 };
 
-/// About the bytes of a task in a snapshot, beside its value and its texts.
+/// The approximate size of a task in a snapshot, excluding its value and strings.
 pub(super) const TASK_BYTES: usize = 24;
-/// Memory of a task beside its value and its details: in the map of tasks, and in the indexes of waiting ones.
+/// The fixed memory overhead of a task, which covers its entries in the task map and in the indexes of
+/// waiting tasks.
 const TASK_MEMORY: usize = memory::item::<(Index, Task)>() + 192 + memory::SHARED_BYTES;
-/// Memory of a delay in the calendar, and of a key or a group in its index.
+/// The memory of one index entry for a task's delay, key or group.
 const INDEX_MEMORY: usize = 128;
 
-/// An item, and what an extended queue knows about it.
+/// An item, along with the details that an extended queue tracks for it.
 #[derive(Clone, Debug)]
 pub(super) struct Task {
     pub(super) item: Item,
     pub(super) details: Details,
 }
 
-/// What released versions don't keep of an item. It has its default if the item was added before the queue
-/// was extended.
+/// The parts of a task that version 0.1.1 doesn't store. An item that was added before the queue was extended
+/// starts with the default values.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Details {
     pub(super) added: Option<ClusterTime>,
-    /// Time from which a worker can get the task. It is also the task's place among those of its priority.
+    /// The time from which the task can be delivered. This time also orders tasks that have the same
+    /// priority.
     pub(super) due: ClusterTime,
     pub(super) priority: i8,
     rare: Option<Box<RareDetails>>,
 }
 
-/// The details that most tasks lack.
+/// The details that most tasks don't have. They are boxed to keep other tasks small.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct RareDetails {
     key: Option<String>,
     tick: Option<u64>,
-    /// The last errors with their times, oldest first.
+    /// The most recent errors, oldest first, each with the time at which it occurred.
     errors: Vec<(ClusterTime, AttemptEnd)>,
     decliners: Decliners,
-    /// How often workers could not decode the task, since the last one could.
+    /// The number of consecutive deliveries in which the worker couldn't decode the task.
     declines: u32,
-    /// How often a worker was dropped or closed while it had the task.
+    /// The number of times a worker was dropped or its client was closed while it had the task.
     interruptions: u32,
-    /// A snapshot has these apart, because the released form has no room for them.
+    /// Snapshots store this field separately, so that the other details keep the format of version 0.1.2.
     #[serde(skip)]
     additions: Option<Box<Additions>>,
 }
 
-/// What versions before 0.1.3 don't know of a task.
+/// The parts of a task that versions before 0.1.3 don't store.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Additions {
     pub(super) extras: Extras,
-    /// Whether an earlier task of its group has not ended.
+    /// Whether the task is waiting for another task in its group to finish.
     pub(super) is_behind: bool,
-    /// When its group got to it, with a number that orders the groups within a millisecond.
+    /// When the task's turn in its group started, along with a number that breaks ties between groups within
+    /// the same millisecond.
     pub(super) turn: (ClusterTime, Index),
-    /// The task with the same key whose end it waits for.
+    /// The task with the same key that must finish before this one can run.
     pub(super) predecessor: Option<Index>,
-    /// The last attempt whose process is known to have outlived its session.
+    /// The number of the last attempt whose worker reported that its process survived the loss of its
+    /// session.
     pub(super) survived: Option<u32>,
 }
 
-/// The readers that could not decode a task. Unused places hold [`Reader::ANY`].
+/// The readers that couldn't decode a task. Unused slots contain [`Reader::ANY`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct Decliners([Reader; 3]);
 
@@ -75,8 +79,11 @@ impl Decliners {
         self == Decliners::default()
     }
 
-    /// Returns whether a reader gets the task before it is due, because only other readers have failed. Once
-    /// all places are used, each reader that has failed at any task may have failed at this one.
+    /// Returns whether `reader` may receive the task before it is due, because only other readers failed to
+    /// decode it.
+    ///
+    /// Once all slots are used, additional failures can't be recorded. Only `Reader::ANY`, which has never
+    /// failed to decode a task, is then accepted.
     pub(super) fn accepts_reader(self, reader: Reader) -> bool {
         let is_full = !self.0.contains(&Reader::ANY);
         !self.is_empty() && (reader == Reader::ANY || !is_full && !self.0.contains(&reader))
@@ -95,7 +102,7 @@ impl Decliners {
 }
 
 impl Task {
-    /// Creates a task without options. `now` is `None` in a queue that is not extended.
+    /// Creates a task without options. `now` is `None` if the queue isn't extended.
     pub(super) fn plain(value: Bytes, now: Option<ClusterTime>) -> Self {
         let details = Details { added: now, due: now.unwrap_or_default(), ..Details::default() };
         Task { item: Item { value, attempts: 0, returned: None }, details }
@@ -114,7 +121,8 @@ impl Task {
         task
     }
 
-    /// Creates a task from its record. It lines up behind the tasks that are due.
+    /// Creates a task from an exported record. The due time is relative to `now`, so the task is queued
+    /// behind those with the same priority that are already due.
     pub(super) fn imported(record: TaskRecord, now: ClusterTime) -> Self {
         let before = |age_ms| ClusterTime(now.0.saturating_sub(age_ms));
         let mut task = Task::new(record.task, record.extras, record.tick, now);
@@ -168,7 +176,7 @@ impl Task {
         self.additions()?.predecessor
     }
 
-    /// Returns whether the task waits for the end of another one.
+    /// Returns whether the task must wait for another task with the same group or key to finish.
     pub(super) fn is_blocked(&self) -> bool {
         self.additions().is_some_and(|additions| additions.is_behind || additions.predecessor.is_some())
     }
@@ -193,12 +201,12 @@ impl Task {
         self.details.rare.as_ref().map_or_else(Decliners::default, |rare| rare.decliners)
     }
 
-    /// Returns about how many bytes the task has in a reply.
+    /// Returns the approximate size of the task in a response.
     pub(super) fn bytes(&self) -> usize {
         self.stored_bytes() + 40
     }
 
-    /// Returns about how many bytes the task has in a snapshot.
+    /// Returns the approximate size of the task in a snapshot.
     pub(super) fn stored_bytes(&self) -> usize {
         let errors: usize = self.errors().iter().map(|(_, error)| error.text.len() + 16).sum();
         self.item.value.len()
@@ -208,7 +216,10 @@ impl Task {
             + TASK_BYTES
     }
 
-    /// Returns about the memory of the task. A change of its place or of its turn has no effect on it.
+    /// Returns the approximate memory use of the task.
+    ///
+    /// The result doesn't depend on the task's position or turn in its group, so those can change without
+    /// updating the totals in `TaskMap`.
     pub(super) fn memory(&self) -> usize {
         let is_delayed = self.details.due > self.details.added.unwrap_or_default();
         let plain = TASK_MEMORY + self.item.value.len() + usize::from(is_delayed) * INDEX_MEMORY;
@@ -228,8 +239,8 @@ impl Task {
         plain + rare + rare.min(1) * boxes
     }
 
-    /// Records why the present attempt has ended. This replaces an earlier end of the same attempt, if that
-    /// was the last error.
+    /// Records why the current attempt ended. If the most recent error has the same attempt number, the new
+    /// error replaces it.
     pub(super) fn record(&mut self, now: ClusterTime, reason: Returned, mut text: String) {
         text.truncate(text.floor_char_boundary(ERROR_BYTES));
         text.shrink_to_fit();
@@ -243,19 +254,23 @@ impl Task {
         errors.push((now, AttemptEnd { attempt, reason, text }));
     }
 
-    /// Removes the last error, because its attempt goes on.
+    /// Removes the most recent error. This undoes a timeout when a late worker extends its lease.
     pub(super) fn remove_last_error(&mut self) {
         self.rare().errors.pop();
     }
 
-    /// Notes that a worker was dropped or closed while it had the task. Returns how often that has happened.
+    /// Records that a worker was dropped or its client was closed while it had the task. Returns the total
+    /// number of such interruptions.
     pub(super) fn interrupt(&mut self) -> u32 {
         let rare = self.rare();
         rare.interruptions = rare.interruptions.saturating_add(1);
         rare.interruptions
     }
 
-    /// Returns whether the sessions of the last two attempts have expired, and their processes may have crashed.
+    /// Returns whether the task may be crashing its workers.
+    ///
+    /// A task is suspected if its last two attempts ended because their sessions expired, unless a worker
+    /// reported that its process survived one of them.
     pub(super) fn is_suspect(&self) -> bool {
         let last_two = self.errors().last_chunk::<2>();
         let survived = self.additions().and_then(|additions| additions.survived);
@@ -264,7 +279,7 @@ impl Task {
         last_two.is_some_and(|errors| errors.iter().all(|(_, error)| may_be_crash(error)))
     }
 
-    /// Notes that a reader could not decode the task. Returns how often that has happened in a row.
+    /// Records that `reader` couldn't decode the task. Returns the number of consecutive decoding failures.
     pub(super) fn decline(&mut self, reader: Reader) -> u32 {
         let rare = self.rare();
         rare.decliners.add(reader);
@@ -272,7 +287,7 @@ impl Task {
         rare.declines
     }
 
-    /// Forgets the readers that could not decode the task.
+    /// Clears the record of readers that couldn't decode the task.
     pub(super) fn forget_decliners(&mut self) {
         if !self.decliners().is_empty() {
             let rare = self.rare();

@@ -1,4 +1,4 @@
-//! Tasks by their ids, with the sum of their sizes.
+//! A map of tasks that keeps running totals of their sizes.
 
 use std::ops::Deref;
 
@@ -7,7 +7,7 @@ use imbl::OrdMap;
 
 use super::task::Task;
 
-/// Tasks by their ids.
+/// A map from IDs to tasks, which tracks their total size in a snapshot and in memory.
 #[derive(Clone, Debug, Default)]
 pub(super) struct TaskMap {
     tasks: OrdMap<Index, Task>,
@@ -35,17 +35,18 @@ impl TaskMap {
         self.memory -= task.memory();
     }
 
-    /// Returns a task for a change that leaves its size as it is.
+    /// Returns a mutable reference to a task. The caller must not change the task's size, because the totals
+    /// aren't updated.
     pub(super) fn get_mut(&mut self, id: &Index) -> Option<&mut Task> {
         self.tasks.get_mut(id)
     }
 
-    /// Returns about the bytes that the tasks have in a snapshot.
+    /// Returns the approximate size of all tasks in a snapshot.
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Returns about the memory of the tasks.
+    /// Returns the approximate memory use of all tasks.
     pub(super) fn memory(&self) -> usize {
         self.memory
     }

@@ -1,4 +1,4 @@
-//! The operations of task queues. Each command extends the queue.
+//! The operations that submit, claim, fail, cancel and list tasks. Each of these commands extends the queue.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -20,8 +20,10 @@ use crate::queue::op::{
 };
 
 impl Queue {
-    /// Adds all tasks whose keys are free, or none. A task that the present transaction completes takes neither
-    /// its key nor a place.
+    /// Atomically adds the tasks whose deduplication keys are available. If the batch is rejected, nothing is
+    /// added.
+    ///
+    /// A task that the current transaction completes neither holds its key nor counts toward the capacity.
     pub(super) fn enqueue(
         &mut self,
         cx: &mut Context<'_>,
@@ -172,7 +174,8 @@ impl Apply<Fail> for Queue {
                 self.note_legacy_failure(cx, owner.session, &task);
             }
             Retry::AfterBackoff => self.note_failure(cx, owner.session, id, &task),
-            // A handler that chooses the retry has judged its task, so the worker is not at fault.
+            // A handler that chooses its own retry attributes the failure to the task, so this isn't evidence
+            // against the worker. Neither is a decoding failure.
             _ => {}
         }
         match retry {

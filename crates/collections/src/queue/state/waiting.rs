@@ -1,11 +1,12 @@
-//! The tasks that wait, and the order in which they are handed out.
+//! The waiting tasks, and the order in which they are delivered.
 //!
-//! Tasks with the same priority and the same decliners form a *lane*, which is ordered by the time at which
-//! they are due. So only the first task of each lane is a candidate, and a delay ends without any change of
-//! the state. A task that waits for the end of another one is in no lane.
+//! Tasks with the same priority and the same *decliners* (the readers that couldn't decode them) form a
+//! *lane*, which is sorted by due time. Only the first task of each lane is a candidate for delivery, and a
+//! delay can elapse without any change to the state. A task that is *blocked* by another task with the same
+//! group or key isn't in any lane.
 //!
-//! Last attempts have lanes of their own. Of the tasks that one worker has failed, such a lane holds only the
-//! first, so that this worker passes them all in one step.
+//! Last attempts have separate lanes. Among the tasks that failed only on the same worker, such a lane
+//! contains just the first, so that this worker can skip all of them in one step.
 
 use std::cmp::Reverse;
 use std::hash::{DefaultHasher, Hasher};
@@ -22,35 +23,36 @@ use super::task::{Additions, Decliners, Task};
 use super::task_map::TaskMap;
 use crate::queue::op::Reader;
 
-/// Maximum number of tasks that are looked at for the longest wait, beside the first of each lane and the first blocked one.
+/// The number of lowest-ID tasks that `longest_wait` examines, in addition to the first task of each lane and
+/// the first blocked task.
 const OLDEST_TASKS: usize = 32;
 
-/// Where a task has failed.
+/// Records which worker failed a task, and whether the task's next attempt is its last.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct FailureMark {
-    /// `None` if it has failed at several workers.
+    /// The only worker that failed the task, or `None` if several workers did.
     pub(super) only_at: Option<SessionId>,
-    /// Whether its latest failure has left it one attempt.
+    /// Whether the task had exactly one attempt left after its most recent failure.
     pub(super) is_last_next: bool,
 }
 
-/// The last attempts that a worker leaves to others.
+/// Which of the last attempts in a lane a worker must leave to other workers.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Withheld {
     Nothing,
-    /// Those of the tasks that only this worker has failed.
+    /// Only the last attempts of tasks that failed on this worker and no other.
     Own,
     All,
 }
 
-/// The place of a task in the order.
+/// A task's position in the delivery order. The first three fields identify its lane.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct SortKey {
     priority: Reverse<i8>,
     decliners: Decliners,
     is_last_attempt: bool,
     due: ClusterTime,
-    /// The id, or the number of the turn of its group.
+    /// Breaks ties between equal due times. This is the task's ID, or the number of its turn in its group.
     number: Index,
     id: Index,
 }
@@ -58,7 +60,8 @@ struct SortKey {
 impl SortKey {
     fn of(id: Index, task: &Task) -> Self {
         let priority = Reverse(task.details.priority);
-        // When a group gets to its next task, that one lines up behind the other groups.
+        // When a task becomes current in its group, it is queued behind the tasks that are already due, so
+        // that groups take turns.
         let (turn, number) = task.additions().map(|additions| additions.turn).unwrap_or_default();
         SortKey {
             priority,
@@ -79,7 +82,8 @@ impl SortKey {
     }
 }
 
-/// Hashes the value of a task. No result depends on the hash, so servers may compute different ones.
+/// Hashes a task's value. The hash only speeds up lookups and never affects a result, so it may differ
+/// between servers.
 fn hash(value: &[u8]) -> u64 {
     let mut hasher = DefaultHasher::new();
     hasher.write(value);
@@ -94,28 +98,31 @@ fn set_member<T: Ord + Clone>(set: &mut OrdSet<T>, value: T, is_member: bool) {
     }
 }
 
-/// Returns when a task is due, if it may count as delayed. Most tasks are due from the start.
+/// Returns a task's due time if the task belongs in the `delays` calendar. Tasks that were due immediately
+/// are left out, as are unreadable tasks, which are counted separately.
 fn delay_of(task: &Task) -> Option<ClusterTime> {
     let due = task.details.due;
     (task.decliners().is_empty() && due > task.details.added.unwrap_or_default()).then_some(due)
 }
 
-/// The tasks that wait.
+/// The waiting tasks, along with the indexes that order, find and count them.
 #[derive(Clone, Debug, Default)]
 pub(super) struct WaitingTasks {
     tasks: TaskMap,
-    /// Also of tasks in progress. Invariant: a mark does not change while its task waits.
+    /// The failure marks of tasks that are waiting or in progress. Invariant: a mark doesn't change while its
+    /// task is waiting.
     marks: OrdMap<Index, FailureMark>,
-    /// Invariant: derived from `tasks` and `marks`, as the following fields are.
+    /// The tasks of all lanes, in sorted order. Invariant: this field and the following ones are derived from
+    /// `tasks` and `marks`.
     order: OrdSet<SortKey>,
-    /// The places of all last attempts, by [`FailureMark::only_at`].
+    /// The sort keys of all last attempts that aren't blocked, grouped by [`FailureMark::only_at`].
     last_attempts: OrdSet<(Option<SessionId>, SortKey)>,
-    /// The other tasks, which wait for the end of an earlier one, by the time at which they are due.
+    /// The tasks that are waiting for another task to finish, ordered by due time.
     blocked: OrdSet<(ClusterTime, Index)>,
-    /// The hash of each task's value, with its id.
+    /// The hash of each task's value, paired with the task's ID.
     by_value: OrdSet<(u64, Index)>,
     delays: Calendar,
-    /// Number of tasks that a worker could not decode.
+    /// The number of tasks that a worker couldn't decode.
     unreadable: usize,
 }
 
@@ -124,17 +131,16 @@ impl WaitingTasks {
         self.tasks.len()
     }
 
-    /// Returns about the bytes that the tasks have in a snapshot.
+    /// Returns the approximate size of the waiting tasks in a snapshot.
     pub(super) fn bytes(&self) -> usize {
         self.tasks.bytes()
     }
 
-    /// Returns about the memory of the tasks.
+    /// Returns the approximate memory use of the waiting tasks.
     pub(super) fn memory(&self) -> usize {
         self.tasks.memory()
     }
 
-    /// Returns all tasks by their ids.
     pub(super) fn tasks(&self) -> &OrdMap<Index, Task> {
         &self.tasks
     }
@@ -168,7 +174,8 @@ impl WaitingTasks {
         Some(task)
     }
 
-    /// Changes the additions of a task, but not their size. Returns whether the task waits.
+    /// Updates a task's additions and repositions the task. `change` must not alter the task's size. Returns
+    /// `false` if the task isn't waiting.
     pub(super) fn change(&mut self, id: Index, change: impl FnOnce(&mut Additions)) -> bool {
         let Some(task) = self.tasks.get_mut(&id) else { return false };
         let place = |task: &Task| (!task.is_blocked()).then(|| SortKey::of(id, task));
@@ -187,7 +194,7 @@ impl WaitingTasks {
         true
     }
 
-    /// Adds a task to its lane, or takes it out.
+    /// Adds a task to its lane if `waits` is true, and removes it otherwise.
     fn set_place(&mut self, key: SortKey, waits: bool) {
         let Some(&FailureMark { only_at, is_last_next: true }) = self.marks.get(&key.id) else {
             return set_member(&mut self.order, key, waits);
@@ -207,17 +214,18 @@ impl WaitingTasks {
         &self.marks
     }
 
-    /// Marks a task that does not wait.
+    /// Sets a task's failure mark. The task must not be waiting, because the mark determines its lane.
     pub(super) fn mark(&mut self, id: Index, mark: FailureMark) {
         self.marks.insert(id, mark);
     }
 
-    /// Takes the mark from a task that does not wait.
+    /// Removes and returns a task's failure mark. The task must not be waiting, because the mark determines
+    /// its lane.
     pub(super) fn unmark(&mut self, id: Index) -> Option<FailureMark> {
         self.marks.remove(&id)
     }
 
-    /// Takes all tasks out. The marks of the tasks in progress stay.
+    /// Removes and returns all waiting tasks, keeping only the failure marks of the tasks in progress.
     pub(super) fn take_all(&mut self, in_progress: impl Iterator<Item = Index>) -> Self {
         let marks = in_progress.filter_map(|id| Some((id, *self.marks.get(&id)?))).collect();
         std::mem::replace(self, WaitingTasks { marks, ..WaitingTasks::default() })
@@ -233,23 +241,25 @@ impl WaitingTasks {
         heads.filter_map(|head| Some((head.id, self.tasks.get(&head.id)?)))
     }
 
-    /// Returns the worker at which a task has failed, if there is only one.
+    /// Returns the worker that failed a task, unless the task failed on several workers or none.
     pub(super) fn failed_only_at(&self, id: Index) -> Option<SessionId> {
         self.marks.get(&id)?.only_at
     }
 
-    /// Returns how long the oldest task has been due. Of the tasks whose group has lined up again, it sees only those
-    /// with the lowest ids.
+    /// Returns how long the oldest waiting task has been due.
+    ///
+    /// The result can be too low. A task that had to wait for its group is sorted by its turn rather than by
+    /// its due time, so it may be missed unless it has one of the lowest IDs.
     pub(super) fn longest_wait(&self, now: ClusterTime) -> Duration {
         let firsts = self.heads().map(|head| head.id).chain(self.blocked.get_min().map(|(_, id)| *id));
         let candidates =
             firsts.filter_map(|id| self.tasks.get(&id)).chain(self.tasks.values().take(OLDEST_TASKS));
-        // A task from before the extension of its queue has no time.
+        // A task that was added before the queue was extended has no timestamps.
         let known = candidates.filter(|task| task.details.added.is_some());
         known.map(|task| now.since(task.details.due)).max().unwrap_or_default()
     }
 
-    /// Returns the oldest task with a value.
+    /// Returns the ID of the oldest waiting task that has the given value.
     pub(super) fn find(&self, value: &[u8]) -> Option<Index> {
         let hash = hash(value);
         let mut candidates =
@@ -257,25 +267,28 @@ impl WaitingTasks {
         candidates.find(|id| self.tasks.get(id).is_some_and(|task| task.item.value == value))
     }
 
-    /// Returns the first place of each lane, from the highest priority down.
+    /// Returns the sort key of the first task in each lane, starting with the highest priority.
     fn heads(&self) -> impl Iterator<Item = SortKey> {
         let next =
             |head: &SortKey| self.order.range((Excluded(head.end_of_lane()), Unbounded)).next().copied();
         successors(self.order.get_min().copied(), next)
     }
 
-    /// Returns the second place of a lane.
+    /// Returns the sort key that follows `head` in the same lane.
     fn behind(&self, head: SortKey) -> Option<SortKey> {
         self.order.range(head..=head.end_of_lane()).nth(1).copied()
     }
 
-    /// Returns the task that a reader gets next. [`Reader::ANY`] gets a task if any reader does.
+    /// Returns the next task for a worker with this reader. If any reader could receive a task,
+    /// [`Reader::ANY`] can too.
     pub(super) fn next(&self, reader: Reader, now: ClusterTime) -> Option<Index> {
         self.next_except(reader, now, None, |_, _| Withheld::Nothing)
     }
 
-    /// As [`WaitingTasks::next`], without the last attempts that a worker leaves to others. `withheld` gets the first
-    /// task of each lane of last attempts, and says which tasks of that lane the worker must skip.
+    /// Like [`WaitingTasks::next`], but skips the last attempts that `worker` must leave to other workers.
+    ///
+    /// `withheld` is called with the first task of each lane of last attempts, and returns which of that
+    /// lane's tasks to skip.
     pub(super) fn next_except(
         &self,
         reader: Reader,
@@ -289,7 +302,7 @@ impl WaitingTasks {
                 Some(Withheld::Own) if self.failed_only_at(head.id) == worker => self.behind(head),
                 _ => Some(head),
             };
-        // A task that other readers can't decode goes first, because only this one may be able to.
+        // Prefer a task that other readers couldn't decode, because this reader may be the only one that can.
         let rank = |head: &SortKey| (!head.decliners.accepts_reader(reader), head.due, head.number);
         let mut best: Option<SortKey> = None;
         for head in self.heads().filter_map(first_allowed) {
@@ -304,13 +317,14 @@ impl WaitingTasks {
         best.map(|best| best.id)
     }
 
-    /// Returns the next time at which a worker's first task of a lane becomes due.
+    /// Returns the next time at which a candidate for delivery becomes due. The candidates are the first task
+    /// of each lane and, because a worker may skip that task, the second task of each lane of last attempts.
     pub(super) fn next_due(&self, now: ClusterTime) -> Option<ClusterTime> {
         let firsts = |head: SortKey| [Some(head), head.is_last_attempt.then(|| self.behind(head)).flatten()];
         self.heads().flat_map(firsts).flatten().map(|first| first.due).filter(|due| *due > now).min()
     }
 
-    /// Counts the tasks that are delayed, and those that a worker could not decode.
+    /// Returns the number of delayed tasks and the number of tasks that a worker couldn't decode.
     pub(super) fn held_back(&self, now: ClusterTime) -> (usize, usize) {
         (self.delays.count_after(now), self.unreadable)
     }

@@ -1,5 +1,5 @@
-//! What a queue remembers about its workers, so that [`last_attempts`](super::last_attempts) can tell a broken
-//! worker from a healthy one (L28). A worker is a session that claims tasks.
+//! What a queue remembers about its workers, so that [`last_attempts`](super::last_attempts) can tell a
+//! broken worker from a healthy one (L28). A worker is a session that claims tasks.
 
 use atomix_resource::{Caller, ClusterTime, Context, Feature, Index, SessionId};
 use imbl::{OrdMap, OrdSet};
@@ -10,26 +10,29 @@ use super::waiting::FailureMark;
 use super::{Queue, legacy, requests_of};
 use crate::queue::op::Reader;
 
-/// A worker *keeps failing* once it has failed this many different tasks with no success in between. The number is
-/// above one because a healthy worker also gets a bad task now and then.
+/// A worker *keeps failing* once it has failed this many different tasks with no success in between. The
+/// number is above one because even a healthy worker occasionally receives a bad task.
 const MIN_FAILED_TASKS: u32 = 3;
-/// New workers between two searches for absent ones. A queue does not hear of the end of a session that has
-/// closed its handle.
+/// Absent workers are removed when a new worker arrives and the number of records is a multiple of this
+/// value. The sweep is needed because the queue isn't notified when a session ends after it closed its
+/// handle.
 const SWEEP_INTERVAL: usize = 64;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct WorkerRecord {
     pub(super) reader: Reader,
-    /// The worker counts as present until this time, even between two tasks, when it has no request open.
+    /// The worker counts as present until this time, even while it is between two tasks and has no open
+    /// request.
     pub(super) present_until: ClusterTime,
-    /// The log index of its last success. Only the rule of 0.1.5 reads it.
+    /// The log index of the worker's last success. Only the rule of version 0.1.5 reads this field.
     pub(super) last_success: Index,
-    /// The number of different tasks that it has failed since its last success.
+    /// The number of different tasks that the worker has failed since its last success.
     pub(super) failed_tasks: u32,
-    /// Whether [`Health`](super::health::Health) was slowing it down at its last failure.
+    /// Whether [`Health`](super::health::Health) considered the worker unhealthy at the time of its last
+    /// failure.
     pub(super) is_sick: bool,
-    /// `None` before [`Feature::BoundedWaits`]. Snapshots store it separately, so that this record keeps the
-    /// format of 0.1.5.
+    /// The worker's recent activity, which is `None` before [`Feature::BoundedWaits`]. Snapshots store this
+    /// field separately, so that the record keeps the format of version 0.1.5.
     #[serde(skip)]
     pub(super) activity: Option<Activity>,
 }
@@ -38,7 +41,8 @@ pub(super) struct WorkerRecord {
 pub(super) struct Activity {
     /// When the worker last received a task, reported a result, or found that no task was due.
     pub(super) at: ClusterTime,
-    /// The last different tasks that it has failed since its last success, so that none of them counts twice.
+    /// The most recent distinct tasks that the worker failed since its last success. They are kept so that
+    /// failing the same task again doesn't count twice.
     pub(super) failed: [Index; MIN_FAILED_TASKS as usize - 1],
 }
 
@@ -47,7 +51,8 @@ impl WorkerRecord {
         self.is_sick || self.failed_tasks >= MIN_FAILED_TASKS
     }
 
-    /// Remembers that the worker failed a task. Returns whether that task differs from the last ones it failed.
+    /// Records that the worker failed a task. Returns `false` if the task is among those that it failed most
+    /// recently.
     fn remember_failure(&mut self, task: Index) -> bool {
         let failed = &mut self.activity.get_or_insert_default().failed;
         let is_new = !failed.contains(&task);
@@ -59,13 +64,16 @@ impl WorkerRecord {
     }
 }
 
-/// The workers of a queue that allows a limited number of retries.
+/// The records of a queue's workers. They are maintained only if the queue has an attempt limit of at least
+/// two.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Workers {
     records: OrdMap<SessionId, WorkerRecord>,
-    /// The workers that are not sick, by their failed tasks. Invariant: derived from `records`.
+    /// The workers that aren't marked as unhealthy, ordered by their number of failed tasks. Invariant:
+    /// derived from `records`.
     ranking: OrdSet<(u32, SessionId)>,
-    /// When the queue last gave up waiting for a healthy worker, and handed a last attempt to a failing one.
+    /// When the queue last stopped waiting for a healthy worker and delivered a last attempt to a failing
+    /// one.
     pub(super) last_release: ClusterTime,
 }
 
@@ -74,7 +82,7 @@ impl Workers {
         &self.records
     }
 
-    /// Returns the workers that are not being slowed down, starting with those that have failed the fewest tasks.
+    /// Returns the workers that aren't marked as unhealthy, starting with those that failed the fewest tasks.
     pub(super) fn ranked(&self) -> impl Iterator<Item = (SessionId, &WorkerRecord)> {
         self.ranking.iter().filter_map(|(_, worker)| Some((*worker, self.records.get(worker)?)))
     }
@@ -84,7 +92,7 @@ impl Workers {
         self.ranked().take_while(|(_, record)| !record.keeps_failing())
     }
 
-    /// Changes the record of a worker, or a new one.
+    /// Updates a worker's record and its ranking, creating the record if necessary.
     pub(super) fn change(&mut self, worker: SessionId, change: impl FnOnce(&mut WorkerRecord)) {
         let rank = |record: &WorkerRecord| (!record.is_sick).then_some((record.failed_tasks, worker));
         let before = self.records.get(&worker).and_then(rank);
@@ -115,7 +123,7 @@ impl Workers {
         }
     }
 
-    /// Notes that a worker has received a task, reported a result, or found that no task is due.
+    /// Records that a worker received a task, reported a result, or found that no task was due.
     pub(super) fn note_activity(&mut self, cx: &Context<'_>, worker: SessionId) {
         if cx.is_on(Feature::BoundedWaits)
             && let Some(record) = self.records.get_mut(&worker)
@@ -130,14 +138,15 @@ impl Queue {
         self.settings.limits.attempts.is_some_and(|attempts| attempts > 1) && cx.is_on(Feature::LastAttempts)
     }
 
-    /// Lets a worker be present for one more session timeout, within which its next request can arrive.
+    /// Marks a worker as present for one more session timeout, which allows time for its next request to
+    /// arrive. Passing `Reader::ANY` leaves the worker's recorded reader unchanged.
     pub(super) fn note_presence(&mut self, cx: &Context<'_>, worker: SessionId, reader: Reader) {
         if !self.guards_last_attempts(cx) {
             self.workers = Workers::default();
             return;
         }
         if self.workers.records.is_empty() {
-            // These workers have come before the limit of attempts, or before the upgrade.
+            // Add the workers that arrived before the attempt limit was set or the feature was enabled.
             for (owner, _) in self.grants.iter().filter(|(_, grant)| grant.is_claim()) {
                 self.workers.change(owner.session, |_| {});
                 self.workers.note_activity(cx, owner.session);
@@ -165,14 +174,16 @@ impl Queue {
         });
     }
 
-    /// Forgets the claim of a request that waits no more.
+    /// Removes the claim of a request that stopped waiting. Its worker remains present for one more session
+    /// timeout.
     pub(super) fn end_claim(&mut self, cx: &Context<'_>, taker: Caller) {
         if let Some(reader) = self.extension.claims.remove(&taker) {
             self.note_presence(cx, taker.session, reader);
         }
     }
 
-    /// Notes that a worker has used up an attempt, before the task waits again.
+    /// Records that a worker used up one of a task's attempts. This must be called before the task is queued
+    /// again, because the failure mark determines the task's lane.
     pub(super) fn note_spent_attempt(&mut self, cx: &Context<'_>, worker: SessionId, id: Index, task: &Task) {
         let earlier = self.waiting.unmark(id);
         if !self.guards_last_attempts(cx) {
@@ -193,7 +204,8 @@ impl Queue {
         });
     }
 
-    /// Returns whether a worker takes or runs tasks. A run beyond the patience does not count.
+    /// Returns whether a worker is asking for a task or running one, or recently did so. A run that exceeded
+    /// its visibility timeout doesn't count as running.
     pub(super) fn is_present(&self, worker: SessionId, now: ClusterTime) -> bool {
         self.workers.records.get(&worker).is_some_and(|record| now < record.present_until)
             || requests_of(&self.extension.claims, worker).next().is_some()

@@ -1,4 +1,4 @@
-//! A session that an operator has ended gets no further task.
+//! Tests that a session receives no more tasks after an operator expels it.
 
 use std::pin::pin;
 

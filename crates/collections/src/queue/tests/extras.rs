@@ -1,4 +1,5 @@
-//! Groups, reruns, headers, bulk operations and local ticks, and the bytes of their operations.
+//! Tests task groups, reruns, headers, bulk operations and schedules in local time, and the encoding of their
+//! operations.
 
 use std::pin::pin;
 

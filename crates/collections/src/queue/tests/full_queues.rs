@@ -1,4 +1,4 @@
-//! Which rejections by a full queue postpone a task, and which use up an attempt.
+//! Tests when a rejection by a full queue postpones the handler's task, and when it uses up an attempt.
 
 use std::future::pending;
 use std::pin::pin;

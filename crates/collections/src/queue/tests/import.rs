@@ -1,4 +1,4 @@
-//! Imports, and the bytes of their operations.
+//! Tests imports, and the encoding of their operations.
 
 use atomix_resource::Index;
 use atomix_testkit::loopback::ready;

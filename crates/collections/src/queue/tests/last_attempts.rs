@@ -1,5 +1,5 @@
-//! Who gets a task's last attempt, in situations that the search in `state::search` doesn't reach: long backlogs,
-//! priorities, polling workers, snapshots and upgrades.
+//! Tests which worker gets a task's last attempt in situations that `state::search` doesn't reach: long
+//! backlogs, priorities, polling workers, snapshots and upgrades.
 
 use std::pin::pin;
 use std::time::Duration;

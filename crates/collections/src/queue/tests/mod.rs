@@ -1,4 +1,5 @@
-//! Queues against a naive model, single promises, and the bytes of the operations.
+//! Compares queues with a naive model, and tests their individual guarantees and the encoding of their
+//! operations.
 
 mod expelled;
 mod extras;

@@ -1,4 +1,5 @@
-//! How long a queue keeps outcomes, and their bytes. The model checks which outcome a task has.
+//! Tests how long a queue keeps outcomes, and how they are encoded. `task_model` checks that each task has
+//! the right outcome.
 
 use atomix_resource::{Index, Registry};
 use atomix_testkit::loopback::{Loopback, ready};

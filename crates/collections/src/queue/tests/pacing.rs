@@ -1,4 +1,4 @@
-//! The pause, the rate limit, and workers that keep failing.
+//! Tests pausing a queue, its rate limit, and the throttling of workers that keep failing.
 
 use std::cell::{Cell, RefCell};
 use std::future::pending;

@@ -1,4 +1,5 @@
-//! A queue that gets only released operations must behave as in released servers.
+//! Tests that a queue that receives only the original operations produces the same snapshots as it did before
+//! it could be extended.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Single promises of task queues, and the bytes of their operations.
+//! Tests the individual guarantees of task queues, and the encoding of their operations.
 
 use std::cell::{Cell, RefCell};
 use std::future::pending;

@@ -1,4 +1,4 @@
-//! Cron expressions in a time zone.
+//! Parses cron expressions, and evaluates them in a time zone.
 
 use atomix_resource::text::brief;
 use atomix_resource::{Effect, HasEffect};
@@ -45,9 +45,10 @@ pub(super) struct Cron {
     pattern: croner::Cron,
     pub(super) expression: String,
     pub(super) zone: TimeZone,
-    /// Whether it ticks in all hours alike.
+    /// Whether the expression matches every hour of the day, because its hour field is `*` or it is
+    /// `@hourly`.
     is_hourly: bool,
-    /// The expression and the zone, in one spelling.
+    /// The expression and the time zone, with normalized whitespace and the zone's IANA name.
     pub(super) text: String,
 }
 
@@ -59,8 +60,8 @@ impl Cron {
         let day = if fields.len() > 5 { 3 } else { 2 };
         let needs_both =
             [day, day + 2].iter().any(|at| fields.get(*at).is_some_and(|field| field.starts_with("*/")));
-        // As in crontab, "0 2,14 * * *" has fixed times, "0/15" is a step, and "0 9 */2 * MON" needs both the
-        // day and the weekday.
+        // Configure the parser to behave like crontab: "0 2,14 * * *" has fixed times, "0/15" is a step, and
+        // "0 9 */2 * MON" must match both the day and the weekday.
         let parser = CronParser::builder().fixed_time_rule(FixedTimeRule::NoWildcard).sloppy_ranges(true);
         let parser = parser.dom_and_dow(needs_both).build();
         let pattern = parser.parse(&expression).map_err(|error| invalid(error.to_string()))?;
@@ -78,12 +79,15 @@ impl Cron {
         }
     }
 
-    /// Returns the span of a tick in local time, as milliseconds since 1970 on the zone's clocks. `None` if the
-    /// clocks have shown the time of the tick before.
+    /// Converts a tick's span to local time, in milliseconds since 1970 on the zone's clocks.
+    ///
+    /// Returns `None` if the tick falls on the second occurrence of a local time, after the clocks were set
+    /// back.
     pub(super) fn local(&self, span: Span) -> Option<Span> {
         let instant = |time: u64| Timestamp::from_millisecond(i64::try_from(time).ok()?).ok();
         let offset = |time| Some(i64::from(self.zone.to_offset(instant(time)?).seconds()) * 1_000);
-        // Hosts that differ by whole hours have the same ticks then, and none should be left out.
+        // For an hourly schedule, ignore the whole hours of the offset. Hosts whose offsets differ by whole
+        // hours tick at the same instants, so no tick should be skipped as a duplicate.
         let shift = |time| {
             offset(time).map(|offset| if self.is_hourly { offset.rem_euclid(HOUR_MS) } else { offset })
         };

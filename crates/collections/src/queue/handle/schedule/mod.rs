@@ -1,4 +1,8 @@
-//! Schedules: one task for each tick of an interval or a cron expression.
+//! Schedules, which submit a task at a fixed interval or according to a cron expression.
+//!
+//! A *tick* is a time at which a schedule is due to submit a task. The queue records which spans of time are
+//! *covered*, meaning that their ticks were already handled, so any number of clients can run the same
+//! schedule.
 
 #[cfg(feature = "cron")]
 mod cron;
@@ -25,7 +29,7 @@ use crate::queue::op::{LocalTick, Rejected, ScheduleRecord, Schedules, Span, Tic
 use crate::queue::settings::milliseconds;
 use crate::queue::state::Queue;
 
-/// Maximum sleep between two readings of the wall clock, which may jump.
+/// The longest time to sleep before reading the wall clock again, because that clock can jump.
 const MAX_SLEEP: Duration = Duration::from_secs(5);
 
 /// A fixed interval or a cron expression that tells
@@ -49,7 +53,7 @@ pub struct Schedule {
 
 #[derive(Clone, Debug)]
 enum Times {
-    /// Each multiple of this many milliseconds.
+    /// Ticks at every multiple of this many milliseconds since the Unix epoch.
     Every(u64),
     #[cfg(feature = "cron")]
     Cron(std::sync::Arc<cron::Cron>),
@@ -119,9 +123,9 @@ impl Schedule {
     /// minute field matches minutes 0 and 45, and `*/90` matches only minute 0. A schedule with such a step
     /// logs a warning when it starts. Use [`Schedule::every`] if you need a fixed interval.
     ///
-    /// Weekdays are numbered as in crontab: 1 is Monday, and both 0 and 7 are Sunday. Quartz starts with 1 for
-    /// Sunday instead, so names such as `FRI` are safer. A weekday step without an end, such as `5/2`, stops at
-    /// Saturday.
+    /// Weekdays are numbered as in crontab: 1 is Monday, and both 0 and 7 are Sunday. Quartz starts with 1
+    /// for Sunday instead, so names such as `FRI` are safer. A weekday step without an end, such as `5/2`,
+    /// stops at Saturday.
     ///
     /// # Daylight saving time
     ///
@@ -208,7 +212,7 @@ impl Schedule {
         }
     }
 
-    /// Returns the span of a tick in local time, if the schedule has a time zone.
+    /// Converts a tick's span to local time, if the schedule has a time zone.
     #[cfg_attr(not(feature = "cron"), expect(unused_variables, reason = "only cron has time zones"))]
     fn local(&self, span: Span) -> Option<Span> {
         match &self.times {
@@ -242,7 +246,7 @@ impl fmt::Display for Schedule {
     }
 }
 
-/// Adds the task at each tick, until an error that a retry can't fix.
+/// Submits the task at each tick. Returns only after an error that retrying can't fix.
 pub(super) async fn run(
     queue: &Requests<Queue>,
     name: &str,
@@ -257,7 +261,8 @@ pub(super) async fn run(
     let mut record = read(queue, name).await?.unwrap_or_default();
     let mut change = schedule.change(&record, wall_clock::now());
     let mut backoff = Backoff::default();
-    // The last span whose tick had its task from a host with other data about the time zone.
+    // The most recent span whose task was already submitted by a host with different time zone data. The
+    // queue doesn't mark such a span as covered, so this client has to remember it.
     let mut repeated = None::<Span>;
     loop {
         if let Some(span) = repeated {
@@ -268,8 +273,8 @@ pub(super) async fn run(
             Step::Pass(span) => (span, None),
             Step::Wait(_) => {
                 wait(queue, schedule, &record).await?;
-                // The read returns only when the cluster serves. Then the plan decides whether the tick was
-                // missed.
+                // The read waits until the cluster is available. Only then does the next iteration decide
+                // whether the tick was missed.
                 match read(queue, name).await? {
                     Some(present) => record = present,
                     None if schedule.is_covered_ahead(&record, wall_clock::now()) => {
@@ -304,7 +309,8 @@ pub(super) async fn run(
                 backoff.pause(&**handle.session()).await;
             }
             Ok(Err(rejected)) => return Err(rejected.into()),
-            // A second command for a tick adds nothing, so an unknown outcome does no harm.
+            // Retrying is safe even if the effect is unknown, because the queue adds only one task for each
+            // tick.
             Err(error) if handle.wait_to_retry(&error, &mut backoff).await => {
                 tracing::warn!(
                     queue = handle.path(),
@@ -319,7 +325,8 @@ pub(super) async fn run(
     }
 }
 
-/// Sends a tick. `Tick` serves a tick without extras or a local time, and servers up to 0.1.2.
+/// Sends a tick to the queue. Uses the older `Tick` command if there are no extras and no local time, or if
+/// there are no extras and the servers run version 0.1.2 or older.
 async fn send(
     handle: &Handle<Queue>,
     tick: LocalTick,
@@ -341,8 +348,8 @@ async fn read(queue: &Requests<Queue>, name: &str) -> Result<Option<ScheduleReco
     Ok(found.into_iter().next().map(|(_, record)| record))
 }
 
-/// Waits until a tick is due. If the next ticks are covered by mistake, it returns earlier, because an
-/// operator may reset the schedule.
+/// Waits until a tick is due. If a client with a wrong clock covered the upcoming ticks, returns early so
+/// that the caller notices when an operator resets the schedule.
 async fn wait(
     queue: &Requests<Queue>,
     schedule: &Schedule,
@@ -362,7 +369,7 @@ async fn wait(
     }
 }
 
-/// Sleeps for a time, or until the session has ended for good.
+/// Sleeps for `time`, or until the session has permanently ended.
 async fn sleep(session: &dyn Session, time: Duration) {
     let mut states = session.states();
     let ended = std::pin::pin!(async move { drop(states.wait_for(|state| state.is_final()).await) });

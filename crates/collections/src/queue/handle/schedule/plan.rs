@@ -1,4 +1,5 @@
-//! What a client does next for a schedule. All times are milliseconds since 1970 on its wall clock.
+//! Decides what a client should do next for a schedule. All times are Unix milliseconds on the client's wall
+//! clock.
 
 use super::{Missed, Schedule};
 use crate::queue::op::{ScheduleRecord, Span};
@@ -6,16 +7,17 @@ use crate::queue::op::{ScheduleRecord, Span};
 /// The next step for a schedule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Step {
-    /// Nothing is due before this time. `None` if the schedule has no further tick.
+    /// Wait until this time, because no tick is due before it. `None` means that the schedule has no more
+    /// ticks.
     Wait(Option<u64>),
-    /// Cover the span, with a task for the tick at its end.
+    /// Mark the span as covered, and submit a task for the tick at its end.
     Tick(Span),
-    /// Cover the span, without a task.
+    /// Mark the span as covered without submitting a task.
     Pass(Span),
 }
 
 impl Step {
-    /// Begins anew at a time.
+    /// Returns the step that starts or restarts the schedule at `now`, ignoring earlier ticks.
     fn begin(now: u64) -> Self {
         Step::Pass(Span { from: now, to: now })
     }
@@ -41,14 +43,15 @@ impl Schedule {
         }
     }
 
-    /// Returns the first step of a schedule whose times have changed. The new times have no ticks before the
-    /// change.
+    /// Returns the first step for a schedule that differs from the queue's record, or `None` if there is no
+    /// change to record. The step covers the time up to `now`, so that the new schedule doesn't submit ticks
+    /// from before the change.
     pub(super) fn change(&self, record: &ScheduleRecord, now: u64) -> Option<Step> {
         let from = self.last_covered(&record.covered, now).filter(|_| record.text != self.to_string())?;
         Some(Step::Pass(Span { from: from.min(now), to: now }))
     }
 
-    /// Returns whether a client whose clock is far ahead has covered the next ticks.
+    /// Returns whether the upcoming ticks were already covered by a client whose clock is far ahead.
     pub(super) fn is_covered_ahead(&self, record: &ScheduleRecord, now: u64) -> bool {
         self.last_covered(&record.covered, now).is_some_and(|end| self.is_missed(now, end))
     }
@@ -57,20 +60,21 @@ impl Schedule {
         now.saturating_sub(tick) > self.tolerance_ms
     }
 
-    /// Returns the end of the span from which this client goes on. Spans far ahead come from a wrong clock,
-    /// and don't count yet.
+    /// Returns the end of the covered span from which this client should continue. Spans that start far in
+    /// the future come from a wrong clock, so they are ignored for now.
     fn last_covered(&self, spans: &[Span], now: u64) -> Option<u64> {
         let spans =
             &spans[..spans.partition_point(|span| span.from <= now.saturating_add(self.tolerance_ms))];
-        // A client whose clock is ahead has left a gap, but it is not too late for the ticks in it.
+        // A client whose clock is ahead can leave a gap between two spans. If the gap's first tick hasn't
+        // been missed, continue from the start of the gap.
         let has_open_tick = |pair: &&[Span]| {
             self.tick_after(pair[0].to).is_some_and(|tick| tick <= pair[1].from && !self.is_missed(tick, now))
         };
         spans.windows(2).find(has_open_tick).map(|pair| &pair[0]).or(spans.last()).map(|span| span.to)
     }
 
-    /// Returns the last tick up to `now`, given one that is due. It looks back twice as far in each round, so
-    /// a long gap costs little.
+    /// Returns the most recent tick at or before `now`, given a tick that is known to be due. The search
+    /// looks back twice as far in each round, so it remains fast even after a long outage.
     fn latest_tick(&self, due: u64, now: u64) -> u64 {
         let due_after = |time: u64| self.tick_after(time).filter(|tick| *tick <= now);
         let starts =

@@ -9,7 +9,7 @@ use atomix_resource::text::brief;
 #[derive(PartialEq)]
 struct Field {
     name: &'static str,
-    /// What a step in this field counts.
+    /// The unit that a step in this field counts, such as "minutes".
     units: &'static str,
     /// The period after which the field starts over.
     cycle: &'static str,
@@ -41,18 +41,18 @@ const WEEKDAY: Field = Field {
     aliases: &["SUN", "MON", "TUE", "WED", "THU", "FRI", "SAT"],
 };
 
-/// The second number for Sunday, which lets a range end on it.
+/// The alternative number for Sunday, which lets a range end on that day.
 const LATE_SUNDAY: usize = 7;
 
-/// Returns a warning for each misleading step in a valid expression. `interval_option` is how the reader can
-/// ask for a fixed interval instead.
+/// Returns a warning for each misleading step in a valid expression. `interval_option` names the option with
+/// which the user can ask for a fixed interval instead.
 pub(super) fn warnings(expression: &str, interval_option: &str) -> Vec<String> {
     steps(expression)
         .filter_map(|step| step.sunday_warning().or_else(|| step.interval_warning(interval_option)))
         .collect()
 }
 
-/// Returns a warning for each step in a valid expression that older clients may run on other days.
+/// Returns a warning for each step in a valid expression that older clients may run on different days.
 pub(super) fn upgrade_warnings(expression: &str) -> Vec<String> {
     steps(expression).filter_map(|step| step.sunday_warning()).collect()
 }
@@ -72,10 +72,10 @@ struct Step<'a> {
     field: &'a Field,
     text: &'a str,
     start: usize,
-    /// `None` if the entry runs to the end of its field.
+    /// The end of the range, or `None` if the entry runs to the end of its field.
     end: Option<usize>,
     size: usize,
-    /// What follows the step in a weekday such as `5/2#L`.
+    /// The text after the step size, such as `#L` in the weekday entry `5/2#L`.
     suffix: &'a str,
 }
 

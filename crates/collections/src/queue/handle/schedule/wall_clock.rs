@@ -1,5 +1,5 @@
-//! The wall clock of this client, in milliseconds since 1970. Only clients read it: no state depends on it
-//! (T3).
+//! The client's wall clock, in Unix milliseconds. Only clients read this clock, and the replicated state
+//! machine never does (T3).
 
 #![expect(
     clippy::disallowed_methods,
@@ -12,7 +12,7 @@ use std::time::{Duration, SystemTime};
 /// A time on the wall clock.
 pub(in crate::queue::handle) type WallTime = SystemTime;
 
-/// The end of the year 9999. Every system can represent the times up to it.
+/// The end of the year 9999, in Unix milliseconds. Every platform can represent times up to this one.
 pub(super) const END_OF_TIME: u64 = 253_402_300_799_999;
 
 pub(super) fn now() -> u64 {

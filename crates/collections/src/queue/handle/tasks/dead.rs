@@ -1,4 +1,4 @@
-//! Listing, reviving and discarding dead tasks.
+//! The methods that list, revive and discard dead tasks.
 
 use atomix_resource::{Apply, Consistency, Index, Operation, ResourceError};
 use serde::Serialize;

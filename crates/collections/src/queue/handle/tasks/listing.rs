@@ -1,4 +1,4 @@
-//! Looking at the tasks of a queue.
+//! The methods that list, look up and count the tasks in a queue.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,4 +1,4 @@
-//! The handle of a task queue.
+//! The client-side handle of a task queue.
 
 mod opening;
 
@@ -55,7 +55,8 @@ use crate::queue::state::Queue;
 /// The handle is cheap to clone, and all clones share the same open queue.
 pub struct DistributedTaskQueue<T> {
     pub(super) queue: DistributedQueue<T>,
-    /// Set once this handle could not decode a task.
+    /// Identifies this handle's task type to the queue. It is set the first time that the handle fails to
+    /// decode a task.
     pub(super) reader: Arc<OnceLock<Reader>>,
     pub(super) lost: LostAttempts,
     pub(super) shortage: Shortage,

@@ -1,4 +1,4 @@
-//! Opening a task queue, and agreeing on its settings.
+//! Opens a task queue, and reconciles the client's settings with those that the queue already has.
 
 use std::sync::Arc;
 
@@ -10,7 +10,8 @@ use crate::queue::op::{Agree, Declare, QueueStatus, Status};
 use crate::queue::settings::QueueSettings;
 use crate::queue::state::Queue;
 
-/// Opens a task queue. With `None`, it accepts the settings that the queue has. The default settings replace none.
+/// Opens a task queue. If `wanted` is `None`, any existing settings are accepted. Passing the default
+/// settings never replaces the queue's settings.
 pub(super) fn open(
     session: &Arc<dyn Session>,
     path: &str,
@@ -21,12 +22,14 @@ pub(super) fn open(
     open_checked(session, path, &own, sharing, move |handle| async move { agree(&handle, wanted).await })
 }
 
-/// Fails unless this client can use the queue with the settings that it wants.
+/// Declares the wanted settings, and returns an error if they conflict with the ones that the queue ends up
+/// with.
 async fn agree(handle: &Handle<Queue>, wanted: Option<QueueSettings>) -> Result<(), ResourceError> {
     let own = wanted.filter(|wanted| *wanted != QueueSettings::default());
     let found = declare(handle, own).await?;
     let Some(wanted) = wanted.filter(|wanted| *wanted != found) else { return Ok(()) };
-    // Of all settings, only a capacity concerns a producer. Released programs rely on that refusal.
+    // A client with the default settings is typically a producer, which is only affected by the capacity.
+    // Existing applications rely on the open failing if a capacity was declared.
     if own.is_none() && (found.get_capacity().is_none() || !are_declared(handle).await?) {
         return Ok(());
     }
@@ -39,7 +42,8 @@ async fn agree(handle: &Handle<Queue>, wanted: Option<QueueSettings>) -> Result<
     if !status(handle).await?.overview.is_configured {
         return Err(ResourceError::OtherConfiguration { path, wanted, found });
     }
-    // An instance of the former release must be able to restart in the middle of a deployment.
+    // Only warn, because an instance of the application's previous version must be able to restart during a
+    // deployment that changed the settings.
     tracing::warn!(
         queue = path,
         wanted,
@@ -50,8 +54,8 @@ async fn agree(handle: &Handle<Queue>, wanted: Option<QueueSettings>) -> Result<
     Ok(())
 }
 
-/// Returns whether a client has declared the settings since the queue was last empty and unused. Servers up to
-/// 0.1.2 can't tell.
+/// Returns whether a client has declared the settings since the queue was last opened while empty and unused.
+/// Returns `false` for servers of version 0.1.2 or older, which don't support the query.
 async fn are_declared(handle: &Handle<Queue>) -> Result<bool, ResourceError> {
     match handle.query(&Status {}, Consistency::Linearizable).reply().await {
         Err(ResourceError::NotUnderstood { .. }) => Ok(false),
@@ -59,8 +63,8 @@ async fn are_declared(handle: &Handle<Queue>) -> Result<bool, ResourceError> {
     }
 }
 
-/// Extends the queue, and tells it the settings that an opening can't carry. Returns the settings that the
-/// queue has afterwards.
+/// Extends the queue if necessary, and sends it the settings that a request to open it can't carry. Returns
+/// the settings that the queue has afterward.
 async fn declare(
     handle: &Handle<Queue>,
     wanted: Option<QueueSettings>,
@@ -74,8 +78,9 @@ async fn declare(
     }
     match send(handle, wanted).await {
         Ok(settings) => Ok(settings),
-        // With servers up to 0.1.2, only the right to read, or a full disk, a client can still open a queue
-        // that has the wanted settings.
+        // The command can fail because the servers run version 0.1.2 or older, the client has only read
+        // permission, or a disk is full. The client can still open the queue if it already has the wanted
+        // settings.
         Err(
             error @ (ResourceError::NotUnderstood { .. }
             | ResourceError::NotDone(NotDone::Forbidden | NotDone::Full)),
@@ -87,7 +92,8 @@ async fn declare(
     }
 }
 
-/// Sends the wanted settings. `Declare` serves a client that wants none, and servers up to 0.1.2.
+/// Sends the wanted settings with `Agree`. Uses `Declare` instead if there are no settings to send, or if the
+/// servers run version 0.1.2 or older and the settings have no rate limit.
 async fn send(handle: &Handle<Queue>, wanted: Option<QueueSettings>) -> Result<QueueSettings, ResourceError> {
     if let Some(wanted) = wanted {
         match handle.command(&Agree { settings: wanted.into() }).await {
@@ -98,7 +104,8 @@ async fn send(handle: &Handle<Queue>, wanted: Option<QueueSettings>) -> Result<Q
     Ok(handle.command(&Declare { settings: wanted.map(Into::into) }).await?.1.into())
 }
 
-/// Immediately asks for the settings and the numbers of tasks, with the query that the servers know.
+/// Immediately queries the queue's settings and task counts. Falls back to older queries if the servers don't
+/// support `Status`.
 pub(in crate::queue::handle) fn status(
     handle: &Handle<Queue>,
 ) -> impl Future<Output = Result<QueueStatus, ResourceError>> + Send + use<> {

@@ -1,4 +1,4 @@
-//! Submitting tasks, and their options.
+//! The methods that submit tasks, and the options that a task can have.
 
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
@@ -44,7 +44,7 @@ pub struct TaskOptions {
     headers: BTreeMap<String, String>,
 }
 
-/// A task as the commands have it.
+/// A task and its extras, in the form that commands carry.
 pub(in crate::queue::handle) type FullTask = (NewTask, Extras);
 
 impl TaskOptions {
@@ -279,7 +279,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
             match submit?.await {
                 Ok((_, Given::Outcome(outcome))) => Ok(outcome),
                 Ok((_, Given::Item(_))) => Err(ResourceError::Undecodable.into()),
-                // This verdict comes only after the task was added.
+                // The queue sends this rejection only after it added the task, so the effect is unknown.
                 Err(Denied::Refused(Refusal::Deleted)) => {
                     let reason = "the queue was deleted, and a worker may have had the task";
                     Err(ResourceError::Unknown(reason.into()).into())
@@ -320,8 +320,8 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         options.for_value(encoded::<T, Q>(self.handle(), task)?)
     }
 
-    /// Immediately submits all commands that the tasks need. `on_oversized` creates the error for a batch
-    /// that can never fit.
+    /// Splits the tasks into batches, and immediately submits a command for each one. `on_oversized` creates
+    /// the error for tasks that can never fit into the queue.
     fn enqueue(
         &self,
         tasks: Result<Vec<FullTask>, QueueError>,
@@ -355,7 +355,8 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     }
 }
 
-/// Applications match on [`QueueError::Full`] for an oversized batch too, so only the log can explain it.
+/// Logs why an oversized batch was rejected. The error itself must remain [`QueueError::Full`], because
+/// applications match on it.
 fn reported_as_full(queue: &Handle<Queue>, oversized: Oversized) -> QueueError {
     tracing::warn!(queue = queue.path(), "{oversized}");
     QueueError::Full
@@ -368,7 +369,8 @@ struct Interruption {
     progress: Option<String>,
 }
 
-/// Immediately submits one command. Without extras, it is one that servers of 0.1.2 know too.
+/// Immediately submits one batch of tasks. If no task has extras, this uses `Enqueue`, which servers of
+/// version 0.1.2 also support.
 fn add(queue: &Handle<Queue>, tasks: Vec<FullTask>) -> EnqueueCall {
     if tasks.iter().all(|(_, extras)| extras.is_empty()) {
         queue.command(&Enqueue { tasks: tasks.into_iter().map(|(task, _)| task).collect() })
@@ -377,7 +379,7 @@ fn add(queue: &Handle<Queue>, tasks: Vec<FullTask>) -> EnqueueCall {
     }
 }
 
-/// Divides tasks among commands.
+/// Splits tasks into batches that each fit in one command, preserving their order.
 fn batches(tasks: Vec<FullTask>, max_bytes: usize) -> Vec<Vec<FullTask>> {
     let mut batches = Vec::<Vec<FullTask>>::new();
     let mut bytes = 0;
@@ -398,7 +400,8 @@ fn batches(tasks: Vec<FullTask>, max_bytes: usize) -> Vec<Vec<FullTask>> {
     batches
 }
 
-/// Waits for commands, each with its number of tasks.
+/// Waits for the responses to all of a submission's commands. Each command is paired with its number of
+/// tasks.
 async fn results(commands: Vec<(usize, EnqueueCall)>) -> Result<Vec<Submitted>, Interruption> {
     let mut submitted = Vec::new();
     let mut failed = None::<(usize, QueueError)>;

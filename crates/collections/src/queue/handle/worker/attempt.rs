@@ -1,4 +1,4 @@
-//! What a handler knows about the attempt that it runs.
+//! The handle through which a handler inspects, extends and fences its current attempt.
 
 use std::fmt;
 use std::future::pending;
@@ -44,26 +44,27 @@ use crate::queue::state::Queue;
 pub struct Attempt(pub(super) Arc<Inner>);
 
 pub(super) struct Inner {
-    /// The queue in the session that has the task. In a later session, `request` could name another task.
+    /// A handle to the queue, pinned to the session that holds the task. In a newer session, `request` could
+    /// refer to a different task.
     pub(super) queue: Handle<Queue>,
     pub(super) request: Sequence,
     pub(super) hold: WeakHold,
     pub(super) number: u32,
     pub(super) ticket: Ticket,
     pub(super) extras: Extras,
-    /// `None` if no [`Worker`](super::Worker) runs the attempt.
+    /// The worker's shutdown phase, or `None` if the attempt isn't run by a [`Worker`](super::Worker).
     pub(super) phase: Option<watch::Receiver<Phase>>,
     pub(super) completion: Completion,
     pub(super) rejections: Arc<Rejections>,
 }
 
-/// How far a worker is on its way to a stop.
+/// How far a worker's shutdown has progressed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Phase {
     Running,
-    /// It waits for its handlers.
+    /// The worker has stopped claiming tasks, and is waiting for its handlers to finish.
     Stopping,
-    /// Its grace period is over.
+    /// The grace period is over, so any remaining handlers are canceled.
     Cancelling,
 }
 
@@ -185,7 +186,7 @@ impl Attempt {
         let phase = self.0.phase.clone();
         async move {
             match phase {
-                // An error means that the worker has gone.
+                // An error means that the worker was dropped, which also ends the wait.
                 Some(mut phase) => drop(phase.wait_for(|phase| *phase >= wanted).await),
                 None => pending().await,
             }

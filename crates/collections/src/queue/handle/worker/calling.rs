@@ -1,8 +1,8 @@
-//! Calling a handler, so that the worker can be spawned and survives a panic.
+//! Calls a handler in a way that lets the worker's future be `Send` and survive a panic.
 //!
-//! The compiler can't prove that a call through `AsyncFn` or `AsyncFnMut` is `Send` if the closure captures a
-//! reference. It can for a call of the same closure through `AsyncFnOnce`. So that call stands in for the
-//! real one.
+//! If a closure captures a reference, the compiler can't prove that calling it through `AsyncFn` or
+//! `AsyncFnMut` returns a `Send` future. It can prove this for a call of the same closure through
+//! `AsyncFnOnce`. We therefore use the type of that call as a *witness* that the real call is `Send`.
 
 use std::any::Any;
 use std::future::poll_fn;
@@ -16,7 +16,8 @@ use pin_project_lite::pin_project;
 use super::failure::Failure;
 
 pin_project! {
-    /// The future `F` of a call, which is `Send` if the future `W` of the same call by value is.
+    /// Wraps the future `F` of a handler call. The wrapper is `Send` if the witness `W`, which is the future
+    /// of the same call made by value, is `Send`.
     pub(super) struct HandlerFuture<F, W> {
         #[pin]
         future: F,
@@ -24,11 +25,11 @@ pin_project! {
     }
 }
 
-// SAFETY: only the functions below create a `HandlerFuture`. `W` holds the handler, and the same locals across the
-// same awaits as `F`. Beyond these, `F` only refers to what the handler owns or borrows. For `call_mut`, that
-// borrow is exclusive, so it is as `Send` as `&mut H`. For `call_shared`, `W` also holds a `&H`, so the
-// handler must be `Sync`. On stable Rust only closures, functions and pointers to them implement the
-// `AsyncFn` traits, so no handler has two different bodies.
+// SAFETY: only the functions below create a `HandlerFuture`. `W` holds the handler, and holds the same locals
+// across the same await points as `F`. Apart from those locals, `F` only refers to what the handler owns or
+// borrows. For `call_mut`, that borrow is exclusive, so it is `Send` whenever `&mut H` is. For `call_shared`,
+// `W` also holds a `&H`, so the handler must be `Sync`. On stable Rust, only closures, functions and pointers
+// to them implement the `AsyncFn` traits, so a handler can't have different bodies for the different traits.
 #[expect(unsafe_code, reason = "no bound can name the future of an async closure")]
 unsafe impl<F, W: Send> Send for HandlerFuture<F, W> {}
 
@@ -40,7 +41,7 @@ impl<F: Future, W> Future for HandlerFuture<F, W> {
     }
 }
 
-/// Names the type that a function returns, without calling it.
+/// Captures a function's return type without calling the function.
 fn result_of<A, W>(_: fn(A) -> W) -> PhantomData<W> {
     PhantomData
 }
@@ -77,7 +78,7 @@ where
     HandlerFuture { future: handler(task, attempt), witness }
 }
 
-/// Returns the output of a future, or its panic as a failure.
+/// Runs a future and returns its output. If the future panics, returns the panic as a failure.
 pub(super) async fn unless_panic<F: Future>(future: F) -> Result<F::Output, Failure> {
     let mut future = pin!(future);
     poll_fn(|cx| {

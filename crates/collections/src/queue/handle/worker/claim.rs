@@ -1,4 +1,5 @@
-//! A worker's right to one task: requesting it, running a handler under it, and reporting the result.
+//! The lifecycle of a worker's claim: requesting a task, running a handler while the claim is valid, and
+//! reporting the result.
 
 use std::any::type_name;
 use std::future::ready;
@@ -27,7 +28,8 @@ use crate::queue::op::{Claim, Done, Fail, Given, Leave, Reader, Retry, Returned}
 use crate::queue::settings::milliseconds;
 use crate::queue::state::Queue;
 
-/// A task that the queue has handed to this client. Dropping it returns the task, as an interruption.
+/// A task that the queue delivered to this client. Dropping the claim returns the task to the queue, which
+/// counts as an interruption.
 pub(super) struct TaskClaim {
     pub(super) hold: Hold,
     pub(super) attempt: Attempt,
@@ -35,19 +37,19 @@ pub(super) struct TaskClaim {
     shortage: Shortage,
 }
 
-/// The report of a result, which is on its way. It resolves to whether this client still owned the task.
+/// A pending report of an attempt's result. It resolves to whether this client still owned the task.
 pub(super) type Report = BoxFuture<'static, Result<bool, QueueError>>;
 
-/// The caller of a claim.
+/// Describes the code that is claiming tasks.
 #[derive(Clone)]
 pub(super) struct Claimant {
-    /// The program's call, by which logs and errors name the guard.
+    /// The source location of the application's call, which identifies the guard in logs and errors.
     pub(super) location: &'static Location<'static>,
     pub(super) phase: Option<watch::Receiver<Phase>>,
 }
 
 impl<T: DeserializeOwned> DistributedTaskQueue<T> {
-    /// Immediately requests a task.
+    /// Immediately requests a task, after reporting any attempts that were lost with an earlier session.
     pub(super) fn claim(
         &self,
         claimant: &Claimant,
@@ -61,7 +63,7 @@ impl<T: DeserializeOwned> DistributedTaskQueue<T> {
         let acquittal = lost.report(queue.handle());
         let request = queue.request_from(claimant.location, &Claim { wait, reader }, until);
         async move {
-            // Only the request has a timeout.
+            // Don't let the report of lost attempts delay the result, because only the request has a timeout.
             let answer = match select(pin!(acquittal), pin!(request)).await {
                 Either::Left(((), request)) => request.await,
                 Either::Right((answer, _)) => answer,
@@ -90,12 +92,13 @@ impl<T: DeserializeOwned> DistributedTaskQueue<T> {
         }
     }
 
-    /// Requests a task until there is one, or until no request can succeed any more.
+    /// Waits for a task, retrying the request until it succeeds or fails permanently.
     pub(super) async fn next_claim(&self, claimant: &Claimant) -> Result<TaskClaim, QueueError> {
         persist(self.requests(), || self.claim(claimant, Wait::Forever, None)).await
     }
 
-    /// Decodes a claimed task. The failure leaves the task to a worker that can decode it.
+    /// Decodes a claimed task. If decoding fails, the returned failure tells the queue to leave the task for
+    /// a worker that can decode it.
     pub(super) fn decode(&self, attempt: &Attempt) -> Result<T, Failure> {
         decode_value(&attempt.0.ticket.value).map_err(|reason| Failure {
             retry: Retry::Unreadable(*self.reader.get_or_init(reader_of::<T>)),
@@ -104,16 +107,16 @@ impl<T: DeserializeOwned> DistributedTaskQueue<T> {
     }
 }
 
-/// Returns a number that follows the name, the fields and the variants of a type. If two different types have
-/// the same, a task that only one of them decodes just waits longer.
+/// Returns a hash of a type's name, fields and variants. A collision is harmless, because a task that only
+/// one of the two types can decode just waits longer.
 fn reader_of<T: DeserializeOwned>() -> Reader {
-    // The program's code gets made-up values here, and may panic.
+    // Building the outline runs the application's `Deserialize` code on made-up values, so it may panic.
     let outline = catch_unwind(|| Outline::default().with::<T>().lines()).unwrap_or_default();
     let bytes = type_name::<T>().bytes().chain(outline.bytes());
     Reader(bytes.fold(0u32, |hash, byte| hash.wrapping_mul(31).wrapping_add(byte.into())).max(1))
 }
 
-/// Repeats a request through recoveries and transient errors.
+/// Retries a request after transient errors and session recoveries, until it succeeds or fails permanently.
 pub(super) async fn persist<G, F>(
     queue: &Requests<Queue>,
     mut request: impl FnMut() -> F,
@@ -133,20 +136,21 @@ where
     }
 }
 
-/// Runs a handler under the grant of its task. `None` if the loss of the task has dropped the handler.
+/// Runs a handler for as long as this client holds its task. Returns `None` if the handler was dropped
+/// because the task was lost.
 ///
-/// A handler that has ended keeps its result, even if the grant has lapsed during its last poll. The queue
-/// decides whether the report counts. Without it, a finished task would surely run again.
+/// A handler that finished keeps its result, even if the grant lapsed during its last poll. The queue then
+/// decides whether to accept the report. Without a report, the finished task would certainly run again.
 pub(super) async fn run_handler<F: Future>(hold: &Hold, handler: F) -> Option<F::Output> {
     let mut result = None;
-    // The handler's destructors may panic too.
+    // Catch panics here as well, because the handler's destructors can panic.
     let _ = unless_panic(hold.run(async { result = Some(handler.await) })).await;
     result
 }
 
 impl TaskClaim {
-    /// Runs a handler while this client owns the task, and immediately reports its result.
-    /// `None` if the task was lost, which has dropped the handler.
+    /// Runs a handler while this client owns the task, and immediately reports the result. Returns `None` if
+    /// the handler was dropped because the task was lost.
     pub(super) async fn run(
         self,
         handler: impl Future<Output = Result<(), Failure>> + Unpin,
@@ -179,14 +183,15 @@ impl TaskClaim {
         })
     }
 
-    /// Remembers an attempt whose session has ended or may have, while this process goes on.
+    /// Records the attempt as lost if its session ended or may have ended, so that the queue can be told that
+    /// this process survived.
     pub(super) fn note_if_lost(&self) {
         if matches!(self.hold.loss(), Some(Loss::Lapsed | Loss::SessionEnded(_))) {
             self.lost.add([(self.attempt.id(), self.attempt.number())]);
         }
     }
 
-    /// Immediately reports a result.
+    /// Immediately reports the attempt's result, unless a transaction already completed the task.
     pub(super) fn report(self, result: Result<(), Failure>) -> Report {
         let Inner { queue, request, completion, .. } = &*self.attempt.0;
         if result.is_ok() {
@@ -203,14 +208,15 @@ impl TaskClaim {
         self.end_with(call)
     }
 
-    /// Immediately gives the task back. The attempt does not count.
+    /// Immediately returns the task to the queue, without using up an attempt.
     pub(super) fn give_back(self) -> Report {
         let Inner { queue, request, .. } = &*self.attempt.0;
         let call = queue.reserved().command(&Leave { request: *request, because: Returned::Cancelled });
         self.end_with(call)
     }
 
-    /// Logs a failure, and returns the command that reports it.
+    /// Logs a failure, and returns the command that reports it. A failure that was caused by a full queue,
+    /// quota or disk normally becomes a postponement.
     pub(super) fn failing(&self, mut failure: Failure) -> Fail {
         if failure.exhausted == Some(Exhausted::Queue)
             && let Some(oversized) = self.attempt.0.rejections.oversized()
@@ -222,7 +228,7 @@ impl TaskClaim {
         let task = self.attempt.id().0;
         let attempt = self.attempt.number();
         if !matches!(retry, Retry::Postponed(_)) {
-            // A reader of a JSON log may round the number.
+            // Log the ID as text too, because a JSON parser may round a large number.
             tracing::warn!(queue, task, attempt, error = text, task_text = %task, "a task attempt failed");
         }
         if exhausted.is_some() && !self.is_single_attempt() {
@@ -244,7 +250,8 @@ impl TaskClaim {
         Fail { request: self.attempt.0.request, error: text, retry }
     }
 
-    /// Returns whether the queue allows one attempt. Only the handler may then ask for another run.
+    /// Returns whether the queue allows only one attempt. In that case, the worker must not run the task
+    /// again unless the handler asks for it.
     fn is_single_attempt(&self) -> bool {
         self.attempt.is_last() && self.attempt.number() == 1
     }
@@ -252,7 +259,7 @@ impl TaskClaim {
     fn end_with(self, call: Call<bool>) -> Report {
         self.note_if_lost();
         Box::pin(async move {
-            // After an error, dropping the hold gives the task back, unless the command has taken effect.
+            // On an error, dropping the hold returns the task to the queue, unless the command took effect.
             let (_, has_counted) = call.await?;
             self.hold.ended();
             Ok(has_counted)

@@ -1,4 +1,4 @@
-//! What a handler reports instead of a result.
+//! The error that a handler returns, and the conversions to it from other error types.
 
 use std::any::{TypeId, type_name};
 use std::collections::BTreeMap;
@@ -17,13 +17,14 @@ use crate::queue::error::QueueError;
 use crate::queue::op::{ERROR_BYTES, Retry};
 use crate::queue::settings::milliseconds;
 
-/// Stands for the middle of a long error.
+/// The marker that replaces the middle of an error message that is too long.
 const GAP: &str = "\n[...]\n";
 
-/// Turns the address of an error of one type into a trait object.
+/// Converts a type-erased pointer to an error of one specific type into a pointer to a trait object.
 type Cast = fn(*const ()) -> *const (dyn Error + 'static);
 
-/// The error types of the crates that this one can't name: see [`Failure::recognize`].
+/// The error types that other crates registered with [`Failure::recognize`], because this crate can't refer
+/// to them.
 static REGISTERED_TYPES: Mutex<BTreeMap<TypeId, Cast>> = Mutex::new(BTreeMap::new());
 
 /// The error that a task handler returns. It says why the attempt failed and when the task should run again.
@@ -60,7 +61,8 @@ static REGISTERED_TYPES: Mutex<BTreeMap<TypeId, Cast>> = Mutex::new(BTreeMap::ne
 pub struct Failure {
     pub(super) text: String,
     pub(super) retry: Retry,
-    /// What was too full for a write, in which case the worker chooses the retry.
+    /// What was full, if the failure was caused by a full queue, quota or disk. In that case, the worker
+    /// decides when the task is retried.
     pub(super) exhausted: Option<Exhausted>,
 }
 
@@ -78,8 +80,8 @@ impl Exhausted {
     }
 }
 
-/// Returns whether `E` is a [`CallError`], possibly behind references, a `Box` or an `Arc`. Only the name can
-/// tell, because its type parameter could be anything.
+/// Returns whether `E` is a [`CallError`], possibly behind references, a `Box` or an `Arc`. The check
+/// compares type names, because the type parameter of the `CallError` could be anything.
 fn is_call_error<E>() -> bool {
     fn outer_name<T>() -> Option<&'static str> {
         type_name::<T>().split('<').next()
@@ -168,7 +170,7 @@ impl Failure {
 
     fn with_sources(error: &(dyn Error + 'static)) -> Self {
         let mut text = error.to_string();
-        // A faulty error could be its own source.
+        // Limit the depth, because a faulty error could be its own source.
         for source in successors(error.source(), |error| (*error).source()).take(16) {
             let source = source.to_string();
             if !text.contains(&source) {
@@ -178,8 +180,8 @@ impl Failure {
         Failure { exhausted: Exhausted::of(error), ..Failure::of_text(text) }
     }
 
-    /// Converts the error of [`work`](crate::DistributedTaskQueue::work). That method was released without a
-    /// bound on the error's type, so this can only recognise common types.
+    /// Converts an error returned by a handler of [`work`](crate::DistributedTaskQueue::work). That method
+    /// was released without a bound on the error type, so only common and registered types can be recognized.
     pub(super) fn of_any<E>(error: &E) -> Self {
         Failure::of_known(error).unwrap_or_else(|| {
             Failure::new(format_args!(
@@ -194,15 +196,18 @@ impl Failure {
         reason = "`Any` needs a `'static` type, and a further bound would break released programs"
     )]
     fn of_known<E>(error: &E) -> Option<Self> {
+        /// Calls `convert` if `E` and `K` are the same type, ignoring lifetimes.
+        ///
         /// # Safety
-        /// The lifetimes in `E` may be shorter than those in `K`. So `convert` must keep nothing that it
-        /// borrows.
+        /// The lifetimes in `E` may be shorter than those in `K`, so `convert` must not keep anything that it
+        /// borrows from the error.
         unsafe fn if_is<E, K: 'static>(error: &E, convert: fn(&K) -> Failure) -> Option<Failure> {
-            // SAFETY: `E` and `K` differ at most in lifetimes, which all last for this call.
+            // SAFETY: `E` and `K` differ only in their lifetimes, if at all, and those lifetimes outlive this
+            // call.
             (typeid::of::<E>() == TypeId::of::<K>())
                 .then(|| convert(unsafe { &*ptr::from_ref(error).cast::<K>() }))
         }
-        // SAFETY: each function only copies texts.
+        // SAFETY: each conversion copies what it needs from the error, and keeps no references to it.
         let known = unsafe {
             if_is(error, Failure::clone)
                 .or_else(|| if_is(error, |text: &&str| Failure::of_text((*text).to_owned())))
@@ -221,7 +226,8 @@ impl Failure {
         known.or_else(|| {
             let cast =
                 *REGISTERED_TYPES.lock().unwrap_or_else(PoisonError::into_inner).get(&typeid::of::<E>())?;
-            // SAFETY: the cast is that of `E`, which has no lifetime, so it points to `error` with the right type.
+            // SAFETY: `cast` was registered for `E`, which contains no lifetimes, so the result points to
+            // `error` and has the correct type.
             Some(Failure::with_sources(unsafe { &*cast(ptr::from_ref(error).cast()) }))
         })
     }

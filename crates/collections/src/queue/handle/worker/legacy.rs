@@ -1,5 +1,5 @@
-//! The worker of [`work`](crate::DistributedTaskQueue::work) for servers up to 0.1.1. It takes each task
-//! as an item of a plain queue.
+//! The fallback that [`work`](crate::DistributedTaskQueue::work) uses for servers of version 0.1.1 or older.
+//! It takes each task as an item of a plain queue.
 
 use std::panic::Location;
 use std::time::Duration;
@@ -14,12 +14,13 @@ use crate::queue::error::QueueError;
 use crate::queue::handle::{DistributedQueue, read};
 use crate::queue::op::Returned;
 
-/// When a task has failed this often, its worker pauses after each further attempt. Otherwise one bad task
-/// would fill the log.
+/// Starting with this attempt at a task, the worker pauses after each failure. These servers have no backoff,
+/// so one bad task would otherwise flood the log.
 const QUICK_ATTEMPTS: u32 = 10;
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Waits for one task, and makes one attempt at it. `location` is the program's call.
+/// Waits for a task and runs one attempt at it. `location` identifies the application's call in logs and
+/// errors.
 pub(super) async fn attempt<T: Serialize + DeserializeOwned, E>(
     queue: &DistributedQueue<T>,
     location: &'static Location<'static>,
@@ -33,7 +34,7 @@ pub(super) async fn attempt<T: Serialize + DeserializeOwned, E>(
     let Some(result) = run_handler(&lease.hold, unless_panic(attempt)).await else { return Ok(()) };
     let result = result.unwrap_or(Err(Returned::Failed));
     let pauses = result.is_err() && lease.attempts >= QUICK_ATTEMPTS;
-    // After an error, the next request shows whether the client can go on.
+    // A failed report can be ignored, because the next request also fails if the client can't continue.
     let _ = match result {
         Ok(()) => lease.done().await.map(drop),
         Err(because) => lease.give_back(because).await,

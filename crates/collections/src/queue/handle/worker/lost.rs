@@ -1,6 +1,7 @@
-//! The attempts that this process has lost with its session, and has outlived.
+//! Tells the queue about attempts that were lost with a session even though the process kept running.
 //!
-//! The queue sees only that a session has ended. It would take two outages for two crashes, and suspect the tasks.
+//! The queue only sees that a session ended. Without these reports, it would mistake two outages for two
+//! crashes, and suspect the tasks of causing them.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -22,7 +23,8 @@ impl<T> DistributedTaskQueue<T> {
     }
 }
 
-/// The attempts that the queue has not been told of, each with the id of its task. Clones share them.
+/// The lost attempts that haven't been reported to the queue yet, as pairs of a task ID and an attempt
+/// number. Clones share the same list.
 #[derive(Clone, Default)]
 pub(in crate::queue::handle) struct LostAttempts(Arc<Mutex<Vec<(Index, u32)>>>);
 
@@ -37,7 +39,8 @@ impl LostAttempts {
         all.extend(attempts.into_iter().take(room));
     }
 
-    /// Immediately tells the queue. The attempts stay for a later call, unless the future gets the reply.
+    /// Immediately reports the lost attempts to the queue. If the command fails or the future is dropped
+    /// before the response arrives, the attempts are kept for the next call.
     pub(super) fn report(&self, queue: &Handle<Queue>) -> impl Future<Output = ()> + Send + use<> {
         let attempts = std::mem::take(&mut *self.lock());
         let report = (!attempts.is_empty()).then(|| {
@@ -48,7 +51,7 @@ impl LostAttempts {
         });
         async move {
             let Some((report, mut unconfirmed)) = report else { return };
-            // Servers up to 0.1.2 lack the command, so a retry would not help.
+            // Servers of version 0.1.2 or older don't support the command, so a retry wouldn't help.
             if matches!(report.await, Ok(_) | Err(ResourceError::NotUnderstood { .. })) {
                 unconfirmed.attempts.clear();
             }
@@ -56,7 +59,8 @@ impl LostAttempts {
     }
 }
 
-/// Attempts of a report that is in progress. Dropping them puts them back.
+/// The attempts in a report that hasn't been confirmed yet. Dropping this value returns them to the list of
+/// lost attempts.
 struct Unconfirmed {
     attempts: Vec<(Index, u32)>,
     lost: LostAttempts,

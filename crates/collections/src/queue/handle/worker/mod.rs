@@ -1,4 +1,4 @@
-//! Workers: the loops that claim tasks, run the program's handler, and report the results.
+//! Workers, which claim tasks, run the application's handler for each one, and report the results.
 
 mod attempt;
 mod calling;
@@ -38,14 +38,17 @@ use super::tasks::DistributedTaskQueue;
 use crate::queue::error::QueueError;
 use crate::queue::op::Leave;
 
-/// Maximum number of open requests of a worker. A queue has room for 10,000 of all its workers.
+/// The maximum number of requests that one worker keeps open. A queue allows 10,000 waiting requests across
+/// all of its workers.
 const MAX_REQUESTS: usize = 128;
-/// Maximum time for which a worker runs a suspect task alone.
+/// The maximum time for which a worker stops claiming tasks after it receives one that is suspected of
+/// causing crashes.
 const QUARANTINE: Duration = Duration::from_secs(30);
-/// Time that a stopping worker gives the cluster for its last commands.
+/// How long a worker that is shutting down waits for the cluster to respond to its final commands.
 const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Does tasks one after the other, until the queue or the client has ended. `location` is the program's call.
+/// Runs tasks one at a time until an unrecoverable error occurs, such as the deletion of the queue.
+/// `location` identifies the application's call in logs and errors.
 pub(super) async fn work<T: Serialize + DeserializeOwned, E>(
     tasks: &DistributedTaskQueue<T>,
     location: &'static Location<'static>,
@@ -54,8 +57,8 @@ pub(super) async fn work<T: Serialize + DeserializeOwned, E>(
     let claimant = Claimant { location, phase: None };
     let mut report = None;
     loop {
-        // The report and the next request share one round trip. If the report fails, that request shows
-        // whether the client can go on.
+        // Send the previous report and the next request in one round trip. A failed report can be ignored,
+        // because the request also fails if the client can't continue.
         let claimed = match join(OptionFuture::from(report.take()), tasks.next_claim(&claimant)).await.1 {
             Err(QueueError::Resource(ResourceError::NotUnderstood { .. })) => {
                 Box::pin(legacy::attempt(&tasks.queue, location, &mut handler)).await?;
@@ -68,7 +71,7 @@ pub(super) async fn work<T: Serialize + DeserializeOwned, E>(
             let task = tasks.decode(&attempt)?;
             call_mut(&mut handler, task).await.map_err(|error| Failure::of_any(&error))
         };
-        // Each level below would keep room for another copy of an unboxed handler.
+        // Box the handler's future, or each nested future would reserve space for another copy of it.
         report = claimed.run(Box::pin(handling)).await;
     }
 }
@@ -212,14 +215,15 @@ impl<T: Serialize + DeserializeOwned> Worker<T> {
         Worker { tasks, location, concurrency: 1, grace: None }
     }
 
-    /// Waits for the handlers within the grace period, and until the cluster knows what has become of each
-    /// task.
+    /// Shuts the worker down. Waits for the running handlers until the grace period ends, and then for the
+    /// cluster to confirm their results.
     async fn wind_down<H: Future<Output = Option<Report>>>(
         &self,
         mut running: Handlers<H>,
         phase: &watch::Sender<Phase>,
     ) -> Result<(), QueueError> {
-        // This command changes nothing. Its reply follows the commands that have withdrawn the requests.
+        // This command is a no-op that acts as a barrier. Its response confirms that the earlier commands,
+        // which withdrew the worker's open requests, were applied.
         let withdrawn = self.tasks.handle().pinned().reserved().command(&Leave::from(Sequence::ZERO));
         let withdrawn = select(withdrawn, self.sleep(STOP_TIMEOUT));
         let give_up = self.report_timeout();
@@ -241,7 +245,10 @@ impl<T: Serialize + DeserializeOwned> Worker<T> {
         .into())
     }
 
-    /// Returns a future that ends when a stop, which begins with the call, waits for no more reports.
+    /// Returns a future that resolves when a shutdown that starts now should stop waiting for reports.
+    ///
+    /// With a grace period, that is `STOP_TIMEOUT` after the period ends. Otherwise, it is when the session
+    /// is no longer known to be valid, but no sooner than `STOP_TIMEOUT` from now.
     fn report_timeout(&self) -> BoxFuture<'_, ()> {
         if let Some(grace) = self.grace {
             return self.sleep(grace.saturating_add(STOP_TIMEOUT));
@@ -256,14 +263,14 @@ impl<T: Serialize + DeserializeOwned> Worker<T> {
         })
     }
 
-    /// Returns a future that ends this long after the call.
+    /// Returns a future that resolves after `time`, measured from this call rather than from the first poll.
     fn sleep(&self, time: Duration) -> BoxFuture<'_, ()> {
         let session = self.tasks.handle().session();
         session.sleep_until(session.now() + time)
     }
 }
 
-/// Makes one attempt. Returns the report that is on its way.
+/// Runs one attempt. Returns the pending report of its result, or `None` if the worker lost the task.
 async fn handle<T: DeserializeOwned, H: AsyncFn(T, Attempt) -> Result<(), Failure>>(
     tasks: &DistributedTaskQueue<T>,
     handler: &H,
@@ -277,13 +284,15 @@ async fn handle<T: DeserializeOwned, H: AsyncFn(T, Attempt) -> Result<(), Failur
     claimed.run(Box::pin(handling)).await
 }
 
-/// The handlers of a worker, and the reports of those that have ended. A report holds no place, so that it
-/// shares one round trip with the next request.
+/// A worker's running handlers, and the pending reports of those that finished.
+///
+/// Reports don't count toward the concurrency limit, so a report and the next request can share one round
+/// trip.
 struct Handlers<H> {
     handlers: FuturesUnordered<H>,
     reports: FuturesUnordered<Report>,
-    /// The error of the last report that has failed. While the worker runs, its next request shows whether
-    /// the client can go on.
+    /// The error of the most recent report that failed. It matters only during shutdown, because a running
+    /// worker learns from its next request whether the client can continue.
     failed_report: Option<QueueError>,
 }
 
@@ -301,28 +310,28 @@ impl<H: Future<Output = Option<Report>>> Handlers<H> {
         }
     }
 
-    /// Is ready when no handler is left.
+    /// Returns `Ready` once all handlers have finished.
     fn poll_handlers(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         self.poll(cx);
         if self.handlers.is_empty() { Poll::Ready(()) } else { Poll::Pending }
     }
 
-    /// Is ready when nothing is left.
+    /// Returns `Ready` once all handlers have finished and no reports are pending.
     fn poll_end(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         self.poll(cx);
         if self.handlers.is_empty() && self.reports.is_empty() { Poll::Ready(()) } else { Poll::Pending }
     }
 }
 
-/// How many requests a worker keeps open. An idle worker has one, so that tasks which arrive singly spread
-/// over all workers.
+/// The number of requests that a worker keeps open. An idle worker keeps only one, so that tasks that arrive
+/// one at a time are spread across all workers.
 struct Window {
     size: usize,
     max: usize,
 }
 
 impl Window {
-    /// Grows while the queue has further tasks, and shrinks otherwise.
+    /// Grows the window if the queue has more tasks available, and shrinks it otherwise.
     fn follow(&mut self, has_more: bool) {
         self.size = if has_more { self.size + 1 } else { self.size - 1 }.clamp(1, self.max.min(MAX_REQUESTS));
     }

@@ -4,9 +4,9 @@
 //! every call that a full queue rejects leaves a note for the attempt whose handler is being polled.
 //!
 //! A call may also run outside any handler, in a tokio task that the handler spawned or in an application's
-//! own `take` loop. Its note then goes to a record for the whole process. An attempt without a note of its own
-//! relies on that record only if every rejection since the attempt started was an oversized batch. When in
-//! doubt, the worker postpones the task and decides again after the next run.
+//! own `take` loop. Its note then goes to a record for the whole process. An attempt without a note of its
+//! own relies on that record only if every rejection since the attempt started was an oversized batch. When
+//! in doubt, the worker postpones the task and decides again after the next run.
 
 use std::cell::RefCell;
 use std::future::poll_fn;
@@ -27,9 +27,9 @@ static OUTSIDE_HANDLERS: Mutex<Record> = Mutex::new(Record::EMPTY);
 #[derive(Clone, Copy)]
 struct Record {
     count: u64,
-    /// The number of the last rejection of something that may fit later.
+    /// The number of the most recent rejection that was temporary, meaning that the call may succeed later.
     last_temporary: u64,
-    /// The last rejection, if it was of an oversized batch.
+    /// The most recent rejection, if its cause was an oversized batch.
     oversized: Option<Oversized>,
 }
 

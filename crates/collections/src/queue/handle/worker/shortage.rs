@@ -1,7 +1,8 @@
-//! The delay of tasks whose handlers meet backpressure from Atomix.
+//! Chooses the delay for tasks that are postponed because of a *shortage*, which is a full Atomix queue,
+//! quota or disk.
 //!
-//! Such attempts do not count, so the queue's backoff would not grow. The worker itself never pauses, because its
-//! next task may not need what is full.
+//! These runs don't use up attempts, so the queue's own backoff wouldn't grow. Only the task is delayed. The
+//! worker never pauses, because its next task may not be affected by the shortage.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -15,15 +16,15 @@ const MAX_REMEMBERED_TASKS: usize = 1024;
 /// The worker warns when it has postponed a task this many times, and again whenever the count doubles.
 const FIRST_WARNING: u32 = 3;
 
-/// The shortage that a worker has met, if any. Clones share it.
+/// Tracks the current shortage, if there is one. Clones share the same state.
 #[derive(Clone, Default)]
 pub(in crate::queue::handle) struct Shortage(Arc<Mutex<State>>);
 
 #[derive(Default)]
 struct State {
     current: Option<Failures>,
-    /// How often each task was postponed. A count outlives the shortage, because a task that fills a queue by
-    /// itself can keep failing while other tasks succeed.
+    /// The number of times each task was postponed. A count outlives the shortage, because a task that fills
+    /// a queue on its own can keep failing while other tasks succeed.
     postponements: BTreeMap<Index, u32>,
 }
 
@@ -38,10 +39,12 @@ impl Shortage {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns the delay of the task, which is as long as the shortage has lasted.
+    /// Records that a task failed because of a shortage, and returns how long to postpone it. The delay
+    /// equals the duration of the shortage so far, clamped between `MIN_DELAY` and `MAX_DELAY`.
     pub(super) fn note_failure(&self, task: Index, now: LocalTime) -> Duration {
         let shortage = &mut self.lock().current;
-        // Other workers may have done all tasks of an earlier shortage.
+        // After a long gap, assume that this is a new shortage. Other workers may have completed all the
+        // tasks that the previous one affected.
         shortage.take_if(|failures| now.since(failures.last) > 2 * MAX_DELAY);
         let failures = shortage.get_or_insert(Failures { first: now, last: now, tasks: BTreeSet::new() });
         failures.last = now;
@@ -63,7 +66,7 @@ impl Shortage {
         (count.is_multiple_of(FIRST_WARNING) && (*count / FIRST_WARNING).is_power_of_two()).then_some(*count)
     }
 
-    /// Only a task that has met the shortage shows that it is over.
+    /// Records that a task succeeded. This ends the current shortage only if the task was affected by it.
     pub(super) fn note_success(&self, task: Index) {
         let mut state = self.lock();
         state.postponements.remove(&task);

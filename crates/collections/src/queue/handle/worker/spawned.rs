@@ -1,4 +1,4 @@
-//! Workers whose handlers are tasks of the runtime.
+//! Workers that run each handler in a separate tokio task.
 
 use std::convert::Infallible;
 use std::future::pending;
@@ -104,25 +104,27 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Worker<T> {
     }
 }
 
-/// Runs a handler under its grant, as a task that is aborted when this future is dropped.
+/// Runs a handler in a new tokio task for as long as its grant is valid. Dropping this future aborts the
+/// tokio task.
 ///
-/// The worker keeps the hold, so that a handler which blocks for ever delays neither a stop nor a recovery.
+/// The tokio task gets only a weak reference to the hold, so a handler that blocks forever can't delay a
+/// shutdown or a session recovery.
 async fn spawned(
     hold: WeakHold,
     rejections: Arc<Rejections>,
     handler: impl Future<Output = Result<(), Failure>> + Send + 'static,
 ) -> Result<(), Failure> {
-    // Each level below would keep room for another copy of an unboxed handler.
+    // Box the handler's future, or each nested future would reserve space for another copy of it.
     let handler = rejections.watch(Box::pin(handler));
     let guarded = async move { hold.run(handler).await };
     let mut task = JoinSet::new();
     task.spawn(guarded.in_current_span());
     match task.join_next().await {
         Some(Ok(Ok(result))) => result,
-        // The worker sees the same loss, and drops this future.
+        // The worker also detects that the task was lost, and then drops this future.
         Some(Ok(Err(Lost))) => pending().await,
         Some(Err(error)) if error.is_panic() => resume_unwind(error.into_panic()),
-        // The runtime shuts down, and drops the worker too.
+        // The runtime is shutting down, so it will drop the worker too.
         Some(Err(_)) | None => pending().await,
     }
 }

@@ -1,4 +1,4 @@
-//! A task that the program has taken without a worker.
+//! A task that the application took from a task queue without using a worker.
 
 use std::fmt;
 use std::ops::Deref;
@@ -31,7 +31,8 @@ pub struct TakenTask<T> {
     claim: ClaimGuard,
 }
 
-/// A claim that fails when it is dropped. It is `None` only after [`ClaimGuard::take`].
+/// Wraps a claim, and reports a failed attempt when it is dropped, unless a transaction completed the task.
+/// The claim is `None` only after [`ClaimGuard::take`].
 struct ClaimGuard(Option<TaskClaim>);
 
 impl ClaimGuard {
@@ -136,7 +137,8 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
                     Ok(task) => return Ok(TakenTask { task, claim: claimed }),
                     Err(failure) => failure,
                 };
-                // After an error, the next request shows whether the client can go on.
+                // A failed report can be ignored, because the next request also fails if the client can't
+                // continue.
                 let _ = claimed.take().report(Err(failure)).await;
                 next = claim(&tasks);
             }

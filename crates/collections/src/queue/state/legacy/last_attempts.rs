@@ -1,8 +1,10 @@
-//! How 0.1.5 chose the worker for a task's last attempt. This rule is frozen, and applies to the entries before
-//! [`Feature::BoundedWaits`](atomix_resource::Feature::BoundedWaits).
+//! The rule by which version 0.1.5 chose the worker for a task's last attempt. This rule must never change,
+//! because it still applies to log entries from before
+//! [`Feature::BoundedWaits`](atomix_resource::Feature::BoundedWaits) was enabled.
 //!
-//! A worker's *peer* is the other present worker that can decode the task and has failed least. The last attempt
-//! waits for that peer without a time limit, even after a single failure.
+//! A worker's *peer* is the worker with the fewest failures among the others that are present, aren't marked
+//! as unhealthy, and may be able to decode the task. A last attempt can wait for that peer indefinitely, even
+//! after a single failure.
 
 use atomix_resource::{ClusterTime, Context, Index, SessionId};
 
@@ -13,7 +15,8 @@ use crate::queue::state::task::{Decliners, Task};
 use crate::queue::state::waiting::{FailureMark, Withheld};
 use crate::queue::state::workers::WorkerRecord;
 
-/// Returns whether a failure adds to the worker's count. It doesn't if the task already failed at several workers.
+/// Returns whether a failure increases the worker's count of failed tasks. It doesn't if the task already
+/// failed on this worker or on several workers.
 pub(in crate::queue::state) fn counts_as_new_task(worker: SessionId, earlier: Option<FailureMark>) -> bool {
     earlier.is_none_or(|mark| mark.only_at.is_some_and(|other| other != worker))
 }
@@ -53,7 +56,8 @@ impl Queue {
         }
     }
 
-    /// Returns the peer of a worker for the tasks with these decliners, and what the worker leaves to it.
+    /// Returns the worker's peer for tasks with these decliners, and which last attempts the worker leaves to
+    /// that peer.
     fn peer_of(
         &self,
         worker: SessionId,

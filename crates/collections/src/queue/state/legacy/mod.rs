@@ -1,7 +1,11 @@
-//! The frozen rules of older releases, which still apply to log entries from before each upgrade.
+//! The rules of older versions for failing workers. They must never change, because they still apply to log
+//! entries from before each upgrade.
 //!
-//! This file has the way 0.1.3 slowed workers down, until [`Feature::Evidence`], and the way 0.1.4 held a last attempt
-//! back as a *trial*, until [`Feature::LastAttempts`]. [`last_attempts`] has the rule of 0.1.5.
+//! - Version 0.1.3 throttled a worker after a series of failures. This rule applies until
+//!   [`Feature::Evidence`] is enabled.
+//! - Version 0.1.4 briefly held back a last attempt so that another worker could try it. This rule applies
+//!   until [`Feature::LastAttempts`] is enabled.
+//! - The rule of version 0.1.5 is in [`last_attempts`].
 
 mod last_attempts;
 
@@ -18,23 +22,24 @@ use super::Queue;
 use super::task::Task;
 use crate::queue::op::Reader;
 
-/// Time for which a due trial waits for another worker.
+/// How long a last attempt waits for another worker after it becomes due.
 const PEER_ATTEMPT_WAIT: Duration = Duration::from_secs(5);
-/// Tasks in a row whose first attempts a worker must fail before it slows down.
+/// The number of first attempts that a worker must fail, with no success in between, before it is throttled.
 const FAILURES_BEFORE_PAUSE: u32 = 5;
 const MIN_PAUSE: Duration = Duration::from_millis(100);
 const MAX_PAUSE: Duration = Duration::from_secs(30);
-/// Time without a failure, while others succeed, after which a worker counts as gone. A queue does not hear of the
-/// end of a session that has closed its handle.
+/// A failing worker is presumed gone if it has no failure for this long while other workers succeed. This is
+/// needed because the queue isn't notified when a session ends after it closed its handle.
 const FAILURE_RETENTION: Duration = Duration::from_secs(120);
 const MAX_FAILING_WORKERS: usize = 128;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Streaks {
-    /// The workers whose last task has failed.
+    /// The workers that failed a first attempt since their last success.
     #[serde(with = "atomix_resource::ordered")]
     failing: OrdMap<SessionId, FailureStreak>,
-    /// When another worker last seemed sound. Zero while none fails.
+    /// When a worker that isn't failing last showed signs of health, by completing or holding a task. This is
+    /// zero while no worker is failing.
     last_sound: ClusterTime,
 }
 
@@ -44,7 +49,7 @@ struct FailureStreak {
     since: ClusterTime,
     last: ClusterTime,
     failures: u32,
-    /// The worker gets no task before this time.
+    /// The worker receives no task before this time.
     resumes_at: ClusterTime,
 }
 
@@ -63,8 +68,11 @@ impl Streaks {
         }
     }
 
-    /// Begins the pause of a worker that has failed often enough. It lasts as long as other workers have been
-    /// sound meanwhile. So it stays short if all workers fail, because the tasks or a shared service are at fault.
+    /// Starts a pause for a worker that has failed often enough.
+    ///
+    /// The pause grows with the time for which other workers have been healthy during the streak. It
+    /// therefore remains short if all workers are failing, in which case the tasks or a shared service are at
+    /// fault.
     pub(super) fn pause(&mut self, worker: SessionId, now: ClusterTime) {
         let Some(streak) = self.failing.get_mut(&worker) else { return };
         if streak.failures >= FAILURES_BEFORE_PAUSE {
@@ -89,7 +97,8 @@ impl Streaks {
         self.last_sound.since(streak.last) >= FAILURE_RETENTION
     }
 
-    /// Counts the failure of a first attempt. The worker whose last failure is oldest makes room.
+    /// Counts a failed first attempt. If too many workers are tracked, evicts the one whose last failure is
+    /// oldest.
     fn count_failure(&mut self, worker: SessionId, now: ClusterTime) {
         let first = FailureStreak { since: now, last: now, failures: 0, resumes_at: ClusterTime::ZERO };
         let earlier = *self.failing.get(&worker).filter(|streak| !self.is_over(streak)).unwrap_or(&first);
@@ -104,7 +113,7 @@ impl Streaks {
         }
     }
 
-    /// Notes that a worker has done a task.
+    /// Records that a worker completed a task, which ends its streak.
     pub(super) fn note_success(&mut self, worker: SessionId, now: ClusterTime) {
         if self.failing.is_empty() {
             return;
@@ -124,8 +133,8 @@ impl Streaks {
 }
 
 impl Queue {
-    /// Returns whether a worker leaves the next task to the others for now, because it has failed that task, and
-    /// one attempt is left.
+    /// Returns whether, under the rule of version 0.1.4, a worker must leave the next task to other workers
+    /// for now. This applies if the worker failed that task and only one attempt is left.
     pub(super) fn awaits_legacy_peer_attempt(&self, cx: &Context<'_>, worker: SessionId) -> bool {
         let now = cx.time();
         if !self.health.has_streak(worker) || cx.is_on(Feature::LastAttempts) {
@@ -141,15 +150,16 @@ impl Queue {
             && requests.any(|request| !self.health.has_streak(request.session))
     }
 
-    /// Ends the pauses of 0.1.3 once its rules are off. The caller must then serve the requests that wait.
+    /// Ends all pauses from the rule of version 0.1.3 once that rule no longer applies. The caller must then
+    /// serve the waiting requests.
     pub(super) fn retire_legacy_streaks(&mut self, cx: &Context<'_>) {
         if !self.pacing.legacy.failing.is_empty() && cx.is_on(Feature::Evidence) {
             self.pacing.legacy = Streaks::default();
         }
     }
 
-    /// Notes that a worker has failed at a task. Only a first attempt counts, because a retry may be of a task
-    /// that fails everywhere.
+    /// Records a failure under the rule of version 0.1.3. Only a first attempt lengthens the streak, because
+    /// a task that is being retried may fail on every worker.
     pub(super) fn note_legacy_failure(&mut self, cx: &Context<'_>, worker: SessionId, task: &Task) {
         let now = cx.time();
         if !cx.is_on(Feature::TaskQueues) {
@@ -166,7 +176,7 @@ impl Queue {
         self.pacing.legacy.pause(worker, now);
     }
 
-    /// Returns whether a worker has a task, and has not failed at its last one.
+    /// Returns whether any task is owned by a session that has no failure streak.
     fn has_healthy_owner(&self) -> bool {
         let first_from = |session| {
             let first = Caller { session, instance: InstanceId(0), sequence: Sequence::ZERO };

@@ -1,7 +1,8 @@
-//! A breadth-first search over every small history of a task queue, on the real state machine (L28).
+//! Checks the rule for last attempts (L28) with a breadth-first search over all short histories of a small
+//! task queue, using the real state machine.
 //!
-//! `world` lists what workers can do, and `promises` says what must hold. Add `--nocapture` to see how many states a
-//! search covered.
+//! `world` defines the steps that workers can take, and `promises` defines the properties that must hold. Run
+//! the tests with `--nocapture` to see how many states each search covered.
 
 mod promises;
 mod world;

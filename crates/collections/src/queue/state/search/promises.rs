@@ -1,4 +1,5 @@
-//! What must hold in every history. The checks keep their own record of failures and times, and don't use the queue's.
+//! The properties that must hold in every history. The checks track failures and times independently, instead
+//! of relying on the queue's own records.
 
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash};

@@ -1,4 +1,5 @@
-//! A queue with a few workers and tasks, and every step that can happen to it next.
+//! The system that the search explores: a queue with a few workers and tasks, and the steps that are possible
+//! in each state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};

@@ -1,4 +1,4 @@
-//! The steps that add tasks: singly, in batches, by a schedule and by an import.
+//! The model's steps for adding tasks individually, in batches, from a schedule and from an import.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! The steps that find, remove and revive tasks, and those about the settings.
+//! The model's steps for finding, removing and reviving tasks, and for changing the queue's settings.
 
 use super::*;
 

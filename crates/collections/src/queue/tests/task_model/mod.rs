@@ -1,4 +1,5 @@
-//! All operations of a queue against a naive model: a list of tasks, which each step searches.
+//! Compares all queue operations with a naive model, which keeps the tasks in a list and searches it at every
+//! step.
 
 mod adding;
 mod managing;

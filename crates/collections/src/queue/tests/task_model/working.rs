@@ -1,4 +1,4 @@
-//! The steps that hand tasks out, and end their attempts.
+//! The model's steps for delivering tasks and ending their attempts.
 
 use super::*;
 
