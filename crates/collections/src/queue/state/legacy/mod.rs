@@ -49,7 +49,7 @@ struct FailureStreak {
     since: ClusterTime,
     last: ClusterTime,
     failures: u32,
-    /// The worker receives no task before this time.
+    /// The worker receives no task before this time, unless it asks for one without waiting.
     resumes_at: ClusterTime,
 }
 
