@@ -132,6 +132,6 @@ async fn a_client_ends_with_the_reason_if_its_cluster_was_made_anew() -> Test {
     }
     assert_eq!(read.await, Err(ResourceError::NotDone(NotDone::SessionEnded)));
     let opening = patient.lock("/lock").await.expect_err("the client has ended");
-    assert!(opening.to_string().contains("another cluster"), "{opening}");
+    assert!(opening.to_string().contains("a different cluster"), "{opening}");
     Ok(())
 }
