@@ -1,4 +1,4 @@
-//! `atomix permit`, `atomix cert`, and the credentials of clients.
+//! Arguments of `atomix permit` and `atomix cert`, and the options for a client's credentials.
 
 use std::path::PathBuf;
 
@@ -10,8 +10,8 @@ pub(crate) use super::values::rights;
 use super::values::server_name;
 use super::{Cluster, ClusterQuery};
 
-/// How a client proves its name. The module `credentials` reads the variables, because an empty one counts as
-/// unset.
+/// The options with which a client authenticates. The `credentials` module reads the corresponding
+/// environment variables instead of clap, so that an empty variable counts as unset.
 #[derive(Clone, Debug, Default, Args)]
 pub(crate) struct Identity {
     /// Only connect if the cluster has this name [env: ATOMIX_CLUSTER_NAME]
@@ -30,12 +30,13 @@ pub(crate) struct Identity {
     /// [env: ATOMIX_TOKEN_FILE]
     #[arg(long, value_name = "FILE", help_heading = "Credentials")]
     pub(crate) token_file: Option<PathBuf>,
-    /// False for the clients of the demo, which has a cluster of its own.
+    /// Whether to fall back to environment variables. The demo's clients don't, because they use the demo's
+    /// own cluster.
     #[arg(skip = true)]
     pub(crate) reads_environment: bool,
 }
 
-/// Commands for rules and tokens.
+/// Subcommands of `atomix permit`.
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\
 Examples:
@@ -89,7 +90,7 @@ Columns of the table of access tokens:
     Token(PermitToken),
 }
 
-/// Commands for tokens.
+/// Subcommands of `atomix permit token`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum PermitToken {
     /// Creates an access token and prints it. Save it, because the cluster only stores its hash
@@ -109,7 +110,7 @@ pub(crate) enum PermitToken {
     },
 }
 
-/// Rights of one client at one prefix.
+/// The permissions of one client at one path prefix.
 #[derive(Debug, Args)]
 pub(crate) struct Rules {
     /// Name of the client, as given in its certificate or access token. Without TLS, use `anonymous` for
@@ -127,7 +128,7 @@ pub(crate) struct Rules {
     pub(crate) guarded: LockoutGuard,
 }
 
-/// A change that could lock all managers out.
+/// Options for a change that could lock out every client with the `manage` permission.
 #[derive(Debug, Args)]
 pub(crate) struct LockoutGuard {
     /// Make the change even if it leaves no client with both an access token and the `manage` permission at /
@@ -137,7 +138,7 @@ pub(crate) struct LockoutGuard {
     pub(crate) cluster: Cluster,
 }
 
-/// Commands for certificates.
+/// Subcommands of `atomix cert`.
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\
 Examples:
@@ -187,7 +188,7 @@ pub(crate) enum Cert {
     },
 }
 
-/// Settings of a new certificate.
+/// Options for issuing a certificate.
 #[derive(Debug, Args)]
 pub(crate) struct CertificateOptions {
     /// Directory that contains ca.pem and ca.key

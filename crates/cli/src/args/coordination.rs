@@ -1,4 +1,4 @@
-//! Commands for locks, semaphores, elections, groups, barriers and latches.
+//! Arguments of the commands for locks, semaphores, elections, groups, barriers and latches.
 
 use std::ffi::OsString;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use clap::{Args, Subcommand};
 use super::values::duration;
 use super::{At, ResourceQuery, StatusQuery};
 
-/// A command that runs while this process holds a lock, a permit, a leadership or a membership.
+/// Options for a command that runs while this process holds a lock, permit, leadership or group membership.
 #[derive(Debug, Args)]
 pub(crate) struct Job {
     /// How long the cluster waits without hearing from this process before it lets another client take over
@@ -26,7 +26,7 @@ pub(crate) struct Job {
     pub(crate) command: Vec<OsString>,
 }
 
-/// How long to wait for a grant.
+/// Options that limit how long to wait for a lock, permit or task.
 #[derive(Debug, Args)]
 pub(crate) struct WaitLimit {
     /// Give up after waiting this long [default: wait indefinitely]
@@ -320,7 +320,7 @@ Prints `unused` if no client has the barrier open. With --json, it prints null i
     Status(StatusQuery),
 }
 
-/// A latch with its initial count.
+/// Arguments that identify a latch and give its initial count.
 #[derive(Debug, Args)]
 pub(crate) struct LatchAt {
     #[command(flatten)]

@@ -1,4 +1,4 @@
-//! Commands for collections, variables and topics.
+//! Arguments of the commands for collections, values, counters, IDs and topics.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use clap::{Args, Subcommand};
 use super::values::duration;
 use super::{At, Output, ResourceQuery, StatusQuery};
 
-/// A key of a map or multimap.
+/// Arguments that identify a key in a map or multimap.
 #[derive(Debug, Args)]
 pub(crate) struct KeyAt {
     #[command(flatten)]
@@ -22,7 +22,7 @@ pub(crate) struct KeyAt {
     pub(crate) output: Output,
 }
 
-/// A value to write.
+/// Arguments that identify a resource and give a value to write to it.
 #[derive(Debug, Args)]
 pub(crate) struct ValueAt {
     #[command(flatten)]
@@ -141,7 +141,7 @@ can print them.")]
     },
 }
 
-/// A value of a set.
+/// Arguments that identify a value in a set.
 #[derive(Debug, Args)]
 pub(crate) struct SetValue {
     #[command(flatten)]
@@ -276,7 +276,7 @@ pub(crate) enum Long {
     },
 }
 
-/// A number to set or to add.
+/// Arguments that identify a counter and give the number to set or add.
 #[derive(Debug, Args)]
 pub(crate) struct NumberAt {
     #[command(flatten)]

@@ -1,4 +1,4 @@
-//! `atomix etcd`.
+//! Arguments of `atomix etcd`.
 
 use std::path::PathBuf;
 
@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 use super::Cluster;
 use super::values::size;
 
-/// Commands for the key space of etcd's clients.
+/// Subcommands of `atomix etcd`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Etcd {
     /// Copies the keys of a running etcd cluster, with their revisions and leases, into Atomix
@@ -23,7 +23,7 @@ read all keys again.")]
     Import(EtcdImport),
 }
 
-/// The source of an import.
+/// Arguments of `atomix etcd import`.
 #[derive(Debug, Args)]
 #[cfg_attr(not(feature = "etcd"), allow(dead_code, reason = "this build only refuses the command"))]
 pub(crate) struct EtcdImport {

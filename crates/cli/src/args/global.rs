@@ -1,8 +1,8 @@
-//! Options that may stand before the command, as in `atomix --cluster 127.0.0.1:8701 status`.
+//! Global options, which may appear before the command, as in `atomix --cluster 127.0.0.1:8701 status`.
 //!
-//! Clap's own global options can't be required, and every command would get them. But `--cluster` is required
-//! for clients and wrong for `atomix serve`. So each command keeps its options, and [`move_after_command`] moves the
-//! words to the place where the command expects them.
+//! We can't use clap's global options, because they can't be required and they apply to every command.
+//! `--cluster` must be required for clients and rejected by `atomix serve`. Instead, each command declares
+//! its own options, and [`move_after_command`] moves them after the command before clap parses them.
 
 use std::ffi::{OsStr, OsString};
 
@@ -10,22 +10,26 @@ use clap::{Arg, Args, Command};
 
 use super::{Cluster, output};
 
-/// Commands that run or check a server. Ignoring an option such as `--tls-ca` would be a dangerous surprise there.
+/// The commands that run or check a server. They never ignore a global option, because silently ignoring one
+/// such as `--tls-ca` would be dangerous.
 const SERVERS: [&str; 3] = ["serve", "dev", "config"];
 
-/// Adds the global options to `atomix` itself, for its help and its completions.
+/// Adds the global options to the top-level command, so that they appear in its help and completions.
 pub(super) fn with_options(atomix: Command) -> Command {
     let client = Cluster::augment_args(Command::new("client"));
     let options = client.get_arguments().filter(|option| !option.is_hide_set()).cloned();
-    // With a value from a variable, `atomix` alone would no longer print its help.
+    // Don't read environment variables here. If one supplied a value, running `atomix` without arguments
+    // would no longer print the help.
     let options = options.map(|option| option.required(false).env(None).help_heading(None));
     atomix.args(options).arg(output::option())
 }
 
-/// Moves the global options of a command line behind its command. `words` begins with the program's name.
+/// Moves the global options in a command line after the command. The first element of `words` is the program
+/// name.
 ///
-/// An alias should work for all commands. So an option after the command overrides the same one before it, and
-/// a command that needs no cluster ignores the options for reaching one.
+/// A shell alias that includes global options should work with every command. An option after the command
+/// therefore overrides the same option before it, and a command that doesn't connect to a cluster ignores the
+/// connection options.
 pub(crate) fn move_after_command(atomix: &Command, words: Vec<OsString>) -> Vec<OsString> {
     let Some((program, mut rest)) = words.split_first() else { return words };
     let mut line = vec![program.clone()];
@@ -47,7 +51,7 @@ pub(crate) fn move_after_command(atomix: &Command, words: Vec<OsString>) -> Vec<
             break;
         }
     }
-    // Without a whole command, the parser should complain of the command and not of the options.
+    // If the command is incomplete, drop the options so that clap reports the missing command instead.
     if command.has_subcommands() {
         options.clear();
     }
@@ -57,7 +61,8 @@ pub(crate) fn move_after_command(atomix: &Command, words: Vec<OsString>) -> Vec<
         let mut later = options[position + 1..].iter().map(|(_, typed)| &typed[0]).chain(own_words);
         let is_overridden = later.any(|word| length_of(option, word).is_some());
         let is_known = command.get_arguments().any(|own| own.get_long() == option.get_long());
-        // A script that has asked for JSON must not get text. So the parser gets the option, and refuses it.
+        // A script that asked for JSON must not silently get text, so always pass `--output` on. Clap rejects
+        // it if the command doesn't support it.
         let must_refuse = is_server || option.get_id() == "output";
         if !is_overridden && (is_known || must_refuse) {
             line.extend_from_slice(typed);
@@ -67,13 +72,14 @@ pub(crate) fn move_after_command(atomix: &Command, words: Vec<OsString>) -> Vec<
     line
 }
 
-/// Returns the global option that a word begins, and the number of its words.
+/// Returns the global option that starts at `word`, and how many words the option and its value occupy.
 fn global_option<'a>(atomix: &'a Command, word: &OsStr) -> Option<(&'a Arg, usize)> {
     let mut options = atomix.get_arguments().filter(|option| option.get_action().takes_values());
     options.find_map(|option| Some((option, length_of(option, word)?)))
 }
 
-/// Returns 2 if the word is the option, 1 if it also has the value, and `None` if it is something else.
+/// Returns how many words `option` occupies if `word` is that option: 1 if `word` includes the value, and 2
+/// if the value follows separately. Returns `None` for any other word.
 fn length_of(option: &Arg, word: &OsStr) -> Option<usize> {
     let word = word.to_string_lossy();
     if let Some(long) = word.strip_prefix("--") {
@@ -81,7 +87,8 @@ fn length_of(option: &Arg, word: &OsStr) -> Option<usize> {
         return if value.is_empty() { Some(2) } else { value.starts_with('=').then_some(1) };
     }
     let value = word.strip_prefix('-')?.strip_prefix(option.get_short()?)?;
-    // A word such as `-oops` may be the value of a map.
+    // Only accept an attached value if it is a valid choice, because a word such as `-oops` may be a value to
+    // store in a map.
     let is_choice =
         option.get_possible_values().iter().any(|it| it.matches(value.trim_start_matches('='), false));
     if value.is_empty() { Some(2) } else { is_choice.then_some(1) }

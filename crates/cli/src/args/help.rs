@@ -1,8 +1,9 @@
-//! The list of commands in `atomix --help`, in groups. Clap itself prints only one flat list.
+//! Groups the commands in `atomix --help` under headings, because clap can only print a flat list.
 
 use std::fmt::Write;
 
-/// The headings, and the commands under each. A command's text is its comment in [`super::Command`].
+/// The headings and the commands under each one. The descriptions come from the doc comments in
+/// [`super::Command`].
 const GROUPS: &[(&str, &[&str])] = &[
     ("Trying it out", &["demo", "dev"]),
     ("Data", &["map", "set", "multimap", "value", "long", "ids", "txn"]),
@@ -18,7 +19,8 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Setting up a shell", &["completions", "man"]),
 ];
 
-/// Replaces the flat list in the help of `atomix` by the groups. The help of each command stays.
+/// Replaces the flat command list in the top-level help with the groups. The help for individual commands
+/// isn't affected.
 pub(super) fn with_groups(atomix: clap::Command) -> clap::Command {
     let heading = atomix.get_styles().get_header();
     let literal = atomix.get_styles().get_literal();
@@ -36,7 +38,7 @@ pub(super) fn with_groups(atomix: clap::Command) -> clap::Command {
         list.push('\n');
     }
 
-    // Clap fills in the names in double braces.
+    // The placeholders in double braces are left for clap to fill in.
     let template = format!(
         "{{about-with-newline}}\n\
          {{usage-heading}} {{usage}}\n\n\
@@ -48,7 +50,7 @@ pub(super) fn with_groups(atomix: clap::Command) -> clap::Command {
     atomix.help_template(template)
 }
 
-/// Returns the commands of all groups.
+/// Returns the names of the commands in all groups.
 fn names() -> impl Iterator<Item = &'static str> {
     GROUPS.iter().flat_map(|(_, names)| names.iter().copied())
 }

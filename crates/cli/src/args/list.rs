@@ -1,10 +1,10 @@
-//! `atomix list`.
+//! Arguments of `atomix list`.
 
 use clap::{Args, ValueEnum};
 
 use super::ClusterQuery;
 
-/// Settings of `atomix list`.
+/// Selects which resources to list and how to show them.
 #[derive(Debug, Args)]
 pub(crate) struct ListResources {
     /// List only the resources at or below this path
@@ -23,7 +23,7 @@ pub(crate) struct ListResources {
     pub(crate) look: ClusterQuery,
 }
 
-/// Order of a list of resources.
+/// The sort order for `atomix list`.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub(crate) enum ResourceOrder {
     /// By path, which is the default

@@ -1,4 +1,4 @@
-//! `atomix log`.
+//! Arguments of `atomix log`.
 
 use std::path::PathBuf;
 
@@ -100,7 +100,7 @@ Fields of each line, separated by tabs:
     },
 }
 
-/// A data directory to read.
+/// The arguments that all `atomix log` subcommands share.
 #[derive(Debug, Args)]
 pub(crate) struct LogDirectory {
     /// Data directory of a stopped server

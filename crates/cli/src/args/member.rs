@@ -1,4 +1,4 @@
-//! `atomix member`.
+//! Arguments of `atomix member`.
 
 use atomix::MemberKind;
 use clap::{Args, Subcommand};
@@ -6,9 +6,9 @@ use clap::{Args, Subcommand};
 use super::values::{address, kind, server_name};
 use super::{Cluster, ClusterQuery};
 
-/// Kinds that have the log.
+/// The roles that receive the log, and to which a member can be promoted.
 const WITH_LOG: [MemberKind; 2] = [MemberKind::Voter, MemberKind::Learner];
-/// Kinds that have no vote.
+/// The roles that don't vote, and to which a member can be demoted.
 const WITHOUT_VOTE: [MemberKind; 2] = [MemberKind::Learner, MemberKind::Reserve];
 
 #[derive(Debug, Subcommand)]
@@ -137,7 +137,7 @@ impl Member {
     }
 }
 
-/// Options of all commands that make a change.
+/// The options shared by all commands that plan or make a membership change.
 #[derive(Debug, Args)]
 pub(crate) struct ChangeOptions {
     /// Make the change only if the membership is unchanged since `atomix member list` showed this
@@ -151,7 +151,7 @@ pub(crate) struct ChangeOptions {
     pub(crate) cluster: Cluster,
 }
 
-/// A planned change.
+/// Arguments of `atomix member plan`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -196,7 +196,7 @@ pub(crate) struct MemberPlan {
     pub(crate) options: ChangeOptions,
 }
 
-/// A server to add.
+/// Arguments of `atomix member add`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:

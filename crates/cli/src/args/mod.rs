@@ -1,4 +1,4 @@
-//! The command line. The comments of commands and options are their `--help` texts.
+//! The command-line definition. Clap turns the doc comments on commands and options into their `--help` text.
 
 mod access;
 mod backup;
@@ -71,7 +71,7 @@ Exit codes:
 Commands that run a program, such as `atomix lock run`, exit with that program's exit code. If a
 signal killed the program, they exit with 128 plus the signal number.";
 
-/// Returns the parser of the command line.
+/// Builds the complete command-line parser.
 pub(crate) fn command_line() -> clap::Command {
     help::with_groups(global::with_options(output::with_option(Command::command(), "")))
 }
@@ -386,7 +386,7 @@ the Debian package, these pages are already in place.")]
     Guard { place: PathBuf },
 }
 
-/// How to reach a cluster.
+/// Options for connecting to a cluster.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Cluster {
     /// Addresses of the cluster's servers. One running server is enough to find the others
@@ -407,7 +407,7 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// Settings of the demo's clients.
+    /// Returns the options with which the demo's clients connect to `servers`.
     pub(crate) fn at(servers: Vec<String>) -> Self {
         let timeout = Duration::from_secs(10);
         let identity = Identity::default();
@@ -415,7 +415,7 @@ impl Cluster {
     }
 }
 
-/// A resource, and how to reach its cluster.
+/// A resource's path, and the options for connecting to its cluster.
 #[derive(Debug, Args)]
 pub(crate) struct At {
     /// Path of the resource, such as /jobs/nightly
@@ -424,7 +424,7 @@ pub(crate) struct At {
     pub(crate) cluster: Cluster,
 }
 
-/// A resource to print.
+/// Arguments of a command that prints something about a resource, optionally as JSON.
 #[derive(Debug, Args)]
 pub(crate) struct ResourceQuery {
     #[command(flatten)]
@@ -434,7 +434,7 @@ pub(crate) struct ResourceQuery {
     pub(crate) json: bool,
 }
 
-/// A cluster to print.
+/// Arguments of a command that prints something about a cluster, optionally as JSON.
 #[derive(Debug, Args)]
 pub(crate) struct ClusterQuery {
     #[command(flatten)]
@@ -444,7 +444,7 @@ pub(crate) struct ClusterQuery {
     pub(crate) json: bool,
 }
 
-/// Settings of a holder in the demo.
+/// Arguments of the demo's lock holder or election candidate.
 #[derive(Debug, Args)]
 pub(crate) struct DemoHolder {
     #[command(flatten)]
@@ -459,7 +459,7 @@ pub(crate) struct DemoHolder {
     pub(crate) guarded: u16,
 }
 
-/// Settings of a member in the demo.
+/// Arguments of the demo's group member.
 #[derive(Debug, Args)]
 pub(crate) struct DemoMember {
     #[command(flatten)]

@@ -1,17 +1,19 @@
-//! `--output`, which chooses the form of the output. Unlike `--json`, it never changes how input is read.
+//! The `--output` option, which selects the output format. Unlike `--json`, it never changes how input is
+//! parsed.
 
 use clap::{Args, ValueEnum};
 
-/// Commands that print nothing of their own, only a number, or always JSON.
+/// Commands that accept `--output` whether or not they have a `--json` flag. Most of them print nothing of
+/// their own, only print a number, or always print JSON.
 const WITHOUT_TEXT: &str = "set add, set remove, set contains, value clear, long get, long set, long add, \
     lock run, election run, shards run, shards remove, group join, group remove, semaphore run, semaphore set, barrier wait, \
     latch count-down, latch wait, tasks run, tasks work, tasks schedule, tasks cancel, tasks revive, \
     tasks discard, tasks pause, tasks resume, tasks forget-schedule, delete, export";
 
-/// A position in the help behind the other options.
+/// A display order that puts `--output` after the other options in the help.
 const LAST: usize = 100;
 
-/// The option `--output`.
+/// The `--output` option.
 #[derive(Clone, Copy, Debug, Args)]
 pub(crate) struct Output {
     /// Output format. This doesn't affect how arguments are parsed
@@ -26,7 +28,7 @@ enum Format {
 }
 
 impl Output {
-    /// Returns whether the user has asked for JSON.
+    /// Returns whether the user asked for JSON output.
     pub(crate) fn is_json(self) -> bool {
         self.output == Some(Format::Json)
     }
@@ -38,10 +40,11 @@ pub(super) fn option() -> clap::Arg {
     holder.get_arguments().next().cloned().expect("`Output` has a field").display_order(LAST)
 }
 
-/// Gives `--output` to each command that can print JSON. `path` is the name of `command` without `atomix`.
+/// Recursively adds `--output` to the commands that support it. `path` is the full name of `command`, without
+/// the leading `atomix`.
 ///
-/// Where `--json` concerns only the output, `--output json` sets that flag. A command whose `--json` also
-/// concerns its input has an [`Output`] of its own.
+/// If a command's `--json` flag only affects its output, `--output json` simply sets that flag. If `--json`
+/// also affects its input, the command declares its own [`Output`] field instead.
 pub(super) fn with_option(mut command: clap::Command, path: &str) -> clap::Command {
     if command.has_subcommands() {
         return command.mut_subcommands(|subcommand| {
@@ -54,13 +57,14 @@ pub(super) fn with_option(mut command: clap::Command, path: &str) -> clap::Comma
     if !has_output && (prints_json || WITHOUT_TEXT.split(", ").any(|name| name == path)) {
         command = command.arg(option());
     }
-    // `mut_arg` would move the flag to the end of the help.
+    // Use `mut_args`, because `mut_arg` would move the flag to the end of the help.
     command.mut_args(|arg| {
         if is_json_for_output(&arg) { arg.default_value_if("output", "json", "true") } else { arg }
     })
 }
 
-/// Returns the command line on which `map put` takes `-o` and `--output` as its value, as in versions before 0.1.3.
+/// Returns a fallback parser in which `map put` treats `-o` and `--output` as the value to store, as it did
+/// before 0.1.3.
 pub(crate) fn as_released() -> clap::Command {
     let without =
         |put: clap::Command| put.mut_arg("output", |output| output.short(None).long("unused-output"));

@@ -1,4 +1,5 @@
-//! Generates `docs/reference/commands.md`.
+//! A test that checks `docs/reference/commands.md` against the command-line definition, and regenerates the
+//! page if `UPDATE` is set.
 
 use std::collections::BTreeMap;
 use std::{env, fs};

@@ -1,4 +1,4 @@
-//! Commands that take grants away and end sessions.
+//! Arguments of `atomix revoke` and `atomix session end`.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! `atomix serve`, `atomix config` and `atomix dev`.
+//! Arguments of `atomix serve`, `atomix config` and `atomix dev`.
 
 use std::path::PathBuf;
 
@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 
 use super::values::{address, http_address};
 
-/// The command line of one server.
+/// Arguments of `atomix serve`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Example for the first of three servers (the others differ only in --listen and --data-dir):
@@ -54,12 +54,13 @@ pub(crate) struct Serve {
     /// TOML file to read settings from [env: ATOMIX_CONFIG]
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
-    // The server reads these flags as they were typed, because they are only one of its layers.
+    // This field only declares the flags. The server reads their raw values from clap's matches, because it
+    // has to merge them with the environment and the configuration file.
     #[command(flatten)]
     _settings: Box<Flags>,
 }
 
-/// Commands for settings.
+/// Subcommands of `atomix config`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Config {
     /// Validates the settings as `atomix serve` would, and prints each value and where it came from
@@ -90,7 +91,7 @@ If a setting is invalid, the command says where it was set and how to fix it, an
     },
 }
 
-/// Settings of a cluster in one process.
+/// Arguments of `atomix dev`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:

@@ -1,10 +1,10 @@
-//! `atomix session`, `atomix holders`, and the options by which other commands show clients.
+//! Arguments of `atomix session` and `atomix holders`, and of the status commands that list clients.
 
 use clap::{Args, Subcommand, ValueEnum};
 
 use super::{ClusterQuery, EndSession, ResourceQuery};
 
-/// Commands for the sessions of clients.
+/// Subcommands of `atomix session`.
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\
 Examples:
@@ -65,7 +65,7 @@ Exits with 1 if there is no such session.")]
     End(EndSession),
 }
 
-/// Order of a list of sessions.
+/// The sort order for `atomix session list`.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub(crate) enum SessionOrder {
     /// Oldest first
@@ -114,7 +114,7 @@ pub(crate) struct Holders {
     pub(crate) limit: Option<usize>,
 }
 
-/// Order of a list of holders and waiters.
+/// The sort order for `atomix holders`.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub(crate) enum HolderOrder {
     /// By path
@@ -123,7 +123,8 @@ pub(crate) enum HolderOrder {
     Duration,
 }
 
-/// A resource whose status names clients only to a person or on request, because scripts know its short form.
+/// Arguments of a status command. Its text output only lists clients on a terminal or with `--long`, because
+/// scripts rely on the short format.
 #[derive(Debug, Args)]
 pub(crate) struct StatusQuery {
     #[command(flatten)]

@@ -1,4 +1,4 @@
-//! Commands for shards.
+//! Arguments of `atomix shards`.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 use super::values::duration;
 use super::{At, Job, ResourceQuery, StatusQuery};
 
-/// Which shards there are.
+/// Options that define which shards exist.
 #[derive(Debug, Args)]
 #[group(multiple = false)]
 pub(crate) struct ShardLayout {
@@ -19,7 +19,7 @@ pub(crate) struct ShardLayout {
     pub(crate) names: Option<Vec<String>>,
 }
 
-/// A member that runs a command for each of its shards.
+/// Arguments of `atomix shards run`, which runs a command for each shard that this member owns.
 #[derive(Debug, Args)]
 pub(crate) struct ShardRun {
     #[command(flatten)]

@@ -92,7 +92,7 @@ pub(crate) struct Import {
     pub(crate) cluster: Cluster,
 }
 
-/// Reads a path that may be a folder, and so may end with a slash.
+/// Parses the path of a resource or folder, allowing a trailing slash.
 pub(crate) fn folder(text: &str) -> Result<String, String> {
     let path = full_path(text.strip_suffix('/').unwrap_or(text));
     match text {

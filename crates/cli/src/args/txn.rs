@@ -1,4 +1,4 @@
-//! The command for transactions.
+//! Arguments of `atomix txn`.
 
 use std::path::PathBuf;
 
@@ -6,7 +6,7 @@ use clap::Args;
 
 use super::Cluster;
 
-/// A transaction, and how to reach its cluster.
+/// A transaction, and the options for connecting to its cluster.
 #[derive(Debug, Args)]
 #[command(after_help = r#"Examples:
   atomix txn --file order.json --cluster 127.0.0.1:8701

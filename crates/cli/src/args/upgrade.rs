@@ -1,4 +1,4 @@
-//! `atomix upgrade`.
+//! Arguments of `atomix upgrade`.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use clap::Subcommand;
 use super::ClusterQuery;
 use super::values::duration;
 
-/// Commands for an upgrade of the servers.
+/// Subcommands of `atomix upgrade`.
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\
 Examples:

@@ -1,8 +1,8 @@
-//! The resource that a lock or an election guards. It accepts writes over a socket, and checks the fencing
-//! token of each write. It does not know the cluster.
+//! A stand-in for an external store that a lock or an election protects. It accepts writes over a socket and
+//! checks the fencing token of each one, without contacting the cluster.
 //!
-//! A request is a [`Write`], and gets an [`Answer`]. Each is a datagram of JSON. Loopback loses none, since
-//! each holder waits for its answer.
+//! Each request is a [`Write`] and each response is an [`Answer`], sent as JSON in a UDP datagram. Holders
+//! wait for each response before they send again, so no datagrams are lost on loopback.
 
 use std::io;
 
@@ -13,23 +13,23 @@ use tokio::net::UdpSocket;
 use super::tasks::{Log, Tasks};
 use crate::exit::Result;
 
-/// Maximum length of a datagram.
+/// The maximum size of a datagram, in bytes.
 const DATAGRAM: usize = 128;
 
-/// Whether a write was done. A refusal has the greatest token so far.
+/// The store's response to a write. A rejection contains the highest token that the store has seen.
 type Answer = Result<(), u64>;
 
-/// A write of a holder.
+/// A write that a holder sends to the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Write {
     /// The holder's fencing token.
     pub(super) token: u64,
-    /// Holders number their writes from one.
+    /// The write's sequence number. Each holder counts from 1.
     pub(super) number: u64,
 }
 
 impl Write {
-    /// Sends the write to the guarded resource at this port, and waits for the answer.
+    /// Sends the write to the store at `port` and waits for the response.
     pub(super) async fn send(self, port: u16) -> io::Result<Answer> {
         let socket = UdpSocket::bind("127.0.0.1:0").await?;
         let mut answer = [0; DATAGRAM];
@@ -40,7 +40,7 @@ impl Write {
     }
 }
 
-/// The guarded resource. It serves until this is dropped.
+/// A running store, which stops when this value is dropped.
 pub(super) struct FencedStore {
     pub(super) port: u16,
     serving: Tasks<Write>,
@@ -55,13 +55,13 @@ impl FencedStore {
         Ok(FencedStore { port, serving })
     }
 
-    /// Takes the writes that were done since the last call.
+    /// Returns the writes that were accepted since the previous call.
     pub(super) fn take_done(&self) -> Vec<Write> {
         self.serving.log.send_replace(Vec::new())
     }
 }
 
-/// Does each write, unless its token is smaller than an earlier one.
+/// Serves requests, accepting each write unless its token is lower than one that the store has already seen.
 async fn serve(socket: UdpSocket, done: Log<Write>) -> Result {
     let mut fence = Fence::in_memory();
     let mut request = [0; DATAGRAM];

@@ -1,5 +1,7 @@
-//! A process of the demo that holds a lock or leads an election. It writes to the guarded resource without a
-//! check of its own guard. A holder that was paused between the check and the write would do the same.
+//! A child process of the demo that holds a lock or leads an election.
+//!
+//! The process deliberately writes to the fenced store without checking its guard first. This has the same
+//! effect as a holder that pauses between the check and the write.
 
 use std::time::Duration;
 
@@ -11,31 +13,28 @@ use crate::args::DemoHolder;
 use crate::exit::Result;
 use crate::job::Grant;
 
-/// Path of the lock.
 pub(super) const LOCK: &str = "/demo/lock";
-/// Path of the election.
 pub(super) const ELECTION: &str = "/demo/election";
-/// Time between two writes.
+/// The interval between writes.
 const PACE: Duration = Duration::from_millis(5);
 
-/// An event of a holder.
+/// An event that a holder reports to the demo.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Event {
     /// The cluster granted the lock or the leadership, with this fencing token.
     Granted(u64),
-    /// The write with this number was done.
+    /// The store accepted the write with this number.
     Written(u64),
-    /// The guarded resource refused the write with this number, because it had seen the greater token
-    /// `greatest`.
+    /// The store rejected write `number`, because it had already seen the higher token `greatest`.
     Refused { number: u64, greatest: u64 },
     /// The guard's `lost()` has resolved.
     Lost,
 }
 
-/// Runs the command. It ends when the demo stops it, or when a write was refused and the guard is lost.
+/// Runs a holder until the demo stops it, or until it has both had a write rejected and lost its guard.
 ///
 /// # Errors
-/// If the cluster or the guarded resource is not reached.
+/// Returns an error if the cluster or the fenced store can't be reached.
 pub(crate) async fn run(args: DemoHolder) -> Result {
     as_child(&args.cluster, args.session_timeout, async |atomix| {
         if args.election {
@@ -49,7 +48,7 @@ pub(crate) async fn run(args: DemoHolder) -> Result {
     .await
 }
 
-/// Writes until a write is refused, and waits until the guard is lost.
+/// Keeps writing until the store rejects a write, and also waits for the guard to be lost.
 async fn write(guard: &impl Grant, token: u64, port: u16) -> Result {
     report(&Event::Granted(token));
     let writing = async {

@@ -1,4 +1,5 @@
-//! A process of the demo that is a member of a group. It has each other member run tasks, and runs theirs.
+//! A child process of the demo that joins a group. It asks each of the other members to run tasks, and runs
+//! the tasks that they send.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,14 +12,13 @@ use super::process::{as_child, report};
 use crate::args::DemoMember;
 use crate::exit::Result;
 
-/// Path of the group.
 const GROUP: &str = "/demo/workers";
-/// Time between two rounds of tasks.
+/// The interval between rounds of tasks.
 const PACE: Duration = Duration::from_millis(20);
-/// Session timeout. The group notices the end of a killed member after this time.
+/// The session timeout, which is how long the group takes to notice that a member was killed.
 const SESSION: Duration = Duration::from_secs(1);
 
-/// A task of the demo. Each member numbers its tasks.
+/// The task that members send each other. A caller numbers its tasks separately for each recipient.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Greet {
     caller: String,
@@ -30,23 +30,24 @@ impl Task for Greet {
     type Output = u64;
 }
 
-/// An event of a member. Each names another member.
+/// An event that a member reports to the demo. The string is the other member's name, and the number
+/// identifies the task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Event {
-    /// This member ran a task of the caller.
+    /// This member ran a task for the other member.
     Ran(String, u64),
-    /// The other member answered this task.
+    /// The other member ran this member's task and responded.
     Answered(String, u64),
-    /// The other member is gone. It may have run this task.
+    /// The other member disappeared before it responded, so it may or may not have run the task.
     Lost(String, u64),
     /// The other member left the group.
     Left(String),
 }
 
-/// Runs the command until the demo stops it.
+/// Runs a group member until the demo stops it.
 ///
 /// # Errors
-/// If the cluster is not reached.
+/// Returns an error if the cluster can't be reached.
 pub(crate) async fn run(args: DemoMember) -> Result {
     as_child(&args.cluster, SESSION, async |atomix| take_part(atomix, &args.id).await).await
 }
@@ -74,7 +75,7 @@ async fn take_part(atomix: &Atomix, id: &String) -> Result {
     }
 }
 
-/// Has all other members run a task, again and again.
+/// Repeatedly asks every other member to run a task.
 async fn call(group: &DistributedMembershipGroup<String>, caller: &str) -> Result<(), GroupError> {
     let members = group.view().await?;
     let mut numbers: BTreeMap<String, u64> = BTreeMap::new();
@@ -89,7 +90,7 @@ async fn call(group: &DistributedMembershipGroup<String>, caller: &str) -> Resul
             match member.execute(&Greet { caller: caller.into(), number: *number }).await {
                 Ok(_) => report(&Event::Answered(name, *number)),
                 Err(GroupError::Lost { may_have_run: true }) => report(&Event::Lost(name, *number)),
-                // The task did not run: the member does not serve yet, or has just left.
+                // The task didn't run, for example because the member isn't serving yet or just left.
                 Err(error) if error.is_not_done() => {}
                 Err(error) => return Err(error),
             }

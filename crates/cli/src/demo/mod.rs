@@ -1,19 +1,20 @@
-//! `atomix demo`: three server processes and their clients on this machine, and what they survive.
+//! `atomix demo`, which runs three server processes and their clients on this machine, injects failures and
+//! checks the results.
 //!
 //! | part | what happens | what is checked |
 //! |---|---|---|
 //! | (a) | A map is written and read through every server. | Each server returns every key. |
-//! | (b) | The leader is killed under a stream of writes. | No acknowledged write is lost, and none is done twice. |
-//! | (c) | All servers are killed and restarted. | The same. |
-//! | (d), (e) | The holder of a lock is stopped, and the next holder is killed. | The guarded resource refuses their late writes. |
-//! | (f) | Three candidates stand for an election. The leader is killed, and the next leader is stopped. | The same. |
+//! | (b) | The leader is killed during a stream of writes. | No acknowledged write is lost or applied twice. |
+//! | (c) | All servers are killed and restarted. | Same as (b). |
+//! | (d), (e) | A lock holder is frozen, and the next holder is killed. | The fenced store rejects their late writes. |
+//! | (f) | Three candidates join an election. The first leader is killed, and the second is frozen. | Same as (d) and (e). |
 //! | (g) | A client watches a map while the leader is killed. | The client receives each change once. |
-//! | (h) | Three members of a group run tasks for each other, and one is killed. | Each answered task ran once. |
-//! | (i) | Three clients publish to a topic, and send requests over a message bus. | All receive the same messages. |
-//! | (j) | The servers switch to seeds, and each is replaced by one with an empty disk. | The new ones vote, and no write is lost. |
+//! | (h) | Three members of a group run tasks for each other, and one is killed. | Each completed task ran exactly once. |
+//! | (i) | Three clients publish to a topic, and send requests over a message bus. | All subscribers receive the same messages. |
+//! | (j) | The servers switch to seeds, and each is replaced by one with an empty disk. | The new servers become the voters, and no write is lost. |
 //!
-//! Clients that are killed or stopped are processes of their own: [`holder`] and [`member`]. The other
-//! clients run in the demo's process.
+//! Clients that the demo kills or freezes run as separate processes: see [`holder`] and [`member`]. All other
+//! clients run in the demo's own process.
 
 mod fenced_store;
 pub(crate) mod holder;
@@ -32,15 +33,16 @@ use crate::exit::{Exit, Result, ensure, failure, say};
 use crate::output::stderr;
 use crate::signals::unless_interrupted;
 
-/// Timeout of the whole demo. It only ends a demo that hangs, because a busy machine can need over a minute.
+/// The timeout for the whole demo. It is generous because it only has to catch a hang, and a busy machine can
+/// need more than a minute.
 const DEMO_TIMEOUT: Duration = Duration::from_secs(300);
-/// Lines of each server's log that the demo prints after a failure.
+/// How many lines of each server's log to print after a failure.
 const LOG_LINES: usize = 15;
 
-/// Runs the command.
+/// Runs the demo.
 ///
 /// # Errors
-/// If a check did not hold, the demo took too long, or a signal interrupted it.
+/// Returns an error if a check fails, the demo takes too long, or a signal interrupts it.
 pub(crate) async fn run() -> Result {
     let mut stage = Stage::start()?;
     let late = |_| failure!("the demo took too long; is this machine overloaded?");

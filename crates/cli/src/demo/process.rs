@@ -1,4 +1,4 @@
-//! Processes of the demo. Each prints its events as lines of JSON.
+//! The demo's child processes, each of which reports events as JSON lines on its standard output.
 
 use std::process::Stdio;
 use std::time::{Duration, Instant};
@@ -18,7 +18,7 @@ use crate::cluster::in_time;
 use crate::exit::{Failure, Result, failure};
 use crate::signals;
 
-/// A child process that prints events. It is killed when this is dropped.
+/// A child process that reports events. Dropping this value kills the process.
 pub(super) struct Process<E> {
     name: &'static str,
     child: Child,
@@ -28,7 +28,7 @@ pub(super) struct Process<E> {
 }
 
 impl<E: Clone + DeserializeOwned + Send + 'static> Process<E> {
-    /// Starts a hidden command of this program as a client of the demo's cluster.
+    /// Runs a hidden subcommand of this executable as a client of the demo's cluster.
     pub(super) fn start(stage: &Stage, name: &'static str, arguments: &[&str]) -> Result<Self> {
         let mut command = crate::server::config::unconfigured(std::env::current_exe()?);
         command.args(arguments).args(["--cluster", &stage.cluster.addresses().join(",")]);
@@ -45,7 +45,7 @@ impl<E: Clone + DeserializeOwned + Send + 'static> Process<E> {
         Ok(Process { name, child, arriving, events: Vec::new() })
     }
 
-    /// Waits for the next event. Returns it with the time of its arrival.
+    /// Waits for the next event, and returns it together with its arrival time.
     pub(super) async fn next(&mut self) -> Result<(Instant, E)> {
         let next = in_time(&format!("{} to report an event", self.name), WAIT, self.arriving.recv()).await?;
         let Some((at, event)) = next else { return Err(self.failure("exited early").await) };
@@ -53,7 +53,7 @@ impl<E: Clone + DeserializeOwned + Send + 'static> Process<E> {
         Ok((at, event))
     }
 
-    /// Waits for this many more events that are wanted.
+    /// Consumes events until `times` of them have matched `is_wanted`.
     pub(super) async fn reports(&mut self, times: u64, is_wanted: impl Fn(E) -> bool) -> Result {
         for _ in 0..times {
             while !is_wanted(self.next().await?.1) {}
@@ -61,7 +61,7 @@ impl<E: Clone + DeserializeOwned + Send + 'static> Process<E> {
         Ok(())
     }
 
-    /// Drops the events that have arrived already.
+    /// Discards the events that have already arrived.
     pub(super) fn skip_arrived(&mut self) {
         while self.arriving.try_recv().is_ok() {}
     }
@@ -70,9 +70,9 @@ impl<E: Clone + DeserializeOwned + Send + 'static> Process<E> {
         kill_process(signals::pid(&self.child)?, signal).map_err(|error| failure!("{}: {error}", self.name))
     }
 
-    /// Has the process end cleanly, and waits for that. Returns all events that were not skipped.
+    /// Tells the process to exit cleanly and waits for it. Returns all events that weren't skipped.
     pub(super) async fn finish(mut self) -> Result<Vec<E>> {
-        // `wait` closes the standard input of the child.
+        // `wait` closes the child's standard input, which tells the child to exit.
         let status = in_time(&format!("{} to exit", self.name), WAIT, self.child.wait()).await??;
         while let Some((_, event)) = self.arriving.recv().await {
             self.events.push(event);
@@ -80,7 +80,7 @@ impl<E: Clone + DeserializeOwned + Send + 'static> Process<E> {
         if status.success() { Ok(self.events) } else { Err(self.failure(&format!("failed: {status}")).await) }
     }
 
-    /// Returns the failure of a process that has ended, with its standard error.
+    /// Builds the error for a process that exited, including what it wrote to standard error.
     async fn failure(&mut self, what: &str) -> Failure {
         let mut errors = String::new();
         let _ = self.child.stderr.as_mut().expect("a pipe").read_to_string(&mut errors).await;
@@ -88,18 +88,19 @@ impl<E: Clone + DeserializeOwned + Send + 'static> Process<E> {
     }
 }
 
-/// Runs this process as a child of the demo, until its work ends or its standard input closes. Then closes
-/// the session.
+/// Runs `work` in a child process of the demo until it finishes or standard input closes, and then closes the
+/// session.
 pub(super) async fn as_child(
     cluster: &args::Cluster,
     session_timeout: Duration,
     work: impl AsyncFnOnce(&Atomix) -> Result,
 ) -> Result {
-    // The kernel kills this process when the thread that started it ends, even while this process is stopped.
-    // Elsewhere it ends with its standard input, unless the demo was killed while this process was stopped.
+    // On Linux, have the kernel kill this process when the thread that started it exits, which works even
+    // while the process is frozen. Other systems rely on standard input closing, so a process is left behind
+    // if the demo is killed while the process is frozen.
     #[cfg(target_os = "linux")]
     rustix::process::set_parent_process_death_signal(Some(Signal::KILL)).map_err(std::io::Error::from)?;
-    // The demo causes its outages on purpose.
+    // Don't warn about outages, because the demo causes them on purpose.
     session::print_warnings("off");
     let atomix = session::connect(cluster, session_timeout, false).await?;
     tokio::select! {
@@ -110,7 +111,7 @@ pub(super) async fn as_child(
     Ok(())
 }
 
-/// Prints an event of this process, for the demo.
+/// Reports an event from this child process to the demo.
 pub(super) fn report(event: &impl Serialize) {
     println!("{}", serde_json::to_string(event).expect("events are plain data"));
 }

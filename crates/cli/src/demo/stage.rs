@@ -1,4 +1,4 @@
-//! What all parts of the demo use: the cluster, and the output of steps and checks.
+//! The state that all parts of the demo share: the cluster, and the reporting of steps and checks.
 
 use std::time::{Duration, Instant};
 
@@ -10,17 +10,17 @@ use crate::cluster::Cluster;
 use crate::exit::{Result, say};
 use crate::output::table::Table;
 
-/// Maximum wait for a single event.
+/// How long to wait for any single event.
 pub(super) const WAIT: Duration = Duration::from_secs(15);
 
-/// Maximum length of a line of the output.
+/// The maximum line length for a check. Longer results are split across two lines.
 const COLUMNS: usize = 100;
 
-/// The cluster, and the steps and checks so far.
+/// The demo's cluster, and the results of the checks so far.
 pub(super) struct Stage {
     pub(super) cluster: Cluster,
     pub(super) begin: Instant,
-    /// Time of the previous step.
+    /// When the previous step finished.
     step: Instant,
     parts: Vec<Part>,
 }
@@ -41,12 +41,13 @@ impl Stage {
 
     /// Connects a new client.
     pub(super) async fn connect(&self) -> Result<Atomix> {
-        // The demo causes its outages on purpose.
+        // Don't warn about outages, because the demo causes them on purpose.
         session::print_warnings("off");
         session::connect(&args::Cluster::at(self.cluster.addresses()), session::TIMEOUT, false).await
     }
 
-    /// Begins a part. The summary calls it by the letter of its title, and by `subject`.
+    /// Starts a new part and prints `title`. The summary lists the part under the title's first word, such as
+    /// `(a)`, followed by `subject`.
     pub(super) fn part(&mut self, subject: &str, title: &str) {
         say!("\n{title}");
         let letter = title.split(' ').next().unwrap_or_default();
@@ -80,7 +81,7 @@ impl Stage {
         self.parts.iter().all(|part| part.held == part.checks)
     }
 
-    /// Returns a row for each part.
+    /// Returns a table that shows how many checks passed in each part.
     pub(super) fn summary(&self) -> Table {
         let mut table = Table::new(["part", "checks that held"]);
         for Part { name, checks, held } in &self.parts {
@@ -91,7 +92,7 @@ impl Stage {
     }
 }
 
-/// Formats a duration.
+/// Formats a duration as a whole number of milliseconds.
 pub(super) fn milliseconds(time: Duration) -> String {
     format!("{:.0} ms", time.as_secs_f64() * 1_000.0)
 }

@@ -1,4 +1,4 @@
-//! Clients that run as tasks in the demo's process, and record their events in one log.
+//! Runs clients as async tasks in the demo's own process, and collects their events in a shared log.
 
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -7,10 +7,11 @@ use super::stage::WAIT;
 use crate::cluster::in_time;
 use crate::exit::Result;
 
-/// The events of all tasks, in their order. It closes when the tasks are to end.
+/// The events from all tasks, in the order in which they were recorded. The channel closes when the tasks
+/// should stop.
 pub(super) type Log<E> = watch::Sender<Vec<E>>;
 
-/// Tasks with their log. They end when this is dropped.
+/// A set of tasks and their shared log. Dropping this value aborts the tasks.
 pub(super) struct Tasks<E> {
     pub(super) log: Log<E>,
     reader: watch::Receiver<Vec<E>>,
@@ -23,7 +24,8 @@ impl<E> Tasks<E> {
         Tasks { log, reader, running: JoinSet::new() }
     }
 
-    /// Waits until the events from now on are enough. Fails if a task fails.
+    /// Waits until the events recorded after this call satisfy `are_enough`. Fails if a task fails or the
+    /// wait times out.
     pub(super) async fn wait_for(&mut self, what: &str, are_enough: impl Fn(&[E]) -> bool) -> Result {
         let known = self.log.borrow().len();
         let enough = self.reader.wait_for(|events| are_enough(&events[known..]));
@@ -33,7 +35,7 @@ impl<E> Tasks<E> {
         }
     }
 
-    /// Closes the log, and waits until the tasks have ended. Returns all events.
+    /// Closes the log, waits for the tasks to finish, and returns all events.
     pub(super) async fn finish(self) -> Result<Vec<E>> {
         drop(self.reader);
         in_time("the writer to finish", WAIT, self.running.join_all())

@@ -1,5 +1,5 @@
-//! Clients of the demo that write without a pause while the leader is killed. They record how each write
-//! ended.
+//! Helpers for the demo's clients that write continuously while the leader is killed, and that record the
+//! outcome of each write.
 
 use std::ops::RangeBounds;
 use std::time::{Duration, Instant};
@@ -8,16 +8,17 @@ use super::stage::{Stage, WAIT};
 use super::tasks::{Log, Tasks};
 use crate::exit::{Exit, Failure, Result};
 
-/// How a write ended.
+/// The outcome of one write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Outcome<W> {
     pub(super) at: Instant,
     pub(super) write: W,
-    /// False if the outcome is unknown: the write may have been done.
+    /// `false` if the outcome is unknown, in which case the write may still have been applied.
     pub(super) is_acknowledged: bool,
 }
 
-/// Records how a write ended. Fails if the cluster refused the write: it has no reason to.
+/// Records a write as acknowledged or as having an unknown outcome. Any other result is returned as an error,
+/// because the cluster has no reason to reject the demo's writes.
 pub(super) fn record<W, T>(log: &Log<Outcome<W>>, write: W, result: Result<T, impl Into<Failure>>) -> Result {
     let is_acknowledged = match result.map_err(Into::into) {
         Err(failure) if failure.exit != Exit::OutcomeUnknown => return Err(failure),
@@ -33,23 +34,23 @@ pub(super) fn split<W>(outcomes: &[Outcome<W>]) -> [impl Iterator<Item = &W>; 2]
     [with(true), with(false)].map(|outcomes| outcomes.map(|outcome| &outcome.write))
 }
 
-/// A kill of the leader.
+/// Measurements from killing the leader once.
 pub(super) struct Kill {
     pub(super) at: Instant,
-    /// Time when the writer had many acknowledgements after the kill.
+    /// When the requested number of writes had been acknowledged after the kill.
     pub(super) passed: Instant,
-    /// Number of repeated commands that the next leader answered from its table of replies.
+    /// How many retried commands the next leader answered with a stored response.
     pub(super) from_table: u64,
 }
 
 impl<W> Tasks<Outcome<W>> {
-    /// Waits until this many more writes are acknowledged.
+    /// Waits until `writes` more writes are acknowledged.
     pub(super) async fn more(&mut self, writes: usize) -> Result {
         let what = format!("{writes} writes to be acknowledged");
         self.wait_for(&what, |new| new.iter().filter(|write| write.is_acknowledged).count() >= writes).await
     }
 
-    /// Kills the leader, waits for this many more acknowledged writes, and restarts the server.
+    /// Kills the leader, waits until `writes` more writes are acknowledged, and restarts the killed server.
     pub(super) async fn kill_leader(&mut self, stage: &mut Stage, writes: usize) -> Result<Kill> {
         let victim = stage.cluster.leader(WAIT).await?;
         let before = stage.cluster.statuses().await;
@@ -70,8 +71,8 @@ impl<W> Tasks<Outcome<W>> {
     }
 }
 
-/// Returns the longest time between two events, among those whose later event is in `span`. The events are in
-/// order.
+/// Returns the longest gap between consecutive events, considering only gaps that end within `span`. `events`
+/// must be sorted.
 pub(super) fn longest_pause(events: &[Instant], span: impl RangeBounds<Instant>) -> Option<Duration> {
     events.windows(2).filter(|pair| span.contains(&pair[1])).map(|pair| pair[1] - pair[0]).max()
 }

@@ -1,4 +1,4 @@
-//! Commands for task queues.
+//! Arguments of `atomix tasks`.
 
 mod options;
 
@@ -225,7 +225,7 @@ Columns:
     },
 }
 
-/// Tasks to add.
+/// Arguments of `atomix tasks submit`.
 #[derive(Debug, Args)]
 pub(crate) struct Submit {
     #[command(flatten)]
@@ -249,7 +249,7 @@ pub(crate) struct Submit {
     pub(crate) settings: TaskSettings,
 }
 
-/// Tasks to print.
+/// Arguments of `atomix tasks list`.
 #[derive(Debug, Args)]
 pub(crate) struct TaskList {
     #[command(flatten)]
@@ -274,7 +274,7 @@ pub(crate) enum ListedState {
     Dead,
 }
 
-/// A task, by its id or its key.
+/// Arguments that select a task by its ID or its deduplication key.
 #[derive(Debug, Args)]
 pub(crate) struct ChosenTask {
     #[command(flatten)]
@@ -288,7 +288,7 @@ pub(crate) struct ChosenTask {
     pub(crate) key: Option<String>,
 }
 
-/// A dead task, or all.
+/// Arguments that select either one dead task or all of them.
 #[derive(Debug, Args)]
 pub(crate) struct DeadTasks {
     #[command(flatten)]
@@ -301,7 +301,7 @@ pub(crate) struct DeadTasks {
     pub(crate) all: bool,
 }
 
-/// A schedule to run.
+/// Arguments of `atomix tasks schedule`.
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("times").required(true).args(["every", "cron"]))]
 pub(crate) struct TaskSchedule {

@@ -1,4 +1,4 @@
-//! Options that several commands for task queues have.
+//! Options that several `atomix tasks` subcommands share.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use clap::Args;
 use crate::args::Job;
 use crate::args::values::duration;
 
-/// The value of a setting. `None` is no limit.
+/// The value of a limit, where `None` means unlimited.
 pub(crate) type Bound<T> = Option<T>;
 
 /// Settings of a task queue.
@@ -41,7 +41,7 @@ pub(crate) struct TaskSettings {
     pub(crate) rate_limit: Option<Bound<(u32, Duration)>>,
 }
 
-/// Options of a new task.
+/// Options for a newly submitted task.
 #[derive(Debug, Default, PartialEq, Args)]
 pub(crate) struct Submission {
     /// Wait this long before delivering the task to a worker
@@ -65,7 +65,7 @@ pub(crate) struct Submission {
     pub(crate) header: Vec<(String, String)>,
 }
 
-/// The command that does a task, and the meaning of its exit codes.
+/// The command that processes a task, and how to interpret its exit codes.
 #[derive(Debug, Args)]
 pub(crate) struct Handler {
     /// How long a running command has to finish after this process is asked to stop [default: no limit]
@@ -104,7 +104,7 @@ fn capacity(text: &str) -> Result<u64, String> {
     text.parse().map_err(|_| "expected a whole number such as 1000, or `none`".into())
 }
 
-/// Parses `10/s` or `100/5m`.
+/// Parses a rate such as `10/s` or `100/5m`.
 fn rate_limit(text: &str) -> Result<(u32, Duration), String> {
     let form = "expected a number above zero and a period, such as 10/s or 100/5m, or `none`";
     let (tasks, period) = text.split_once('/').ok_or(form)?;
@@ -126,7 +126,7 @@ pub(super) fn positive_duration(text: &str) -> Result<Duration, String> {
         .ok_or_else(|| "the duration must be longer than zero".into())
 }
 
-/// Parses `1s..5m`, `10s` or `default`.
+/// Parses a backoff such as `1s..5m`, `10s`, `default` or `none` into the first and the longest delay.
 fn backoff(text: &str) -> Result<(Duration, Duration), String> {
     match text.trim() {
         "default" => return Ok(QueueSettings::default().get_backoff()),
@@ -151,7 +151,7 @@ fn exit_code(text: &str) -> Result<u8, String> {
         .ok_or_else(|| "expected an exit code from 1 to 255".into())
 }
 
-/// Parses `75=30s`.
+/// Parses an exit code and a delay, such as `75=30s`.
 fn code_with_delay(text: &str) -> Result<(u8, Duration), String> {
     let (code, delay) = text.split_once('=').ok_or("expected an exit code and a duration, such as 75=30s")?;
     Ok((exit_code(code)?, duration(delay)?))

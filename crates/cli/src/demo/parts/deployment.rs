@@ -1,4 +1,4 @@
-//! (j): a deployment that replaces every server, without a command of an operator.
+//! Part (j): a rolling deployment replaces every server without any operator commands.
 
 use std::time::Duration;
 
@@ -12,9 +12,9 @@ use crate::demo::tasks::{Log, Tasks};
 use crate::demo::writer::{Outcome, longest_pause, record, split};
 use crate::exit::Result;
 
-/// Acknowledgements between two steps.
+/// How many acknowledged writes to wait for between steps.
 const WRITES_PER_PHASE: usize = 10;
-/// Time after its start in which a server can't be elected.
+/// How long after it starts a server is still unable to win an election.
 const ELECTION_TIMEOUT: Duration = Duration::from_millis(300);
 
 pub(super) async fn run(stage: &mut Stage) -> Result {
@@ -31,7 +31,8 @@ pub(super) async fn run(stage: &mut Stage) -> Result {
         writer.more(WRITES_PER_PHASE).await?;
         stop(stage, server).await?;
         start(stage, server).await?;
-        // A leader with a fixed role stops at once, even if its successor can't be elected yet.
+        // Wait before stopping the next server, because a leader with a fixed role shuts down immediately,
+        // even if its successor can't be elected yet.
         tokio::time::sleep(ELECTION_TIMEOUT).await;
     }
     stage.step("restarted the servers with --seeds, one at a time");

@@ -1,4 +1,4 @@
-//! (h) Three members of a group run tasks for each other. One is killed.
+//! Part (h): three members of a group run tasks for each other, and one of them is killed.
 
 use std::collections::BTreeMap;
 
@@ -9,12 +9,12 @@ use crate::demo::process::Process;
 use crate::demo::stage::Stage;
 use crate::exit::Result;
 
-/// Each member has this many answers of each other member before the next event.
+/// How many responses each member must receive from every other member before the demo continues.
 const ANSWERS: u64 = 20;
-/// The members.
+/// The names of the members.
 const IDS: [&str; 3] = ["ada", "bob", "eve"];
 
-/// Waits until each member has more answers of each other member.
+/// Waits until each member has reported `ANSWERS` more responses from every other member.
 async fn all_answered(members: &mut BTreeMap<&str, Process<Event>>) -> Result {
     let ids: Vec<&str> = members.keys().copied().collect();
     for (id, member) in members {
@@ -53,10 +53,10 @@ pub(super) async fn run(stage: &mut Stage) -> Result {
     Ok(())
 }
 
-/// Returns how many tasks these members answered each other, and how many tasks ran twice, or were answered
-/// without a run.
+/// Returns the number of tasks that these members completed for each other, and the number of violations. A
+/// violation is a task that ran more than once, or that got a response without running.
 fn count(events: &BTreeMap<&str, Vec<Event>>) -> (u64, u64) {
-    // A task is its caller, the member that runs it, and its number.
+    // A task is identified by its caller, the member that runs it, and its number.
     let mut runs = BTreeMap::<(&str, &str, u64), u64>::new();
     let mut answered = Vec::new();
     for (member, event) in events.iter().flat_map(|(id, events)| events.iter().map(|event| (*id, event))) {

@@ -1,5 +1,5 @@
-//! (d) to (f): holders of a lock and leaders of an election are stopped and killed. The guarded resource
-//! refuses their late writes.
+//! Parts (d) to (f): lock holders and elected leaders are frozen (with SIGSTOP) or killed, and the fenced
+//! store rejects their late writes.
 
 use std::time::{Duration, Instant};
 
@@ -15,10 +15,10 @@ use crate::exit::{Result, bail, ensure};
 
 /// Session timeout of the holders.
 const SESSION: Duration = Duration::from_secs(1);
-/// Each holder has done this many writes before the next event.
+/// How many writes each new holder must complete before the demo continues.
 const WRITES: u64 = 10;
 
-/// What the holders of one lock or election share.
+/// The state shared by all holders of one lock or election.
 struct Holders<'a> {
     stage: &'a mut Stage,
     guarded: FencedStore,
@@ -26,15 +26,16 @@ struct Holders<'a> {
     is_election: bool,
 }
 
-/// A holder that has written.
+/// A process that acquired the lock or leadership and has started writing.
 struct Holder {
     process: Process<Event>,
     token: u64,
-    /// Time of its grant.
+    /// When the process reported that it became the holder.
     since: Instant,
 }
 
-/// (d), (e) A holder of a lock is stopped for longer than its session lasts. The next holder is killed.
+/// Runs parts (d) and (e): a lock holder is frozen for longer than its session timeout, and the next holder
+/// is killed.
 pub(super) async fn fenced(stage: &mut Stage) -> Result {
     stage.part(
         "a lock whose holder freezes",
@@ -63,7 +64,7 @@ pub(super) async fn fenced(stage: &mut Stage) -> Result {
     Ok(())
 }
 
-/// (f) Three candidates stand for an election. The leader is killed, and the next leader is stopped.
+/// Runs part (f): three candidates join an election. The first leader is killed, and the second is frozen.
 pub(super) async fn elected(stage: &mut Stage) -> Result {
     stage.part(
         "an election whose leaders fail",
@@ -115,7 +116,7 @@ impl<'a> Holders<'a> {
         Ok((lock.queue_len().await? as usize, lock.holder().await?.is_some()))
     }
 
-    /// Starts a process, and waits until the queue has this length.
+    /// Starts another process, and waits until there are at least `length` waiters.
     async fn waiter(&self, length: usize) -> Result<Process<Event>> {
         let waiter = self.start()?;
         let is_waiting = async || self.status().await.map(|(waiting, _)| (waiting >= length).then_some(()));
@@ -123,8 +124,8 @@ impl<'a> Holders<'a> {
         Ok(waiter)
     }
 
-    /// Sends a signal to the holder, and waits until the waiter has the grant and has written. Returns the
-    /// waiter, which is the new holder.
+    /// Sends `signal` to the old holder, and waits until `waiter` has taken over and started writing. Returns
+    /// the new holder.
     async fn succeed(&mut self, old: &Holder, waiter: Process<Event>, signal: Signal) -> Result<Holder> {
         let begin = Instant::now();
         old.process.signal(signal)?;
@@ -140,11 +141,13 @@ impl<'a> Holders<'a> {
         Ok(new)
     }
 
-    /// Stops a holder until the waiter has written, and lets it go on. Returns the new holder.
+    /// Freezes the old holder until `waiter` has taken over, then resumes it and checks that its late write
+    /// is rejected. Returns the new holder.
     async fn stop(&mut self, mut old: Holder, waiter: Process<Event>) -> Result<Holder> {
         let stop = Instant::now();
         let new = self.succeed(&old, waiter, Signal::STOP).await?;
-        // The waiter may have got the lock early. The stop still has to last longer than a session.
+        // Keep the old holder frozen for longer than its session timeout, even if the waiter took over
+        // sooner.
         tokio::time::sleep_until((stop + SESSION + SESSION / 5).into()).await;
         old.process.skip_arrived();
         let resumed = Instant::now();
@@ -152,7 +155,8 @@ impl<'a> Holders<'a> {
         let mut refused = None;
         let mut lost = None;
         let mut done_late = 0;
-        // One write may have been done before the stop, and its answer read after it.
+        // Allow one more `Written` event: the store may have accepted a write just before the freeze, and the
+        // holder only reads the response now.
         while (refused.is_none() || lost.is_none()) && done_late <= 1 {
             match old.process.next().await? {
                 (_, Event::Refused { number, greatest }) => refused = Some((number, greatest)),
@@ -175,7 +179,7 @@ impl<'a> Holders<'a> {
         Ok(new)
     }
 
-    /// Kills a holder. Returns the new holder.
+    /// Kills the old holder and checks that the store rejects its token. Returns the new holder.
     async fn kill(&mut self, old: Holder, waiter: Process<Event>) -> Result<Holder> {
         let new = self.succeed(&old, waiter, Signal::KILL).await?;
         let greatest = Write { token: old.token, number: u64::MAX }.send(self.guarded.port).await?.err();
@@ -187,7 +191,7 @@ impl<'a> Holders<'a> {
     }
 }
 
-/// Waits until a process was granted the lock or the leadership, and has written.
+/// Waits until a process has acquired the lock or leadership and completed `WRITES` writes.
 async fn granted(mut process: Process<Event>) -> Result<Holder> {
     let (since, Event::Granted(token)) = process.next().await? else {
         bail!("a client wrote before it acquired the lock or was elected")
@@ -202,12 +206,12 @@ async fn granted(mut process: Process<Event>) -> Result<Holder> {
     Ok(Holder { process, token, since })
 }
 
-/// Returns the number of the last write that was done with this token.
+/// Returns the number of the last accepted write with `token`, or 0 if there is none.
 fn last_done(done: &[Write], token: u64) -> u64 {
     done.iter().filter(|write| write.token == token).map(|write| write.number).max().unwrap_or_default()
 }
 
-/// Returns whether no write was done after one with a greater token.
+/// Returns whether the tokens of the accepted writes never decrease.
 fn in_order(done: &[Write]) -> bool {
     done.is_sorted_by_key(|write| write.token)
 }

@@ -1,5 +1,5 @@
-//! (i) Three clients publish messages to a topic, and send requests over a message bus. The requests go on
-//! while no server runs.
+//! Part (i): three clients publish to a topic and send each other requests over a message bus. The requests
+//! continue even while all servers are frozen.
 
 use std::time::Duration;
 
@@ -11,25 +11,25 @@ use crate::demo::stage::Stage;
 use crate::demo::tasks::{Log, Tasks};
 use crate::exit::Result;
 
-/// The clients.
+/// The names of the clients.
 const IDS: [&str; 3] = ["ada", "bob", "eve"];
-/// Each client has this many answers of each client before the next event.
+/// How many responses or messages each client must receive from every client before the demo continues.
 const ANSWERS: usize = 10;
-/// Name of the consumers on the bus.
+/// The name under which the consumers register on the bus.
 const GREET: &str = "greet";
-/// Time between two messages, and between two requests.
+/// The interval at which each client publishes messages and sends requests.
 const PACE: Duration = Duration::from_millis(20);
 
-/// A message or an answer that a client has received.
+/// A record of a topic message or a bus response that a client received.
 struct Receipt {
     client: &'static str,
-    /// The client that published or answered. `None` if a request had no answer.
+    /// The client that published or responded, or `None` if the request failed.
     from: Option<String>,
-    /// Number of the message. `None` for an answer.
+    /// The number of the topic message, or `None` for a bus response.
     message: Option<u64>,
 }
 
-/// Waits until each client has more of the wanted messages or answers from each client.
+/// Waits until each client has `ANSWERS` new records that match `is_wanted` from every client.
 async fn more(clients: &mut Tasks<Receipt>, is_wanted: fn(&&Receipt) -> bool) -> Result {
     let are_enough = |new: &[Receipt]| {
         let wanted = |client| new.iter().filter(is_wanted).filter(move |got| got.client == client);
@@ -78,7 +78,7 @@ fn signal_all(stage: &Stage, signal: Signal) -> Result {
     (0..stage.cluster.size()).try_for_each(|server| Ok(stage.cluster.signal(server, signal)?))
 }
 
-/// Publishes, receives, answers and sends requests until a call fails.
+/// Runs one client, which uses both the topic and the bus until an operation fails.
 async fn talk(id: &'static str, atomix: Atomix, log: Log<Receipt>) -> Result {
     let record = |from, message| log.send_modify(|log| log.push(Receipt { client: id, from, message }));
     let topic: DistributedTopic<(String, u64)> = atomix.topic("/demo/news").await?;
@@ -118,8 +118,8 @@ async fn talk(id: &'static str, atomix: Atomix, log: Log<Receipt>) -> Result {
     }
 }
 
-/// Returns how many messages two subscribers have in common. They began and ended at different times. `None`
-/// if they differ in between.
+/// Returns the length of the overlap between two subscribers' messages, or `None` if they don't overlap or
+/// differ within the overlap. The subscribers may have started and stopped at different times.
 fn in_common<T: PartialEq>(one: &[T], other: &[T]) -> Option<usize> {
     let first = |of: &[T], wanted: &T| of.iter().position(|message| message == wanted);
     let (one, other) = match (first(one, other.first()?), first(other, one.first()?)) {

@@ -1,4 +1,4 @@
-//! The parts of the demo, one after another on the same cluster.
+//! The parts of the demo, which run in sequence on the same cluster.
 
 mod deployment;
 mod group;

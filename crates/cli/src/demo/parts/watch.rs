@@ -1,4 +1,4 @@
-//! (g) A client watches a map while the leader is killed.
+//! Part (g): a client watches a map while the leader is killed.
 
 use std::collections::BTreeSet;
 use std::time::Instant;
@@ -12,13 +12,14 @@ use crate::demo::tasks::{Log, Tasks};
 use crate::demo::writer::{Outcome, longest_pause, record, split};
 use crate::exit::Result;
 
-/// The map.
+/// The path of the map.
 const WATCHED: &str = "/demo/watched";
-/// Its key.
+/// The only key that the writer updates.
 const KEY: &str = "number";
-/// Acknowledgements before the leader is killed, before it is restarted, and before the end.
+/// How many acknowledged writes to wait for in each phase: before the leader is killed, while it is down, and
+/// after it is restarted.
 const WRITES_PER_PHASE: usize = 250;
-/// Value of the key when the watch begins.
+/// The key's value when the watch starts.
 const BEGIN: u64 = 0;
 
 type Map = DistributedMap<String, u64>;
@@ -42,7 +43,7 @@ pub(super) async fn run(stage: &mut Stage) -> Result {
     writer.more(WRITES_PER_PHASE).await?;
     let writes = writer.finish().await?;
     session::close(&writing, WAIT).await;
-    // The watch ends with this change, behind all others.
+    // Removing the key tells the watcher to stop, after it has received all earlier changes.
     map.remove(KEY).await?;
     let seen = in_time("the last change", WAIT, watcher).await?;
     let (times, seen): (Vec<Instant>, Vec<Change>) = seen.expect("it does not panic")?.into_iter().unzip();
@@ -64,7 +65,7 @@ pub(super) async fn run(stage: &mut Stage) -> Result {
     Ok(())
 }
 
-/// Writes the numbers from one, each after the previous one has ended.
+/// Writes 1, 2, 3 and so on to the key, waiting for each write to finish before starting the next.
 async fn write(log: Log<Outcome<u64>>, map: Map) -> Result {
     for number in (1..).take_while(|_| !log.is_closed()) {
         record(&log, number, map.put(KEY, &number).await)?;
@@ -72,7 +73,7 @@ async fn write(log: Log<Outcome<u64>>, map: Map) -> Result {
     Ok(())
 }
 
-/// Collects changes and their times until the key is removed.
+/// Collects changes and their arrival times until the key is removed.
 async fn watch(mut changes: MapStream<String, u64>) -> Result<Vec<(Instant, Change)>> {
     let mut seen = Vec::new();
     loop {
@@ -83,18 +84,18 @@ async fn watch(mut changes: MapStream<String, u64>) -> Result<Vec<(Instant, Chan
     }
 }
 
-/// Comparison of the changes that a watcher saw with the writes.
+/// The result of comparing the changes that the watcher saw with the writes that were made.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Comparison {
     acknowledged: usize,
     unknown: usize,
-    /// Acknowledged, and not seen.
+    /// Writes that were acknowledged but that the watcher never saw.
     missing: usize,
-    /// Seen more than once.
+    /// Changes that repeat a value that the watcher had already seen.
     repeated: usize,
-    /// Changes that do not follow the previous one in number, version or old value.
+    /// Changes whose new value, version or old value doesn't follow from the previous change.
     disordered: usize,
-    /// Seen, and never written.
+    /// Changes that don't correspond to any write.
     unexpected: usize,
 }
 

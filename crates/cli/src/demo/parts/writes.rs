@@ -1,4 +1,5 @@
-//! (a) to (c): writes through every server, under a killed leader, and before all servers are killed.
+//! Parts (a) to (c): clients write through every server, the leader is killed during a stream of writes, and
+//! then all servers are killed and restarted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,28 +12,28 @@ use crate::demo::tasks::{Log, Tasks};
 use crate::demo::writer::{Kill, Outcome, longest_pause, record, split};
 use crate::exit::Result;
 
-/// The map of (a).
+/// The path of the map for part (a).
 const USERS: &str = "/demo/users";
-/// The map of (b). Each key is put once.
+/// The path of the map for part (b), in which each key is written only once.
 const KEYS: &str = "/demo/keys";
-/// Number of additions in (b).
+/// The path of the counter that part (b) increments.
 const ADDITIONS: &str = "/demo/additions";
-/// Commands that the writer keeps in flight.
+/// How many commands the writer keeps in flight.
 const OUTSTANDING: usize = 64;
-/// Acknowledgements before a leader is killed, and again before it is restarted.
+/// How many acknowledged writes to wait for before killing the leader, and again before restarting it.
 const WRITES_PER_PHASE: usize = 300;
-/// The leader is killed until a repeated command is answered from the table of replies, but at most this many
-/// times.
+/// The maximum number of times to kill the leader. The demo stops as soon as a new leader answers a retried
+/// command with a stored response.
 const ROUNDS: usize = 20;
 
 type Map = DistributedMap<String, String>;
 
-/// A write of (b).
+/// A write in part (b).
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Write {
-    /// The first put of a key.
+    /// The insertion of a new key.
     Key(String),
-    /// The first put of a key found a value there: the put was done twice.
+    /// An insertion found that its key already existed, which means that it was applied twice.
     DoneTwice,
     Addition,
 }
@@ -52,7 +53,7 @@ pub(super) async fn run(stage: &mut Stage) -> Result {
     check_written(stage, "after the restart", &writes).await
 }
 
-/// Names a resource, and the servers through which a new client reaches it.
+/// Returns the arguments for reaching the resource at `path` through `servers`.
 fn at(path: &str, servers: Vec<String>) -> At {
     At { path: path.into(), cluster: Cluster::at(servers) }
 }
@@ -62,7 +63,8 @@ async fn entries(at: At) -> Result<BTreeMap<String, String>> {
     at.open(async |map: Map| Ok(map.entries().await?.into_iter().collect())).await
 }
 
-/// (a) Writes a key through each server, and reads all keys through each. Returns what was written.
+/// Runs part (a): writes a key through each server, and reads all keys through each server. Returns the
+/// entries that were written.
 async fn every_server(stage: &mut Stage) -> Result<BTreeMap<String, String>> {
     stage.part("reads through every server", "(a) a map is written and read through every server");
     let servers = stage.cluster.addresses();
@@ -88,7 +90,7 @@ async fn every_server(stage: &mut Stage) -> Result<BTreeMap<String, String>> {
     Ok(written)
 }
 
-/// (b) Kills the leader while a client writes. Returns the writes.
+/// Runs part (b): kills the leader while a client is writing. Returns the outcomes of the writes.
 async fn leader_killed(stage: &mut Stage) -> Result<Vec<Outcome<Write>>> {
     stage.part("writes while the leader is killed", "(b) the leader is killed while a client is writing");
     let atomix = stage.connect().await?;
@@ -126,7 +128,8 @@ async fn leader_killed(stage: &mut Stage) -> Result<Vec<Outcome<Write>>> {
     Ok(writes)
 }
 
-/// Puts a new key and adds one, again and again. Each task has its own keys.
+/// Alternates between inserting a new key and incrementing the counter, until the log closes. Each task uses
+/// its own keys.
 async fn write(log: Log<Outcome<Write>>, keys: Map, additions: DistributedLong, task: usize) -> Result {
     for number in (1..).take_while(|_| !log.is_closed()) {
         let key = format!("key-{task}-{number}");
@@ -137,8 +140,8 @@ async fn write(log: Log<Outcome<Write>>, keys: Map, additions: DistributedLong, 
     Ok(())
 }
 
-/// Checks that every acknowledged key is there, that the other keys have an unknown outcome, and that the sum
-/// of the additions is right.
+/// Checks that every acknowledged key exists, that any other key comes from a write with an unknown outcome,
+/// and that the counter matches the number of increments.
 async fn check_written(stage: &mut Stage, when: &str, writes: &[Outcome<Write>]) -> Result {
     let found = entries(at(KEYS, stage.cluster.addresses())).await?;
     let found: Vec<Write> = found.into_keys().map(Write::Key).collect();
