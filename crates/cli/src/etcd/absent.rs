@@ -1,4 +1,4 @@
-//! What stands for etcd's API in a build without it.
+//! Stubs that replace the etcd gateway in builds without the `etcd` feature.
 
 use atomix::{Registry, Replica};
 use atomix_service::internal::Flags;
@@ -15,7 +15,8 @@ pub(crate) async fn run(Etcd::Import(_): Etcd) -> Result {
     Err(failure!(Usage, "{ABSENT}"))
 }
 
-/// No such listener exists, because the check of the settings refuses `--etcd-listen`.
+/// An uninhabited listener type. Validation of the settings rejects `--etcd-listen` in this build, so a
+/// listener is never needed.
 pub(crate) enum Listener {}
 
 impl Listener {

@@ -1,4 +1,4 @@
-//! `atomix etcd import`.
+//! `atomix etcd import`, which copies the keys and leases of an etcd cluster into Atomix.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -10,7 +10,7 @@ use crate::args::{Etcd, EtcdImport};
 use crate::client::session;
 use crate::exit::{Failure, Result, failure, note, say};
 
-/// Minimum time between two lines of progress.
+/// The minimum interval between progress messages.
 const PAUSE: Duration = Duration::from_secs(1);
 
 pub(crate) async fn run(Etcd::Import(args): Etcd) -> Result {
@@ -60,7 +60,7 @@ fn configure(args: &EtcdImport) -> Result<Import> {
     Ok(if args.despite_changes { import.despite_changes() } else { import })
 }
 
-/// Returns the text of a file, without a byte order mark.
+/// Reads a text file and strips its byte order mark, if any.
 fn read(file: &Path) -> Result<String> {
     let text = std::fs::read_to_string(file).map_err(|error| {
         failure!(

@@ -1,5 +1,7 @@
-//! etcd's API: the gateway of `atomix serve`, and `atomix etcd`. A build without the feature `etcd` has the
-//! same flags, and refuses them with the remedy.
+//! Support for the etcd API: the gateway in `atomix serve`, and the `atomix etcd` command.
+//!
+//! A build without the `etcd` feature has the same flags, but rejects them with a message that explains how
+//! to enable the feature.
 
 #[cfg(not(feature = "etcd"))]
 mod absent;
@@ -16,6 +18,6 @@ pub(crate) use self::absent::{Listener, Listener as Gateway, register, run};
 #[cfg(feature = "etcd")]
 pub(crate) use self::{import::run, serve::Listener};
 
-/// The problem of a build without the feature.
+/// The error message for builds without the `etcd` feature.
 pub(crate) const ABSENT: &str =
     "this build doesn't include the etcd gateway: build atomix-cli with `--features etcd`";

@@ -1,4 +1,5 @@
-//! The address for etcd's clients. It has threads of its own, so it never delays consensus.
+//! Serves the etcd API on `--etcd-listen`. The gateway runs on its own threads so that it doesn't block the
+//! thread that runs consensus.
 
 use std::net::TcpListener;
 
@@ -10,10 +11,11 @@ use atomix_service::internal::{Flags, bind_flag, check_exposure, request_threads
 
 use crate::exit::{Result, failure};
 
-/// The name of this module in the log, by which operators filter.
+/// This module's log target, which operators use in log filters.
 const LOG_TARGET: &str = "atomix_cli::etcd";
 
-/// The address of `--etcd-listen`. It is taken before the recovery, so that a conflict shows at once.
+/// The socket for `--etcd-listen`. It is bound before the server loads its data, so that an address conflict
+/// is reported immediately.
 pub(crate) struct Listener(TcpListener);
 
 impl Listener {
@@ -35,7 +37,7 @@ impl Listener {
         let mut builder =
             set(builder, https.map_err(|error| failure!(Usage, "{error}"))?, GatewayBuilder::https);
         if args.http.is_some() {
-            // The HTTP API has a quarter of the open files, and its callers' sessions have as many.
+            // Leave half of the open file limit for the HTTP API's connections and its callers' sessions.
             let mut limits = ConnectionLimits::default();
             (limits.connections, limits.file_percent) = (65_536, 50);
             builder = builder.limits(limits);

@@ -1,4 +1,5 @@
-//! What the answers of several addresses show together: which are of one server, and what helps a silent one.
+//! Interprets the status responses from several addresses: which addresses lead to the same server, and what
+//! an operator can do about a server that doesn't respond.
 
 use std::collections::BTreeSet;
 
@@ -9,15 +10,15 @@ use futures_util::future::join_all;
 use crate::exit::Exit;
 use crate::operations::status::{Answer, answered};
 
-/// One server, with the answers of all addresses that have led to it.
+/// One server, with the responses from all addresses that lead to it.
 #[derive(Debug)]
 pub(crate) struct Server {
-    /// The answer to show: a status if there is one, and that of the advertised address if possible.
+    /// The response to display. A successful response is preferred, and then one from the advertised address.
     pub(crate) answer: Answer,
     pub(crate) others: Vec<Answer>,
 }
 
-/// Returns each server once, in the order of the answers.
+/// Groups the responses by server, keeping the servers in order of first appearance.
 pub(crate) async fn deduplicate(answers: Vec<Answer>) -> Vec<Server> {
     let members = newest_members(&answers).to_vec();
     let advertised = join_all(answers.iter().map(|answer| advertised_address(answer, &members))).await;
@@ -26,7 +27,8 @@ pub(crate) async fn deduplicate(answers: Vec<Answer>) -> Vec<Server> {
     let mut servers = Vec::<(String, Server)>::new();
     for (mut answer, address) in answers.into_iter().zip(advertised) {
         let is_same = |(own, server): &&mut (String, Server)| match (&server.answer.status, &answer.status) {
-            // A copy of a data directory has the same incarnation, but is another server.
+            // Compare the addresses too, because a server that runs on a copied data directory has the same
+            // incarnation as the original.
             (Ok(one), Ok(other)) => one.incarnation == other.incarnation && one.address == other.address,
             _ => *own == address,
         };
@@ -42,7 +44,8 @@ pub(crate) async fn deduplicate(answers: Vec<Answer>) -> Vec<Server> {
     servers.into_iter().map(|(_, server)| server).collect()
 }
 
-/// Returns the address that the server behind an answer advertises, or else the address that was asked.
+/// Returns the advertised address of the server that was queried. Falls back to the queried address if the
+/// server didn't respond and doesn't match exactly one member.
 async fn advertised_address(answer: &Answer, members: &[Member]) -> String {
     match &answer.status {
         Ok(status) => status.client_address.to_string(),
@@ -57,7 +60,8 @@ fn newest_members(answers: &[Answer]) -> &[Member] {
     answered(answers).max_by_key(|status| status.configuration_index).map_or(&[], |status| &status.members)
 }
 
-/// Returns what an operator can do about an address that does not answer. `None` for a status or a denial.
+/// Returns advice for an address that didn't respond, or `None` if the server returned a status or rejected
+/// this client.
 pub(crate) fn remedy(answer: &Answer, answers: &[Answer]) -> Option<String> {
     let failure = answer.status.as_ref().err().filter(|failure| failure.exit != Exit::Refused)?;
     let members = newest_members(answers);
@@ -77,7 +81,7 @@ pub(crate) fn remedy(answer: &Answer, answers: &[Answer]) -> Option<String> {
     })
 }
 
-/// Returns the first thing to check, for the reason why a server does not answer.
+/// Suggests what to check first, based on the error message from a server that didn't respond.
 pub(crate) fn check_for(reason: &str) -> &'static str {
     let has = |words: &[&str]| words.iter().any(|word| reason.contains(word));
     if has(&["not the Atomix protocol"]) {

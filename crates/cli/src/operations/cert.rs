@@ -1,4 +1,4 @@
-//! `atomix cert`.
+//! `atomix cert`, which creates a certificate authority (CA) and issues certificates.
 
 use std::fs::{self, Permissions};
 use std::io::{self, Write};
@@ -13,10 +13,9 @@ use tempfile::NamedTempFile;
 use crate::args::{Cert, CertificateOptions};
 use crate::exit::{Result, bail, failure, print_report};
 
-/// Name of the CA's files, without the ending.
+/// The name of the CA's files, without the extension.
 const CA: &str = "ca";
 
-/// Runs the command.
 pub(crate) fn run(args: Cert) -> Result {
     match args {
         Cert::Init { cluster, dir, days, json } => {
@@ -69,7 +68,8 @@ fn paths_of(stem: &Path) -> [PathBuf; 2] {
     ["key", "pem"].map(|ending| stem.with_added_extension(ending))
 }
 
-/// Refuses to write through a link to another of these files. The first two are those of the CA.
+/// Returns an error if an output path is a link to another file in `paths`, which writing would overwrite.
+/// The first two paths are the CA's files, and the rest are the outputs.
 fn refuse_shared_files(paths: &[PathBuf]) -> Result {
     let identity = |path: &PathBuf| fs::metadata(path).ok().map(|file| (file.dev(), file.ino()));
     for (place, path) in paths.iter().enumerate().skip(2) {
@@ -85,8 +85,8 @@ fn refuse_shared_files(paths: &[PathBuf]) -> Result {
     Ok(())
 }
 
-/// Writes `STEM.key` and `STEM.pem`, and prints their paths. Both are complete on disk before one of them
-/// gets its name.
+/// Writes `STEM.key` and `STEM.pem`, and prints their paths. Both are synced to temporary files before either
+/// is renamed into place.
 fn save(stem: &Path, certificate: &str, key: &str, replaces: bool, is_json: bool) -> Result {
     let paths = paths_of(stem);
     let failed = |path: &Path, error: io::Error| {
@@ -97,7 +97,8 @@ fn save(stem: &Path, certificate: &str, key: &str, replaces: bool, is_json: bool
     let mut drafts = Vec::new();
     for (path, text, mode) in [(&paths[0], key, 0o600), (&paths[1], certificate, 0o644)] {
         let (draft, loss) = Draft::new(path, text, mode).map_err(|error| failed(path, error))?;
-        // A server that can't read its new key would fail only when the old certificate ends.
+        // Fail now if someone would lose access to the file. A server that can't read its new key would keep
+        // running until its old certificate expired, which would hide the problem.
         if let Some(loss) = loss {
             bail!("{loss}; nothing was changed");
         }
@@ -111,16 +112,17 @@ fn save(stem: &Path, certificate: &str, key: &str, replaces: bool, is_json: bool
     Ok(())
 }
 
-/// A temporary file beside the file that it will become.
+/// A temporary file in the same directory as the file that it will become.
 struct Draft {
     file: NamedTempFile,
-    /// No symbolic link.
+    /// The final path, after following symbolic links.
     target: PathBuf,
 }
 
 impl Draft {
-    /// Writes a draft with the owner, group and mode of the file at `path`, or else with `mode`. Also returns
-    /// why that file's owner or group can't be kept.
+    /// Writes `text` to a temporary file that inherits the owner, group and mode of the file at `path`, or
+    /// uses `mode` if there is no such file. Also returns an explanation if someone would lose access because
+    /// the owner or group couldn't be preserved.
     fn new(path: &Path, text: &str, mode: u32) -> io::Result<(Draft, Option<String>)> {
         let target = files::follow_links(path)?;
         if target.exists() && !target.is_file() {
@@ -139,7 +141,7 @@ impl Draft {
     fn publish(self, replaces: bool) -> io::Result<()> {
         let persist = if replaces { NamedTempFile::persist } else { NamedTempFile::persist_noclobber };
         persist(self.file, &self.target)?;
-        // The command reports the file, so its name must survive a power cut.
+        // Sync the directory, so that the file survives a power failure once the command has reported it.
         fs::File::open(self.target.with_file_name("."))?.sync_all()
     }
 }

@@ -1,4 +1,4 @@
-//! `atomix doctor`: prints the findings of an examination, and an overview.
+//! `atomix doctor`, which examines a cluster and prints its findings, followed by an overview.
 
 use atomix::doctor::{BusyClient, BusyResource, Doctor, Finding, Report, ServerReport, Severity};
 use atomix::parse_addresses;
@@ -11,12 +11,12 @@ use crate::output::clients::{elapsed, participant_json};
 use crate::output::sizes::{format_bytes, size_json};
 use crate::output::table::{Table, or_dash};
 
-/// Exit code after a warning.
+/// The exit code if the most severe finding is a warning.
 const WARNING: u8 = 8;
-/// Exit code after a critical finding.
+/// The exit code if there is a critical finding.
 const CRITICAL: u8 = 9;
 
-/// Runs the command. Returns the exit code.
+/// Runs `atomix doctor` and returns its exit code.
 pub(crate) async fn run(args: &args::Doctor) -> Result<u8> {
     let cluster = &args.query.cluster;
     let servers = parse_addresses(&cluster.cluster)?;
@@ -97,7 +97,7 @@ fn as_text(report: &Report) -> String {
     text + &overview(report).join("\n")
 }
 
-/// Returns the tables of what is worth knowing, also if it is no finding.
+/// Returns the overview tables, which are printed even if there are no findings. Empty tables are omitted.
 fn overview(report: &Report) -> Vec<String> {
     let mut servers =
         Table::new(["server", "address", "role", "ready", "version", "state", "memory", "disk free"]);

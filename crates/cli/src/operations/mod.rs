@@ -1,5 +1,5 @@
-//! Commands of operators: for the members and permissions of a running cluster, for backups and certificates,
-//! and for the data directory of a stopped server.
+//! The commands that operators use to inspect and manage a cluster, its backups and certificates, and the
+//! data directories of stopped servers.
 
 pub(crate) mod answers;
 pub(crate) mod backup;

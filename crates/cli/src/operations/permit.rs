@@ -1,4 +1,4 @@
-//! `atomix permit`.
+//! `atomix permit`, which manages ACL rules and access tokens.
 
 use atomix::permissions::{ANONYMOUS, Listing, PATH, Rule};
 use atomix::resource::CallError;
@@ -10,7 +10,6 @@ use crate::client::session;
 use crate::exit::{Exit, Failure, Result, bail, ensure, note, print_report, try_write};
 use crate::output::table::Table;
 
-/// Runs the command.
 pub(crate) async fn run(args: Permit) -> Result {
     match args {
         Permit::Add { rules, and } => {
@@ -26,7 +25,8 @@ pub(crate) async fn run(args: Permit) -> Result {
             with(&rules.guarded.cluster, async |_, all| remove(&all, &rules).await).await
         }
         Permit::List(ClusterQuery { cluster, json }) => {
-            // Opening would create the resource, and earlier versions can't read a log with it.
+            // Don't open the resource unless it exists. Opening would create it, and older versions can't
+            // read a log that contains it.
             let listing = session::with(&cluster, async |atomix| match atomix.exists(PATH).await? {
                 Some(_) => Ok(atomix.permissions().await?.list().await?),
                 None => Ok(Listing::default()),
@@ -87,7 +87,8 @@ async fn add(atomix: &Atomix, all: &DistributedPermissions, rules: &Rules, added
     let is_first = before.rules.is_empty();
     rules.guarded.check(before, |after| after.rules.extend(added.clone()))?;
     match all.add_all(added).await {
-        // The denial shows that the cluster has a rule now.
+        // The first rule can end this client's own session. Being denied proves that the cluster now has a
+        // rule, so treat that as success.
         Err(CallError::Resource(error))
             if is_first && error.is_unknown() && atomix.session_end() == Some(SessionEnd::Denied) => {}
         added => _ = added?,
@@ -116,8 +117,8 @@ impl Rules {
 }
 
 impl LockoutGuard {
-    /// Refuses a change after which no manager could prove its name. With TLS, the CA can issue a certificate
-    /// for any name.
+    /// Rejects a change after which no client with the `manage` permission at `/` could authenticate. The
+    /// check is skipped with `--force`, and with TLS, because the CA can issue a certificate for any name.
     fn check(&self, mut listing: Listing, change: impl FnOnce(&mut Listing)) -> Result {
         let was_locked = locked_out(&listing).is_some();
         change(&mut listing);
@@ -133,7 +134,8 @@ impl LockoutGuard {
     }
 }
 
-/// Returns a manager, if none of them has a token. The cluster itself refuses rules without a manager.
+/// Returns the name of a client with the `manage` permission at `/` if no such client can log in, either with
+/// a token or anonymously. The cluster itself rejects a set of rules that has no such client at all.
 fn locked_out(Listing { rules, tokens }: &Listing) -> Option<&str> {
     let manages = |rule: &&Rule| rule.right == Right::Manage && rule.prefix == "/";
     let managers = || rules.iter().filter(manages).map(|rule| &*rule.client);

@@ -1,4 +1,4 @@
-//! `atomix session`.
+//! `atomix session`, which lists, shows and ends client sessions.
 
 use atomix::SessionId;
 use atomix::overview::{SessionDetails, SessionSummary, quoted};
@@ -16,7 +16,6 @@ use crate::output::table::{Table, or_dash};
 use crate::resources::holders::cut_to;
 use crate::resources::revocation::end_session;
 
-/// Runs `atomix session`.
 pub(crate) async fn run(args: Session) -> Result {
     match args {
         Session::List { look, sort, limit } => list(&look, sort, limit).await,

@@ -21,19 +21,18 @@ use crate::operations::answers::{Server, check_for, deduplicate, remedy};
 use crate::output::table::{Table, or_dash};
 use crate::output::text::message;
 
-/// The status of a server, or the reason why there is none.
+/// The result of querying one address for its server's status.
 #[derive(Clone, Debug)]
 pub(crate) struct Answer {
     pub(crate) address: String,
     pub(crate) status: Result<Status>,
 }
 
-/// Returns the statuses of the servers that have answered.
+/// Returns the statuses of the servers that responded.
 pub(crate) fn answered(answers: &[Answer]) -> impl Iterator<Item = &Status> {
     answers.iter().filter_map(|answer| answer.status.as_ref().ok())
 }
 
-/// Runs the command.
 pub(crate) async fn run(ClusterQuery { cluster, json }: &ClusterQuery) -> Result {
     let direct = cluster.identity.transport()?;
     let transport = atomix::with_relays(direct.clone(), &cluster.cluster);
@@ -50,7 +49,7 @@ pub(crate) async fn run(ClusterQuery { cluster, json }: &ClusterQuery) -> Result
     for Answer { address, .. } in answers.iter().filter(|answer| answer.status.is_ok()) {
         let named =
             tokio::time::timeout(cluster.timeout, cluster_counters_over(transport.clone(), address.as_str()));
-        // The server may have gone meanwhile.
+        // Ignore errors, because the server may have stopped since it returned its status.
         if let Ok(Ok(named)) = named.await {
             counters.insert(address.as_str(), named);
         }
@@ -97,17 +96,17 @@ async fn cluster_name(transport: Arc<dyn Transport>, answers: &[Answer], within:
     reported_cluster_name(transport, &server.address.as_str().into(), within).await.ok().flatten()
 }
 
-/// Returns the version among a server's named counters. Servers before 0.1.3 tell none.
+/// Extracts a server's version from its named counters. Servers before 0.1.3 don't report one.
 fn version(counters: &[(String, u64)]) -> Option<String> {
     counters.iter().find(|(name, _)| name == "version_number").map(|(_, number)| format_version(*number))
 }
 
-/// Returns the version for a number such as 1003.
+/// Formats a numeric version. For example, 1003 becomes `0.1.3`.
 pub(crate) fn format_version(number: u64) -> String {
     format!("{}.{}.{}", number / 1_000_000, number / 1_000 % 1_000, number % 1_000)
 }
 
-/// Returns a line with the counters of refusals that are not zero.
+/// Returns a line that lists a server's nonzero rejection counters, or `None` if there are none.
 fn refusals(address: &str, counters: &[(String, u64)]) -> Option<String> {
     let is_refusal = |name: &str| name.contains("_refus") || name.contains("_denied");
     let counted = counters.iter().filter(|(name, count)| *count > 0 && is_refusal(name));
@@ -116,7 +115,8 @@ fn refusals(address: &str, counters: &[(String, u64)]) -> Option<String> {
         .then(|| format!("{address}: rejections since the server started: {}\n", counted.join(", ")))
 }
 
-/// Queries servers, and all members that they know. Fails if none of these servers answers.
+/// Queries `servers`, and then every other member that they know of. Fails if none of `servers` returns a
+/// status.
 pub(crate) async fn query_all(
     transport: &Arc<dyn Transport>,
     servers: &[String],
@@ -137,13 +137,14 @@ pub(crate) async fn query_all(
     }
     let members = answered(&answers).flat_map(|status| &status.members);
     let mut others: BTreeSet<String> = members.map(|member| member.client_address.to_string()).collect();
-    // A server may omit an address that leads to another cluster.
+    // A member's address can be empty, because a server may omit one that leads to another cluster.
     others.retain(|address| !address.is_empty() && !servers.contains(address));
     answers.extend(query(transport, &Vec::from_iter(others), within).await);
     Ok(answers)
 }
 
-/// Compares the clusters of the servers that a command line lists.
+/// Checks whether the servers at the `listed` addresses belong to different clusters, and returns the details
+/// if so.
 pub(crate) fn different_clusters(listed: &[String], answers: &[Answer]) -> Option<DifferentClusters> {
     let listed = parse_addresses(listed).ok()?;
     let cluster =
@@ -151,7 +152,7 @@ pub(crate) fn different_clusters(listed: &[String], answers: &[Answer]) -> Optio
     DifferentClusters::among(answers.iter().filter_map(cluster).filter(|(server, _)| listed.contains(server)))
 }
 
-/// Queries all servers at once. Returns the answers in the order of the addresses.
+/// Queries all addresses concurrently, and returns the results in the same order as the addresses.
 pub(crate) async fn query(
     transport: &Arc<dyn Transport>,
     addresses: &[String],
@@ -167,7 +168,7 @@ pub(crate) async fn query(
     BTreeMap::from_iter(queries.join_all().await).into_values().collect()
 }
 
-/// Returns the status of a server, or the reason why there is none.
+/// Queries one server for its status, waiting at most `within`.
 pub(crate) async fn query_one(
     transport: &Arc<dyn Transport>,
     address: &str,
@@ -175,7 +176,7 @@ pub(crate) async fn query_one(
 ) -> Result<Status> {
     match tokio::time::timeout(within, cluster_status_over(transport.clone(), address)).await {
         Ok(Ok(status)) => Ok(status),
-        // The caller knows the address.
+        // Keep only the reason, because the caller already knows the address.
         Ok(Err(Error::Unreachable { reason, .. })) => Err(failure!(Unreachable, "{reason}")),
         Ok(Err(denied @ Error::Denied(_))) => Err(denial::of_any_client(denied)),
         Ok(Err(error)) => Err(failure!(Unreachable, "{error}")),
@@ -189,8 +190,8 @@ pub fn ratio(of: u64, per: u64) -> Option<f64> {
     (per > 0).then(|| of as f64 / per as f64)
 }
 
-/// Returns the index through which a server must repair its log. Null if it is not repairing, or if the end
-/// of its lost log is unknown.
+/// Returns the index up to which a server must repair its log, as JSON. The value is null if the server isn't
+/// repairing its log or doesn't know how far the lost log reached.
 pub(crate) fn repair_until_as_json(until: Option<Index>) -> Value {
     json!(until.filter(|until| *until != REACH_UNKNOWN).map(|index| index.0))
 }
@@ -242,7 +243,7 @@ fn as_json(answer: &Answer) -> Value {
     }
 }
 
-/// Returns all counters under the names of their fields, and three ratios.
+/// Returns a JSON object with all counters, keyed by field name, and three ratios derived from them.
 fn counters_as_json(counters: &Counters) -> Value {
     let mut value = json!(counters);
     value["entries_per_sync"] = json!(ratio(counters.entries_synced, counters.syncs));
@@ -306,16 +307,17 @@ fn as_text(answers: &[Answer], name: Option<&str>, named: &BTreeMap<&str, Vec<(S
     format!("cluster {cluster}\n{name}\n{servers}\n{counters}\n{notes}")
 }
 
-/// Returns whether all that a server has found corrupt is repaired. Only an active member can be repaired.
+/// Returns whether a server found corruption and has repaired all of it. Only an active member can be
+/// repaired.
 fn is_repaired(status: &Status) -> bool {
     let takes_part = !["forming", "joiner", "removed", "failed"].contains(&status.role.as_str());
     takes_part && !status.damage.is_empty() && status.abstains_until.is_none() && !status.has_damaged_files()
 }
 
-/// Returns a note if too many voters are repairing to elect a leader. A server does not know that of the
-/// others.
+/// Returns a note if so many voters are repairing their logs that no leader can be elected. The servers can't
+/// report this themselves, because none of them knows whether the others are repairing.
 fn too_few_votes(answers: &[Answer]) -> Option<String> {
-    // A joint configuration needs two majorities. It is too short-lived for a note.
+    // Skip joint configurations, which need two majorities and are too short-lived to be worth a note.
     let newest =
         answered(answers).max_by_key(|status| status.configuration_index).filter(|newest| !newest.joint)?;
     let voters = || newest.members.iter().filter(|member| member.kind == MemberKind::Voter);
@@ -327,7 +329,8 @@ fn too_few_votes(answers: &[Answer]) -> Option<String> {
     let addresses = addresses.join(", ");
     let needed = voters / 2 + 1;
     let is_led = answered(answers).any(|status| status.role == "leader");
-    // A server of a cluster that is not formed yet knows no voters.
+    // Require `corrupt > 0`, because a cluster that hasn't formed yet has no voters and would otherwise
+    // match.
     let lacks_majority = corrupt > 0 && voters - corrupt < needed;
     if is_led || !lacks_majority {
         return None;

@@ -1,4 +1,4 @@
-//! `atomix upgrade`.
+//! `atomix upgrade`, which shows, holds or finishes a rolling upgrade.
 
 use std::time::Duration;
 
@@ -13,7 +13,6 @@ use crate::output::durations::rough;
 use crate::output::table::{Table, or_dash};
 use crate::resources::tasks::forms::milliseconds;
 
-/// Runs `atomix upgrade`.
 pub(crate) async fn run(args: Upgrade) -> Result {
     let (action, ClusterQuery { cluster, json }) = match args {
         Upgrade::Hold { look, time } => {
@@ -32,7 +31,7 @@ pub(crate) async fn run(args: Upgrade) -> Result {
             list(&status.waiting_for)
         );
     }
-    // A member that is down holds nothing up.
+    // Once the upgrade is finished, it isn't waiting for anyone, even if a member is down.
     if state(&status) == "finished" {
         status.waiting_for.clear();
     }
@@ -61,7 +60,7 @@ fn list(items: &[impl ToString]) -> String {
     or_dash((!items.is_empty()).then(|| Vec::from_iter(items.iter().map(ToString::to_string)).join(", ")))
 }
 
-/// Returns `None` if only an operator ends a hold.
+/// Returns the duration of a hold, or `None` if it lasts until an operator finishes the upgrade.
 fn time_of(hold: Hold) -> Option<Duration> {
     if let Hold::For(time) = hold { Some(time) } else { None }
 }

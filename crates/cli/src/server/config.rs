@@ -1,4 +1,4 @@
-//! The settings of `atomix serve`, and `atomix config check`.
+//! Loads the settings for `atomix serve`, and implements `atomix config check`.
 
 use std::ffi::OsStr;
 use std::path::Path;
@@ -32,13 +32,14 @@ pub(crate) fn check_data_dir_flag(path: &Path) -> Result {
     Ok(())
 }
 
-/// Reads the settings, and warns of variables without effect. Such a variable may be the cause of a failure.
+/// Reads the settings and warns about environment variables that have no effect. The warnings come before
+/// validation, because such a variable may be the reason that validation fails.
 fn read_with_warnings(file: Option<&Path>, line: &ArgMatches) -> Result<Layers> {
     warn_of_variables(Reader::Server);
     let lacks_etcd = (!cfg!(feature = "etcd")).then_some(crate::etcd::ABSENT);
     let layers = Layers::read(Origin { file: file.map(Into::into), line: Some(line.clone()), lacks_etcd })?;
     let mut warnings = variables::void(&layers);
-    // A program that embeds the command line may have its own log, which reads that variable.
+    // An application that embeds the command line may have its own subscriber, which could read `RUST_LOG`.
     let has_rust_log = std::env::var_os("RUST_LOG").is_some_and(|value| !value.is_empty());
     if has_rust_log && layers.find("log").is_none() && !tracing::dispatcher::has_been_set() {
         warnings.push("RUST_LOG has no effect: did you mean ATOMIX_LOG?".into());
@@ -81,7 +82,7 @@ pub(crate) fn run(Config::Check { file, json, serve }: &Config, line: &ArgMatche
     Ok(())
 }
 
-/// Compares the quotas with the memory limit of this process.
+/// Returns a warning if the quotas don't fit within `max`, the memory limit of this process.
 fn memory_warning(limits: &[(Limit, u64)], max: u64) -> Option<String> {
     let quota = |wanted| limits.iter().find(|(limit, _)| *limit == wanted).map(|(_, bytes)| *bytes);
     let [memory, bytes] =
@@ -90,8 +91,8 @@ fn memory_warning(limits: &[(Limit, u64)], max: u64) -> Option<String> {
     Some(format!("warning: on this machine, {problem}: {remedy}"))
 }
 
-/// Returns a command that inherits no credentials, and no settings but the log filter. Those belong to the
-/// user's own cluster.
+/// Returns a command whose environment contains no access token and no server settings, except for the log
+/// filter. Those variables are meant for the user's own cluster, not for one that the demo or a test starts.
 pub(crate) fn unconfigured(program: impl AsRef<OsStr>) -> tokio::process::Command {
     let mut command = tokio::process::Command::new(program);
     for name in Setting::all().map(Setting::name).filter(|name| *name != "log").chain(["config", "token"]) {

@@ -1,4 +1,4 @@
-//! `atomix dev`.
+//! `atomix dev`, which runs a whole cluster in one process for development.
 
 use std::net::TcpListener;
 use std::sync::Arc;
@@ -20,10 +20,10 @@ use crate::server::reload::ReloadSignals;
 use crate::server::serve::allow_many_files;
 use crate::signals::{SHUTDOWN_SIGNALS, Signals};
 
-/// The address of the HTTP API, unless it is taken.
+/// The default address of the HTTP API. If it is in use, a free port is chosen instead.
 const HTTP: &str = "127.0.0.1:8700";
 
-/// Runs a cluster until a signal ends it.
+/// Runs a cluster until the process receives SIGINT or SIGTERM.
 pub(crate) async fn run(args: Dev, register: impl FnOnce(Registry) -> Registry) -> Result {
     let mut reload_signals = ReloadSignals::listen()?;
     warn_of_variables(Reader::Dev);
@@ -39,7 +39,7 @@ pub(crate) async fn run(args: Dev, register: impl FnOnce(Registry) -> Registry) 
     let admin = args.admin.as_deref().map(|address| Admin::start(address, &health)).transpose()?;
     let listener = args.http.as_deref().map(bind).transpose()?;
     if !args.no_http {
-        // A program with its own recorder serves its metrics itself.
+        // Ignore the result, because an application with its own metrics recorder serves the metrics itself.
         _ = Health::record();
     }
     let place = args.data_dir.as_ref().map_or("memory".into(), |directory| directory.display().to_string());
@@ -85,14 +85,15 @@ pub(crate) async fn run(args: Dev, register: impl FnOnce(Registry) -> Registry) 
     signals.interrupt(stopping).await
 }
 
-/// Serves the HTTP API and the dashboard. `listener` is that of `--http`.
+/// Serves the HTTP API and the dashboard. `listener` is the socket for `--http`, if that flag was given.
 fn serve_http(
     args: &Dev,
     listener: Option<TcpListener>,
     gateway: GatewayBuilder,
     health: &Arc<Health>,
 ) -> Result<Http> {
-    // The servers listen already, so the default gives way to them, and to another `atomix dev`.
+    // Fall back to a free port if the default is taken, either by one of the servers that we just started or
+    // by another `atomix dev`.
     let listener = match listener {
         Some(listener) => listener,
         None => TcpListener::bind(HTTP).or_else(|_| TcpListener::bind("127.0.0.1:0"))?,
@@ -102,7 +103,7 @@ fn serve_http(
     let gateway = hosts.fold(gateway, GatewayBuilder::host).build();
     let http = Http::start(listener, None, health)?;
     http.open(gateway.clone(), gateway.router());
-    // Scripts read standard output as one line, so this one is not there.
+    // Print this to standard error, because scripts expect exactly one line on standard output.
     note(&format!("the dashboard is at {0}/; for the HTTP API: export ATOMIX_URL={0}", http.url()));
     Ok(http)
 }

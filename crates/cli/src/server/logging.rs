@@ -1,4 +1,4 @@
-//! The log of a server, which goes to standard error.
+//! Sets up a server's log, which goes to standard error, and parses its filter.
 
 use std::io::{self, IsTerminal};
 
@@ -11,10 +11,11 @@ use super::repetitions::Repetitions;
 use crate::output::stderr;
 use crate::output::text::excerpt;
 
-/// The name of this module in the log, by which operators filter.
+/// This module's log target, which operators use in log filters.
 const LOG_TARGET: &str = "atomix_cli::logging";
 
-/// Levels of other products, each with the nearest one of this log.
+/// Level names from other logging systems, each paired with the closest `tracing` level. Error messages use
+/// this table to suggest a correction.
 const SYNONYMS: [(&str, &str); 9] = [
     ("all", "trace"),
     ("critical", "error"),
@@ -27,17 +28,19 @@ const SYNONYMS: [(&str, &str); 9] = [
     ("warning", "warn"),
 ];
 
-/// The log of this process. Dropping it waits a moment for the last lines.
+/// A handle to this process's log. Dropping it waits briefly for the remaining lines to be written.
 #[derive(Debug)]
 pub(crate) struct Log {
     filter: reload::Handle<EnvFilter, Registry>,
-    /// The filter if none is set.
+    /// The filter to use if none is configured.
     default: &'static str,
 }
 
 impl Log {
-    /// Starts the log. A wrong filter keeps no server from starting: the log reports it, and uses its
-    /// other parts or the default.
+    /// Starts logging with the `wanted` filter.
+    ///
+    /// An invalid filter doesn't prevent the server from starting. The problem is logged, and the filter's
+    /// valid parts are used if they include a global level. Otherwise, `default` is used.
     pub(crate) fn start(wanted: Option<&str>, default: &'static str, is_json: bool) -> Self {
         let (filter, handle) = reload::Layer::new(EnvFilter::new(default));
         let lines = fmt::layer().with_writer(|| stderr::Writer);
@@ -46,7 +49,8 @@ impl Log {
         } else {
             lines.with_ansi(io::stderr().is_terminal()).boxed()
         };
-        // A program that embeds the command line may have its own log.
+        // This fails harmlessly if an application that embeds the command line already installed a
+        // subscriber.
         let _ =
             tracing_subscriber::registry().with(filter).with(Repetitions::default()).with(lines).try_init();
         stderr::guard_panics();
@@ -65,13 +69,13 @@ impl Log {
         log
     }
 
-    /// Returns the wanted filter, or the default.
+    /// Parses `wanted`, or returns the default filter if it is missing or empty.
     pub(crate) fn parse(&self, wanted: Option<&str>) -> Result<EnvFilter, String> {
         Ok(parse(wanted.unwrap_or_default())?.unwrap_or_else(|| EnvFilter::new(self.default)))
     }
 
     pub(crate) fn set(&self, filter: EnvFilter) {
-        // Fails only if the program has its own log.
+        // This only fails if the application installed its own subscriber.
         let _ = self.filter.reload(filter);
     }
 }
@@ -82,9 +86,10 @@ impl Drop for Log {
     }
 }
 
-/// Reads a filter, or returns the problem with its remedy. An empty text is no filter, and no problem.
+/// Parses a log filter. Returns `None` for an empty string, and an error with advice for an invalid filter.
 ///
-/// Warnings and errors of all crates appear, unless the filter has another level for them.
+/// If the filter has no global level, `warn` is added so that warnings and errors from all crates still
+/// appear.
 pub(crate) fn parse(text: &str) -> Result<Option<EnvFilter>, String> {
     let wrong = |why: &str| {
         format!(
@@ -98,7 +103,7 @@ pub(crate) fn parse(text: &str) -> Result<Option<EnvFilter>, String> {
         return Ok(None);
     }
     let has_level = parts.iter().any(|part| is_level(part));
-    // Beside other parts, a word may be the name of a program's own crate.
+    // A bare word is normally a mistyped level, but alongside other parts it may name an application's crate.
     let may_be_crate = |part: &str| has_level || (parts.len() > 1 && !is_like_a_level(part));
     if let Some(mistake) = parts.iter().find_map(|part| mistake(part, may_be_crate(part))) {
         return Err(wrong(&mistake));
@@ -110,12 +115,12 @@ pub(crate) fn parse(text: &str) -> Result<Option<EnvFilter>, String> {
 }
 
 fn parts(text: &str) -> Vec<&str> {
-    // Docker's files of variables keep quotes.
+    // Strip quotes, because Docker's env files keep them as part of the value.
     let list = text.trim_matches(|c: char| c.is_whitespace() || "\"'\u{feff}".contains(c));
     list.split(',').map(str::trim).filter(|part| !part.is_empty()).collect()
 }
 
-/// Returns the right parts of a wrong filter, if a general level is among them.
+/// Builds a filter from the valid parts of an invalid one. Returns `None` unless they include a global level.
 fn without_mistakes(text: &str) -> Option<EnvFilter> {
     let mut parts = parts(text);
     parts.retain(|part| mistake(part, true).is_none());
@@ -133,9 +138,10 @@ fn is_like_a_level(word: &str) -> bool {
     levels.iter().any(|level| strsim::damerau_levenshtein(level, &word.to_lowercase()) <= MAX_TYPOS)
 }
 
-/// Returns why a part of a filter would select nothing. `EnvFilter` takes any word for the name of a crate.
+/// Explains why one part of a filter looks like a mistake, or returns `None` if it looks valid. `EnvFilter`
+/// can't detect these mistakes, because it treats any unknown word as a crate name.
 fn mistake(part: &str, may_be_crate: bool) -> Option<String> {
-    // Spans and fields have a syntax of their own.
+    // Leave the syntax for spans and fields to `EnvFilter`.
     if part.contains(['[', ']', '{', '}']) || is_level(part) {
         return None;
     }

@@ -1,4 +1,4 @@
-//! Commands that run servers in this process, with their settings and their log.
+//! The commands that run servers in this process, along with their settings and logging.
 
 pub(crate) mod config;
 pub(crate) mod dev;

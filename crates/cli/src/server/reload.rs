@@ -1,4 +1,4 @@
-//! SIGHUP, at which a server reads its settings again.
+//! Reloads a server's settings when it receives SIGHUP.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -15,22 +15,23 @@ use crate::exit::{Result, failure};
 use crate::server::logging::Log;
 use crate::signals;
 
-/// The name of this module in the log, by which operators filter.
+/// This module's log target, which operators use in log filters.
 const LOG_TARGET: &str = "atomix_cli::reload";
 
-/// The signals that ask a server to reload.
+/// A stream of SIGHUP signals, each of which asks the server to reload.
 #[derive(Debug)]
 pub(crate) struct ReloadSignals(unix::Signal);
 
 impl ReloadSignals {
-    /// From now on SIGHUP does not end this process. A server under `nohup` reloads too.
+    /// Starts listening for SIGHUP, so that the signal no longer terminates the process. This works even
+    /// under `nohup`.
     pub(crate) fn listen() -> io::Result<Self> {
         let signals = unix::signal(SignalKind::hangup())?;
         signals::hold_back_hangup(false);
         Ok(ReloadSignals(signals))
     }
 
-    /// Waits for the next signal. It may have arrived before the call.
+    /// Waits for the next SIGHUP. Returns immediately if one arrived since the previous call.
     pub(crate) async fn next(&mut self) {
         if self.0.recv().await.is_none() {
             future::pending().await
@@ -43,7 +44,7 @@ impl ReloadSignals {
 pub(crate) struct Reloader<'a> {
     log: &'a Log,
     origin: Origin,
-    /// The settings at the start.
+    /// The settings with which the server started.
     values: Values,
     has_tls: bool,
     has_token: bool,
@@ -61,7 +62,7 @@ impl<'a> Reloader<'a> {
         }
     }
 
-    /// Reloads at each signal.
+    /// Reloads the settings every time SIGHUP arrives.
     pub(crate) async fn reload_at(
         &self,
         service: &Service,
@@ -81,7 +82,8 @@ impl<'a> Reloader<'a> {
 
     async fn reload(&self, service: &Service, etcd: Option<&Gateway>) -> Result {
         let origin = self.origin.clone();
-        // A slow disk must not block consensus, which runs on this thread.
+        // Read the files on another thread, so that a slow disk can't block consensus, which runs on this
+        // one.
         let loaded = tokio::task::spawn_blocking(move || origin.load()).await.map_err(io::Error::other)?;
         let ValidSettings { tls, https, token, flags, values, warnings, .. } = loaded?;
         for warning in warnings {
@@ -89,7 +91,8 @@ impl<'a> Reloader<'a> {
         }
         let filter = match self.log.parse(flags.log.as_deref()) {
             Ok(filter) => Some(filter),
-            // The server has started with this filter, so it must not keep new certificates out.
+            // The server tolerated this invalid filter at startup, so don't let it prevent a reload of the
+            // certificates and other settings.
             Err(_) if self.values.get("log") == values.get("log") => None,
             Err(problem) => return Err(failure!("{problem}")),
         };
@@ -97,7 +100,8 @@ impl<'a> Reloader<'a> {
         let mut changed: BTreeSet<&str> =
             names.filter(|name| self.values.get(name) != values.get(name)).collect();
         let mut reloaded = Vec::new();
-        // Only this step can still fail, so it comes first. The files for HTTPS are checked already.
+        // Replace the TLS files first, so that nothing has changed yet if the server rejects them. The HTTPS
+        // files were already validated when the settings were loaded.
         if let Some(files) = tls.clone().filter(|_| self.has_tls) {
             service.replica().replace_tls(files).await?;
             changed.retain(|name| !TLS.contains(name));

@@ -1,4 +1,4 @@
-//! Keeps any one warning or error from flooding the log of a server.
+//! Rate-limits warnings and errors, so that a single logging statement can't flood a server's log.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
@@ -11,16 +11,17 @@ use tracing_subscriber::layer::Context;
 
 use crate::output::stderr;
 
-/// Maximum lines of one statement in a period.
+/// How many lines one logging statement may produce in each `PERIOD`.
 const MAX_LINES: u64 = 20;
 const PERIOD: Duration = Duration::from_secs(60);
 
-/// The period of each statement that has warned: its start, and its lines.
+/// A layer that tracks, for each statement that logged a warning or error, when its current period started
+/// and how many times it has fired since.
 #[derive(Default)]
 pub(super) struct Repetitions(Mutex<HashMap<Identifier, (Instant, u64)>>);
 
 impl Repetitions {
-    /// Counts a line, and returns its number within the period of its statement.
+    /// Counts one event from `statement`, and returns the total for its current period.
     fn count(&self, statement: Identifier, now: Instant) -> u64 {
         let mut periods = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let period = periods.entry(statement).or_insert((now, 0));
@@ -35,7 +36,7 @@ impl Repetitions {
 impl<S: Subscriber> Layer<S> for Repetitions {
     fn event_enabled(&self, event: &Event<'_>, _: Context<'_, S>) -> bool {
         let statement = event.metadata();
-        // The audit log has the level `info`, and must stay complete.
+        // Only limit warnings and errors. The audit log uses the `info` level and must be complete.
         if *statement.level() > Level::WARN {
             return true;
         }

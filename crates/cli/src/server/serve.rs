@@ -1,4 +1,4 @@
-//! `atomix serve`.
+//! `atomix serve`, which runs a single server.
 
 use atomix::resource::Registry;
 use atomix_service::Service;
@@ -14,12 +14,13 @@ use crate::server::storages::Storages;
 use crate::server::systemd;
 use crate::signals;
 
-/// The name of this module in the log, by which operators filter.
+/// This module's log target, which operators use in log filters.
 const LOG_TARGET: &str = "atomix_cli::serve";
-/// `OPEN_MAX` of macOS, which names no maximum of open files, but may refuse more than this.
+/// The value of `OPEN_MAX` on macOS, which reports an unlimited hard limit for open files but may reject a
+/// soft limit above this value.
 const MACOS_FILES: u64 = 10_240;
 
-/// Runs a server until a signal ends it, or until it can't continue.
+/// Runs a server until it is told to stop or fails.
 pub(crate) async fn run(
     settings: ValidSettings,
     register: impl FnOnce(Registry) -> Registry,
@@ -57,12 +58,12 @@ pub(crate) async fn run(
     Ok(service.shutdown().await?)
 }
 
-/// Raises the limit of open files, since each client takes one. The default limit suits programs that use
-/// `select`.
+/// Raises the open file limit as far as possible, because each client connection needs a file descriptor. The
+/// default limit is only low for the sake of programs that use `select`.
 pub(crate) fn allow_many_files() {
     let limit = getrlimit(Resource::Nofile);
     let raise = |current| setrlimit(Resource::Nofile, Rlimit { current, ..limit });
-    // If the system refuses, the server continues with the present limit.
+    // If both attempts fail, the server continues with the current limit.
     if raise(limit.maximum).is_err() && limit.current.is_some_and(|current| current < MACOS_FILES) {
         let _ = raise(Some(MACOS_FILES));
     }

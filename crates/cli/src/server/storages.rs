@@ -1,4 +1,4 @@
-//! The storage that a program's commands find at `--data-dir`.
+//! Determines whether `--data-dir` refers to an ordinary data directory or to a custom storage backend.
 
 use std::path::Path;
 
@@ -6,22 +6,23 @@ use atomix::Storage;
 
 use crate::exit::Result;
 
-/// Opens a program's own storage.
+/// A callback that opens an application's custom storage backend at a path.
 pub(crate) type Open<'a> = &'a dyn Fn(&Path) -> Result<Box<dyn Storage>>;
 
-/// Which commands use a program's own storage.
+/// Which commands use an application's custom storage backend.
 #[derive(Clone, Copy)]
 pub(crate) enum Storages<'a> {
-    /// None: all use data directories.
+    /// All commands use ordinary data directories.
     Directories,
-    /// Only `serve`.
+    /// Only `serve` uses the custom backend.
     OwnForServers(Open<'a>),
-    /// `serve` and `restore`.
+    /// Both `serve` and `restore` use the custom backend.
     Own(Open<'a>),
 }
 
 impl Storages<'_> {
-    /// Opens the storage of a server. `None` stands for a data directory.
+    /// Opens the custom storage backend for a server, or returns `None` if the server should use a data
+    /// directory.
     pub(crate) fn for_server(self, path: &Path) -> Result<Option<Box<dyn Storage>>> {
         match self {
             Storages::Directories => Ok(None),

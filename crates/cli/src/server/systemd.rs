@@ -1,4 +1,4 @@
-//! Tells systemd the state of the server, for a unit with `Type=notify`.
+//! Reports the server's state to systemd, for units with `Type=notify`.
 
 use std::convert::Infallible;
 use std::sync::mpsc::{self, RecvTimeoutError};
@@ -11,29 +11,34 @@ use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 
-/// The variable in which systemd names its socket.
+/// The environment variable that contains the address of systemd's notification socket.
 pub(crate) const SOCKET: &str = "NOTIFY_SOCKET";
 
-/// The name of this module in the log, by which operators filter.
+/// This module's log target, which operators use in log filters.
 const LOG_TARGET: &str = "atomix_cli::serve";
-/// Pause after each look at the status, which changes with every write.
+/// The minimum interval between status checks. Without it, we would wake up for every write, because each one
+/// changes the status.
 const PAUSE: Duration = Duration::from_millis(100);
-/// Maximum time between two extensions of the start timeout. The status may not change during the copy of a snapshot.
+/// How long to go without extending the start timeout. We can't rely on status changes alone, because the
+/// status may not change while a snapshot is being transferred.
 const MAX_PAUSE: Duration = Duration::from_secs(10);
-/// Further microseconds that a server asks for while it loads or catches up, because a restart would begin that work
-/// anew. The last extension must also cover the wait for other servers that load more slowly.
+/// How much more startup time a server requests while it is loading its data or catching up, in microseconds.
+///
+/// If systemd restarted the server instead, that work would start over. The last extension must also cover
+/// the wait for other servers that load more slowly.
 const EXTENSION_MICROS: u32 = 300_000_000;
-/// Maximum delay of a stop while systemd does not read its socket.
+/// How long shutdown can be delayed if systemd isn't reading its socket.
 const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Extends the start timeout until the result is dropped. Another thread does that, because opening a storage may block.
+/// Keeps extending systemd's start timeout until the returned sender is dropped. The extensions are sent from
+/// another thread, because opening the storage may block this one.
 pub(crate) fn extend_start() -> mpsc::Sender<()> {
     let (guard, dropped) = mpsc::channel();
     if env::var_os(SOCKET).is_some() {
         spawn_blocking(move || {
             while dropped.recv_timeout(MAX_PAUSE) == Err(RecvTimeoutError::Timeout) {
                 let status = NotifyState::Status("not ready: reading the data directory");
-                // `report` warns of a socket that does not work.
+                // Ignore errors here, because `report` warns if the socket doesn't work.
                 let _ = sd_notify::notify(&[NotifyState::ExtendTimeoutUsec(EXTENSION_MICROS), status]);
             }
         });
@@ -41,8 +46,9 @@ pub(crate) fn extend_start() -> mpsc::Sender<()> {
     guard
 }
 
-/// Sends `READY=1` when the server is ready in the sense of `/ready`, so that `systemctl restart` returns only
-/// when the next server may stop. Also keeps the line of `systemctl status` current.
+/// Keeps the status line in `systemctl status` up to date, and sends `READY=1` once the server passes the
+/// same check as `/ready`. As a result, `systemctl restart` only returns when it is safe to stop the next
+/// server.
 pub(crate) async fn report(replica: &Replica) -> Infallible {
     if env::var_os(SOCKET).is_some()
         && let Err(error) = follow(replica).await
@@ -52,10 +58,10 @@ pub(crate) async fn report(replica: &Replica) -> Infallible {
     future::pending().await
 }
 
-/// Tells systemd that the server has begun to stop.
+/// Tells systemd that the server is shutting down.
 pub(crate) async fn report_stop() {
     if env::var_os(SOCKET).is_some() {
-        // systemd also learns of the stop when the process ends.
+        // A failure is harmless, because systemd also notices when the process exits.
         let _ = timeout(STOP_TIMEOUT, send(Some(NotifyState::Stopping), "stopping".into())).await;
     }
 }
@@ -72,7 +78,7 @@ async fn follow(replica: &Replica) -> io::Result<()> {
             send(Some(NotifyState::ExtendTimeoutUsec(EXTENSION_MICROS)), line.clone()).await?;
         }
         if line != reported {
-            // systemd ignores a further `READY=1`.
+            // Sending `READY=1` again is harmless, because systemd ignores it.
             send(is_ready.then_some(NotifyState::Ready), line.clone()).await?;
             reported = line;
         }
@@ -83,7 +89,8 @@ async fn follow(replica: &Replica) -> io::Result<()> {
     }
 }
 
-/// Describes the server in one line. A line break would begin another field of the message.
+/// Describes the server's state in a single line, because a newline would start another field of the
+/// notification.
 fn line(status: &Status) -> String {
     if status.is_ready() {
         format!("ready, {}", status.role)
@@ -94,7 +101,7 @@ fn line(status: &Status) -> String {
     }
 }
 
-/// Sends from another thread, because a full socket must not block consensus.
+/// Sends a notification from another thread, so that a full socket can't block consensus.
 async fn send(state: Option<NotifyState<'static>>, line: String) -> io::Result<()> {
     let notify =
         move || sd_notify::notify(&Vec::from_iter(state.into_iter().chain([NotifyState::Status(&line)])));

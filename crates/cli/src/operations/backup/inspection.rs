@@ -1,4 +1,5 @@
-//! `atomix backup inspect`: the time, the version and the resources of a backup.
+//! `atomix backup inspect`, which shows when a backup was taken, which version can restore it, and which
+//! resources it contains.
 
 use std::fs::File;
 use std::path::Path;
@@ -15,7 +16,7 @@ use crate::exit::{Result, print_report};
 use crate::output::sizes::{format_bytes, size_json, size_table};
 
 pub(super) fn run(backup: &Path, args: &Backup, register: impl FnOnce(Registry) -> Registry) -> Result {
-    // A second reading would wait at a pipe.
+    // Only a regular file can be opened a second time. Reopening a pipe would block.
     let file = Some(backup).filter(|file| file.as_os_str() != STDIO_NAME && file.is_file());
     let modified = file.and_then(|file| format_time(file.metadata().ok()?.modified().ok()?));
     let describe = |time: &Option<String>| match (time, &modified) {

@@ -22,23 +22,24 @@ use crate::output::text::message;
 use crate::server::storages::Storages;
 use crate::signals;
 
-/// The name of standard input or standard output.
+/// The file name that stands for standard input or standard output.
 const STDIO_NAME: &str = "-";
-/// The word before a backup to check. Without such a backup, it is the name of the file to write.
+/// The `verify` subcommand. If no backup follows this word, it is treated as the name of the file to write.
 const VERIFY: &str = "verify";
-/// The same for a backup to describe.
+/// The `inspect` subcommand, which is parsed in the same way as `VERIFY`.
 const INSPECT: &str = "inspect";
-/// Words that users try as subcommands. None of them asks for a new backup.
+/// Words that users are likely to try as subcommands. They are rejected so that the command doesn't write a
+/// backup under such a name by accident.
 const GUESSED_COMMANDS: &[&str] =
     &["list", "ls", "show", "status", "info", "check", "help", "restore", "delete", "remove", "rm", "prune"];
-/// The remedy for a state that this program can't read.
+/// The advice for a state that this binary can't read.
 const OTHER_PROGRAM: &str = "use the same binary that the servers ran";
 
 /// Runs `atomix backup FILE`, `atomix backup verify BACKUP` or `atomix backup inspect BACKUP`.
 pub(crate) async fn run(args: &Backup, register: impl FnOnce(Registry) -> Registry) -> Result {
     let Backup { file, keep, allow_unknown_kinds, json, cluster, .. } = args;
     match (&args.verified, file.to_str(), keep) {
-        // A job that has been writing to such a name keeps working.
+        // Allow the name if the file exists, so that a job that already writes to it keeps working.
         (_, Some(word), None) if GUESSED_COMMANDS.contains(&word) && !file.exists() => bail!(
             Usage,
             "`atomix backup` has no command `{word}`: backups are plain files. List them with `ls`, check \
@@ -61,7 +62,7 @@ async fn write(file: &Path, cluster: &Cluster, is_json: bool) -> Result {
         return stream.write(cluster).await;
     }
     let saved = session::with(cluster, async |atomix| {
-        // An interrupted run removes its unfinished file.
+        // Handle signals by dropping the future, which removes the unfinished file.
         signals::unless_interrupted(async { atomix.save_backup(file).await.map_err(not_written) }).await
     });
     let saved = saved.await?;
@@ -94,7 +95,8 @@ fn note_set_aside(saved: &Saved) {
     }
 }
 
-/// Returns whether a backup has failed for lack of disk space. The error has only the text of its cause.
+/// Returns whether a backup failed because the disk is full. This has to match on the message, because the
+/// error only contains the text of its cause.
 fn is_disk_full(error: &Error) -> bool {
     let Error::Settings(reason) = error else { return false };
     [Errno::NOSPC, Errno::DQUOT].into_iter().any(|code| reason.contains(&io::Error::from(code).to_string()))
@@ -216,7 +218,7 @@ pub(crate) fn open(backup: &Path) -> Result<Box<dyn Read>> {
     Ok(Box::new(io::stdin()))
 }
 
-/// Adds the remedy for a backup that can't be verified or restored.
+/// Converts an error from verifying or restoring a backup, and adds advice.
 pub(crate) fn refused(backup: &Path, error: BackupError) -> Failure {
     let advice = match error {
         BackupError::Directory(error) => return not_restored(error, backup),
@@ -235,8 +237,8 @@ pub(crate) fn refused(backup: &Path, error: BackupError) -> Failure {
     failure!(DataDirectory, "{}: {error}; {advice}", name_of(backup))
 }
 
-/// Adds the remedy for a directory that a restore can't read or write. The remedies for a starting server do
-/// not fit.
+/// Converts an error about a directory that a restore can't read or write, and adds advice. The default
+/// advice doesn't apply here, because it is written for a server that is starting.
 fn not_restored(error: Error, source: &Path) -> Failure {
     let Error::DataDirectory { path, problem, .. } = &error else { return error.into() };
     let advice = match problem {

@@ -1,4 +1,4 @@
-//! `atomix backup DIRECTORY --keep NUMBER`: names for new backups, and the removal of old ones.
+//! `atomix backup DIRECTORY --keep NUMBER`, which writes a timestamped backup and removes old ones.
 
 use std::cmp::Reverse;
 use std::fs::{self, File, TryLockError};
@@ -19,11 +19,12 @@ use crate::client::session;
 use crate::exit::{Result, bail, note, say};
 use crate::signals;
 
-/// The names of the files, with the time in UTC. Files with other names are never removed.
+/// The format of backup file names, with the time in UTC. Files with other names are never removed.
 const NAME: &str = "atomix-%Y-%m-%dT%H-%M-%SZ.backup";
-/// The name of a backup until it is verified. So runs whose verification keeps failing don't fill the disk.
+/// The name of a new backup until it is verified. Every run reuses this name, so repeated verification
+/// failures can't fill the disk.
 const UNVERIFIED: &str = "atomix-unverified.backup";
-/// Maximum wait for another run in the same directory.
+/// How long to wait for another run that is using the same directory.
 const MAX_WAIT: Duration = Duration::from_secs(15 * 60);
 
 pub(super) async fn run(
@@ -32,7 +33,7 @@ pub(super) async fn run(
     register: impl FnOnce(Registry) -> Registry,
 ) -> Result {
     let directory = &args.file;
-    // A missing directory may be a volume that is not mounted.
+    // Don't create the directory, because its absence may mean that a volume isn't mounted.
     if !directory.is_dir() {
         bail!(
             Usage,
@@ -68,8 +69,8 @@ pub(super) async fn run(
     Ok(())
 }
 
-/// Writes the unverified backup. If the volume is full, removes the backups beyond `keep`, and tries once more.
-/// That attempt may fail too, so the new backup does not count among those that stay.
+/// Writes the unverified backup. If the disk is full, removes the backups in excess of `keep` and tries once
+/// more. The new backup doesn't count toward `keep` in that case, because the retry may fail too.
 async fn save(atomix: &Atomix, directory: &Path, keep: NonZeroUsize) -> Result<(Saved, ClusterId)> {
     let unverified = directory.join(UNVERIFIED);
     let mut saved = atomix.save_unreported(&unverified).await;
@@ -82,20 +83,21 @@ async fn save(atomix: &Atomix, directory: &Path, keep: NonZeroUsize) -> Result<(
     saved.map_err(not_written)
 }
 
-/// Returns the header that a new backup would have, without using the disk.
+/// Returns the header that a new backup would have, without writing anything to disk.
 async fn current_header(atomix: &Atomix) -> Option<Header> {
     let (reader, writer) = io::pipe().ok()?;
     let header = tokio::task::spawn_blocking(move || Header::read(reader));
-    // The reader closes the pipe after the header, which ends the transfer with an error.
+    // The reader closes the pipe after the header, so the transfer is expected to fail.
     let _ = atomix.stream_unreported(writer).await;
     header.await.ok()?.ok()
 }
 
-/// Locks the directory until the result is dropped, because runs share the name of the unverified file.
+/// Locks the directory until the returned file is dropped. Concurrent runs would otherwise write to the same
+/// unverified file.
 async fn lock_directory(directory: &Path) -> Result<File> {
     let lock = File::open(directory)?;
     let begin = Instant::now();
-    // A file system without locks gives another error, and its runs go on.
+    // A file system that doesn't support locks returns a different error, and we continue without the lock.
     while let Err(TryLockError::WouldBlock) = lock.try_lock() {
         if begin.elapsed() > MAX_WAIT {
             bail!(
@@ -109,8 +111,10 @@ async fn lock_directory(directory: &Path) -> Result<File> {
     Ok(lock)
 }
 
-/// Returns the path of a new backup. The job of another cluster may have run in the same second, so a name is
-/// skipped unless the new backup supersedes its file.
+/// Chooses the path for a new backup.
+///
+/// A backup of another cluster may have been taken in the same second. If the name is in use, the timestamp
+/// is therefore advanced, unless the new backup supersedes the existing file.
 fn path_for(ours: &Header, directory: &Path, mut time: Timestamp) -> PathBuf {
     loop {
         let path = directory.join(time.strftime(NAME).to_string());
@@ -124,11 +128,12 @@ fn path_for(ours: &Header, directory: &Path, mut time: Timestamp) -> PathBuf {
     }
 }
 
-/// Removes all but the latest backups, and returns how many it has removed. `ours` describes the new backup, and `new`
-/// is its file, if that is written already.
+/// Removes all but the newest `keep` backups, and returns the number removed. `ours` is the new backup's
+/// header, and `new` is its path if it has already been written.
 ///
-/// Backups of other clusters stay: if the cluster has lost its state, they are the only copies. So does the latest one
-/// of other members, because the new backup may be of a copy of the cluster.
+/// Backups of other clusters are always kept. If the servers lost their state and formed a new cluster, those
+/// backups are the only copies of the old data. The newest backup that has no member in common with `ours` is
+/// also kept, because the new backup may have come from a clone of the cluster.
 fn remove_older(directory: &Path, new: Option<&Path>, ours: &Header, keep: NonZeroUsize) -> Result<usize> {
     let mut older = Vec::new();
     for entry in fs::read_dir(directory)? {
@@ -153,7 +158,7 @@ fn remove_older(directory: &Path, new: Option<&Path>, ours: &Header, keep: NonZe
             Err(error) => note(&format!("{} was kept, because it can't be read: {error}", path.display())),
         }
     }
-    // The names would mislead after a jump of the clock.
+    // Sort by log index, newest first. The timestamps in the names would be misleading after a clock jump.
     older.sort();
     let mut kept = usize::from(new.is_some());
     if kept + older.len() <= keep.get() {
@@ -162,7 +167,7 @@ fn remove_older(directory: &Path, new: Option<&Path>, ours: &Header, keep: NonZe
     let mut removed = 0;
     let mut keeps_other_members = false;
     for (_, path, has_other_members) in &older {
-        // A backup that was corrupted on the disk must not push a whole one out.
+        // Verify each backup that we keep, so that a corrupt one can't displace an intact one.
         if kept < keep.get() || (*has_other_members && !keeps_other_members) {
             match File::open(path)
                 .map_err(Into::into)
@@ -187,7 +192,7 @@ fn remove_older(directory: &Path, new: Option<&Path>, ours: &Header, keep: NonZe
         }
         match fs::remove_file(path) {
             Ok(()) => say!("{}: removed", path.display()),
-            // Another run has been faster.
+            // Another run removed the file first.
             Err(error) if error.kind() == ErrorKind::NotFound => {}
             Err(error) => {
                 let path = path.display();

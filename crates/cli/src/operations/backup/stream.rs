@@ -1,4 +1,4 @@
-//! A backup to standard output or to a named pipe.
+//! Writes a backup to standard output or to a named pipe.
 
 use std::fs::{File, Metadata};
 use std::io::{self, IsTerminal};
@@ -21,11 +21,12 @@ use crate::client::session;
 use crate::client::session::POLL;
 use crate::exit::{Failure, Result, bail, denial, failure};
 
-/// A target that a backup can't replace, but only write to.
+/// A destination that the backup is written to directly, because it can't be replaced like a regular file.
 pub(super) struct Stream(File);
 
 impl Stream {
-    /// Opens the target if it is standard output under any name, or a named pipe. Otherwise returns `None`.
+    /// Opens `target` if it is a named pipe or refers to standard output, either as `-` or through a path
+    /// such as `/dev/stdout`. Returns `None` otherwise.
     pub(super) async fn open(target: &Path, limit: Duration) -> Result<Option<Stream>> {
         let output = File::from(io::stdout().as_fd().try_clone_to_owned()?);
         let of_output = output.metadata()?;
@@ -41,7 +42,8 @@ impl Stream {
         }
     }
 
-    /// Writes the backup. Prints nothing, since standard error may lead to the same place.
+    /// Writes the backup. Prints no messages on success, because standard error may be redirected to the same
+    /// destination.
     pub(super) async fn write(self, cluster: &Cluster) -> Result {
         let Stream(file) = self;
         let written =
@@ -66,9 +68,9 @@ fn incomplete(reason: &str) -> Failure {
     failure!("{reason}; the output is not a usable backup: check the program or disk that receives it")
 }
 
-/// Refuses a standard output from which no backup could be restored.
+/// Returns an error if writing to standard output wouldn't produce a usable backup.
 fn check_output(output: &File, found: &Metadata) -> Result {
-    // A process whose standard output was closed has this device in its place.
+    // If a process starts with standard output closed, `/dev/null` is opened in its place.
     let is_null = |null: Metadata| found.file_type().is_char_device() && found.rdev() == null.rdev();
     let problem = if output.is_terminal() {
         "is a terminal"
@@ -90,7 +92,7 @@ fn is_same(one: &Metadata, other: &Metadata) -> bool {
     (one.dev(), one.ino()) == (other.dev(), other.ino())
 }
 
-/// Opens a named pipe as soon as it has a reader.
+/// Opens a named pipe for writing, waiting up to `limit` for a reader.
 async fn open_pipe(path: &Path, limit: Duration) -> Result<File> {
     let begin = Instant::now();
     loop {
@@ -117,12 +119,12 @@ async fn open_pipe(path: &Path, limit: Duration) -> Result<File> {
     }
 }
 
-/// Waits until the reader has emptied the pipe. A small backup fits into the pipe, so no write fails if the
-/// reader ends early.
+/// Waits until the reader has drained the pipe, and fails if the reader closes it first. A small backup fits
+/// in the pipe's buffer, so the writes alone wouldn't reveal that the reader exited early.
 ///
-/// A reader that keeps the pipe open for longer than `limit` can still read the rest later.
+/// Reaching `limit` isn't an error, because a reader that still has the pipe open can read the rest later.
 async fn await_reader(pipe: File, limit: Duration) -> io::Result<()> {
-    // The pipe stays blocking, because other processes may share it.
+    // Leave the pipe in blocking mode, because other processes may share it.
     let pipe = Sender::from_file_unchecked(pipe)?;
     let begin = Instant::now();
     while ioctl_fionread(&pipe)? > 0 && begin.elapsed() < limit {

@@ -1,4 +1,4 @@
-//! The content of a data directory, as text and as JSON.
+//! Formats the report on a data directory as text or JSON.
 
 use atomix::Member;
 use atomix::inspect::REACH_UNKNOWN;

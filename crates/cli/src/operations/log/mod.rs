@@ -1,4 +1,4 @@
-//! `atomix log`: reads the data directory of a stopped server, and changes nothing.
+//! `atomix log`, which reads the data directory of a stopped server without modifying it.
 
 mod inspect;
 
@@ -16,7 +16,7 @@ use crate::output::text::{listed_value, message};
 /// Number of payload bytes that `atomix log dump` prints.
 const SHOWN: usize = 16;
 
-/// Runs the command. Returns the exit code.
+/// Runs `atomix log` and returns its exit code.
 pub(crate) fn run(command: &Log) -> Result<u8> {
     match command {
         Log::Verify(LogDirectory { directory, json }) => {
@@ -97,7 +97,7 @@ fn summary(report: &Report) -> String {
 
 fn print_record(record: &Record, is_json: bool) {
     let Record { id, kind, standing, time, length, batch, file, offset, .. } = record;
-    // `None` if the checksum of the payload is wrong.
+    // The payload is `None` if its checksum doesn't match.
     let payload = record.payload.as_ref().map(|payload| {
         let shown: String = payload.iter().take(SHOWN).map(|byte| format!("{byte:02x}")).collect();
         if payload.len() > SHOWN { format!("{shown}...") } else { shown }

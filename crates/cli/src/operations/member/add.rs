@@ -1,4 +1,7 @@
-//! `atomix member add`: adds a running server, waits until it has caught up, and gives it its vote.
+//! `atomix member add`, which adds a running server to the cluster.
+//!
+//! A future voter first joins as a learner, and is promoted once it has caught up. A *predecessor* is an
+//! older member at the same address as the new server, and is removed automatically.
 
 use atomix::admin::{Change, ChangeRefused, Configuration, NewMember, members_at};
 use atomix::{Index, Member, MemberKind, ServerId, Status};
@@ -11,17 +14,17 @@ use crate::args::MemberAdd;
 use crate::exit::{Exit, Failure, Result, bail, ensure, failure, note};
 use crate::operations::status::kind_in_words;
 
-/// What a server becomes by `atomix member add`.
+/// The state that `atomix member add` is trying to reach for the new server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Goal {
     kind: MemberKind,
-    /// `None` if the member keeps its present priority.
+    /// The requested priority, or `None` to keep the member's current one.
     priority: Option<u8>,
-    /// The member that leaves when this server has its kind.
+    /// The member to remove once the new server has its final role.
     replaces: Option<ServerId>,
 }
 
-/// Runs the command. Returns the final configuration.
+/// Runs `atomix member add` and returns the final configuration.
 pub(super) async fn run(mut operator: Operator, args: &MemberAdd) -> Result<Configuration> {
     let new = newcomer(&args.server, &operator).await?;
     let view = operator.view_with_leader().await?;
@@ -56,7 +59,8 @@ pub(super) async fn run(mut operator: Operator, args: &MemberAdd) -> Result<Conf
     complete(operator, goal, member.id, configuration).await
 }
 
-/// Returns the status of the new server. It may have been started a moment ago, so this waits for it.
+/// Returns the status of the new server. Retries until the deadline, because the server may have only just
+/// started.
 pub(super) async fn newcomer(address: &str, operator: &Operator) -> Result<Status> {
     loop {
         match operator.status_of_newcomer(address).await {
@@ -70,10 +74,11 @@ pub(super) async fn newcomer(address: &str, operator: &Operator) -> Result<Statu
     }
 }
 
-/// Refuses a server of another cluster, and the data directory of a removed member.
+/// Checks that the server can be added. Rejects a server that belongs to another cluster or that runs on a
+/// removed member's data directory.
 pub(super) fn fits(address: &str, new: &Status, view: &View) -> Result {
     let Some(cluster) = new.cluster else { return Ok(()) };
-    // A server with a newer configuration may have become a member after the view.
+    // If the server has a newer configuration than `view`, it may have joined after we took the view.
     let knows_more = new.configuration_index > view.configuration.index && new.role != "removed";
     let own = new.members.iter().find(|member| member.incarnation == new.incarnation);
     let reason = match new.server.or(own.map(|own| own.id)) {
@@ -95,8 +100,10 @@ pub(super) fn fits(address: &str, new: &Status, view: &View) -> Result {
     )
 }
 
-/// Returns the member that `--replace` names. `None` if an earlier run has replaced the member at that
-/// address. `known` is the new server, if it is a member already.
+/// Resolves the argument of `--replace` to a member ID. Returns `None` if an earlier run already replaced the
+/// member at that address.
+///
+/// `known` is the new server's entry in the configuration, if it is already a member.
 async fn replaced(
     name: &str,
     known: Option<&Member>,
@@ -104,9 +111,10 @@ async fn replaced(
 ) -> Result<Option<ServerId>> {
     if let Some(own) = known.filter(|_| name.parse::<u64>().is_err()) {
         match members_at(&configuration.members, name).await[..] {
-            // The earlier member at the server's own address leaves in any case.
+            // The address is the new server's own, and its predecessor there is removed anyway.
             [member] if member.id == own.id => return Ok(None),
-            // Before the server has its vote, this is a mistyped address.
+            // If the new server is already a voter, an earlier run may have removed the member. Otherwise,
+            // the address is probably mistyped, and `id_of` reports it.
             [] if own.kind == MemberKind::Voter => {
                 note(&format!("no member has the address {name}, so no member will be removed"));
                 return Ok(None);
@@ -117,7 +125,8 @@ async fn replaced(
     id_of(name, configuration).await.map(Some)
 }
 
-/// Refuses a `--replace` that names no member, or that would remove a member without need.
+/// Checks that the new server can replace `other`. Rejects an ID that isn't a member, unless an earlier run
+/// may have removed it, and a replacement that would remove a member needlessly.
 async fn replaceable(
     operator: &Operator,
     address: &str,
@@ -134,7 +143,8 @@ async fn replaceable(
             format!("{reason}; if server {other} should leave anyway, use `atomix member remove {other}`"),
         );
     }
-    // A plan has the id of the next new member. That the leader would refuse the change does not matter.
+    // Request a plan only to learn the next unused server ID, which tells us whether `other` ever existed. It
+    // doesn't matter that the leader would reject this change.
     let change = Change { expected: configuration.index, remove: vec![other], ..Change::default() };
     let has_existed = other.0 < operator.plan(change).await?.configuration.next_server_id;
     ensure(
@@ -147,23 +157,24 @@ async fn replaceable(
     Ok(())
 }
 
-/// Returns a new member for a change.
+/// Builds the `NewMember` entry for the server with the given status.
 pub(super) fn new_member(new: &Status, kind: MemberKind, priority: u8) -> NewMember {
     let Status { incarnation, address: peer_address, client_address, .. } = new.clone();
     NewMember { incarnation, peer_address, client_address, kind, priority }
 }
 
-/// Returns the members that had the address of a new server before. Their data directories are lost.
+/// Returns the members that have the new server's address but a different data directory, which is presumably
+/// lost. Members that are already leaving are excluded.
 pub(super) fn predecessors(members: &[Member], new: &Status) -> Vec<ServerId> {
     let at_its_address = members.iter().filter(|member| member.peer_address == new.address);
     let others = at_its_address.filter(|member| member.incarnation != new.incarnation);
     others.filter(|member| member.kind != MemberKind::Leaving).map(|member| member.id).collect()
 }
 
-/// Makes the change that adds the server.
+/// Submits the change that adds the server, and returns the resulting configuration.
 async fn enter(operator: &mut Operator, change: &Change, new: &Status) -> Result<Configuration> {
     match operator.make(change).await? {
-        // The server may have joined by itself before this change.
+        // The server may have joined on its own in the meantime, which is just as good.
         Err(refused @ (ChangeRefused::Changed(_) | ChangeRefused::AlreadyMember(_))) => {
             let configuration = operator.view().await?.configuration;
             configuration.member_by_incarnation(new.incarnation).ok_or_else(|| refusal(refused))?;
@@ -173,8 +184,8 @@ async fn enter(operator: &mut Operator, change: &Change, new: &Status) -> Result
     }
 }
 
-/// Makes changes until the member has its kind and its priority. Waits until it has caught up before it gets
-/// its vote.
+/// Submits changes until the member has its requested role and priority. A promotion to voter is retried
+/// until the member has caught up or the deadline passes.
 async fn complete(
     mut operator: Operator,
     goal: Goal,
@@ -202,7 +213,8 @@ async fn complete(
                     note(&format!("server {id} is {behind} entries behind: waiting for it to catch up"));
                 }
             }
-            // The leader promotes a server that joined by itself.
+            // The configuration changed, for example because the leader automatically promoted a server that
+            // joined on its own. Continue from the new configuration.
             Err(ChangeRefused::Changed(_)) if operator.has_time() => {
                 configuration = operator.view().await?.configuration;
             }
@@ -229,12 +241,12 @@ fn removed(server: &impl std::fmt::Display) -> Failure {
 }
 
 impl Goal {
-    /// Returns the change that adds a server without a vote. It also removes the predecessor, since two
-    /// members can't have one address.
+    /// Returns the first change, which adds the server as a non-voter. The change also removes any
+    /// predecessor, because two members can't share an address.
     fn first(&self, expected: Index, members: &[Member], new: &Status) -> Change {
         let kind = if self.kind == MemberKind::Reserve { MemberKind::Reserve } else { MemberKind::Learner };
         let mut remove = predecessors(members, new);
-        // A member that a voter replaces leaves later, when the voter gets its vote.
+        // If the new server is to become a voter, keep the replaced member until the promotion.
         if let Some(replaced) = self.replaces
             && self.kind != MemberKind::Voter
             && !remove.contains(&replaced)
@@ -245,8 +257,8 @@ impl Goal {
         Change { expected, add, remove, ..Change::default() }
     }
 
-    /// Returns the next change for a member, or `None` if the goal is reached. The last change removes the
-    /// members that it replaces.
+    /// Returns the next change toward the goal, or `None` if member `id` has reached it. The last change also
+    /// removes the members that it replaces.
     fn next(&self, configuration: &Configuration, id: ServerId) -> Result<Option<Change>> {
         let own = configuration.member(id).filter(|member| member.kind != MemberKind::Leaving);
         let own = own.ok_or_else(|| removed(&format!("server {id}")))?;
@@ -275,7 +287,8 @@ impl Goal {
         }))
     }
 
-    /// Returns the next kind of a member, or `None` if it has its kind. `add` never removes a vote or a log.
+    /// Returns the role that the member should get next, or `None` if it already has the requested one. Fails
+    /// if that would be a demotion, which `member add` never performs.
     fn next_kind(&self, own: &Member) -> Result<Option<MemberKind>> {
         use MemberKind::{Learner, Reserve, Voter};
         match (own.kind, self.kind) {

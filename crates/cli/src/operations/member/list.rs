@@ -1,4 +1,4 @@
-//! `atomix member list`: the members, their kinds, and how far their logs are.
+//! `atomix member list`, which shows the members, their roles and their replication progress.
 
 use std::collections::BTreeSet;
 
@@ -12,14 +12,14 @@ use crate::operations::status::{kind_in_words, member_as_json};
 use crate::output::table::{Table, or_dash};
 use crate::output::text::message;
 
-/// Returns how many entries of the leader's log are not durable on a member. `None` without a leader, and for
-/// reserve members.
+/// Returns how many entries of the leader's log a member hasn't stored durably yet. Returns `None` for a
+/// reserve member or if there is no leader.
 fn behind(view: &View, member: &Member, status: &Status) -> Option<u64> {
     let leader = view.leader().filter(|_| member.kind != MemberKind::Reserve)?;
     Some(leader.last_index.since(status.durable_index))
 }
 
-/// Returns what an operator can do about a member that answers under no name.
+/// Returns advice for a member that didn't respond at any address.
 fn remedy_for(view: &View, member: &Member) -> Option<String> {
     let answer = view.answers.iter().find(|answer| answer.address == member.client_address.as_str())?;
     remedy(answer, &view.answers).filter(|_| view.of_member(member).is_none())
@@ -88,7 +88,7 @@ pub(super) fn as_text(view: &View, outlooks: &[Outlook]) -> String {
             row.extend([or_dash(unless_empty(zone)), or_dash(unless_empty(next).or(fixed))]);
         }
         if !note.is_empty() {
-            // The leader needs no operator for a member whose change is due.
+            // Omit the advice if the leader already plans to change this member's role automatically.
             let remedy = remedy_for(view, member).filter(|_| outlook.is_none_or(|it| it.next.is_empty()));
             let remedy = remedy.map(|remedy| format!("; {remedy}")).unwrap_or_default();
             notes.push_str(&format!("server {}: {}{remedy}\n", member.id, message(note)));
@@ -116,13 +116,13 @@ pub(super) fn as_text(view: &View, outlooks: &[Outlook]) -> String {
     format!("cluster {cluster}\nconfiguration {}{joint}\n{stale}\n{table}\n{notes}", view.configuration.index)
 }
 
-/// Describes a server that is no member.
+/// Describes a server that responded but isn't a member.
 fn no_member(view: &View, status: &Status) -> String {
     let notice = &status.notice;
     match status.cluster.filter(|cluster| view.status.cluster != Some(*cluster)) {
         Some(cluster) => format!("it belongs to cluster {cluster}"),
         None if notice.is_empty() => status.role.clone(),
-        // The notice contains the role already.
+        // The notice already mentions the role.
         None if status.role == "removed" => notice.clone(),
         None => format!("{}, {notice}", status.role),
     }

@@ -1,4 +1,4 @@
-//! `atomix member`.
+//! `atomix member`, which lists and changes the cluster's members and transfers leadership.
 
 mod add;
 mod list;
@@ -19,7 +19,6 @@ use crate::operations::status::{kind_in_words, member_as_json};
 use crate::output::table::Table;
 use crate::signals;
 
-/// Runs the command.
 pub(crate) async fn run(args: Member) -> Result {
     tokio::select! {
         result = execute(&args, Operator::new(args.cluster())?) => result,
@@ -60,13 +59,14 @@ async fn execute(args: &Member, mut operator: Operator) -> Result {
 }
 
 impl ChangeOptions {
-    /// Returns an empty change of the configuration that `--expected` names, or else of this one.
+    /// Returns an empty change that is conditional on the configuration index in `--expected`, or on the
+    /// index of `configuration` by default.
     fn change(&self, configuration: &Configuration) -> Change {
         Change { expected: self.expected.map_or(configuration.index, Index), ..Change::default() }
     }
 }
 
-/// Refuses a promotion unless the new kind is greater, and a demotion unless it is lesser.
+/// Checks that a promotion raises the member's role, or that a demotion lowers it.
 fn check_direction(member: &atomix::Member, to: MemberKind, is_promotion: bool) -> Result {
     let id = member.id;
     let present = kind_in_words(member.kind);
@@ -78,7 +78,7 @@ fn check_direction(member: &atomix::Member, to: MemberKind, is_promotion: bool) 
     ensure(is_greater == is_promotion, format!("server {id} is a {present}: {advice}; nothing was changed"))
 }
 
-/// Returns the rank of a kind. A greater kind has all that a lesser one has.
+/// Ranks a role, from reserve member (lowest) to voter (highest).
 fn rights(kind: MemberKind) -> Option<usize> {
     [MemberKind::Reserve, MemberKind::Learner, MemberKind::Voter].iter().position(|ranked| *ranked == kind)
 }

@@ -1,14 +1,14 @@
-//! Finds the member that a command line names by its id or by its address.
+//! Resolves command-line arguments that identify a member by its ID or its address.
 
 use atomix::admin::{Configuration, members_at};
 use atomix::{Member, MemberKind, ServerId};
 
 use crate::exit::{Result, bail};
 
-/// Returns the id for a name. The leader checks an id, so only an address can fail here.
+/// Resolves `name` to a member ID. A number is accepted without checks, because the leader validates it.
 ///
-/// An address is compared with those of the members, and never asked. So the member may be dead, and a load
-/// balancer can't choose it.
+/// An address is compared with the members' addresses and is never contacted. This works even if the member
+/// is down, and a load balancer at that address can't affect which member is chosen.
 pub(super) async fn id_of(name: &str, configuration: &Configuration) -> Result<ServerId> {
     if let Ok(id) = name.parse() {
         return Ok(ServerId(id));
@@ -26,7 +26,7 @@ pub(super) async fn id_of(name: &str, configuration: &Configuration) -> Result<S
     }
 }
 
-/// Returns the ids for several names, each once.
+/// Resolves several names to member IDs, removing duplicates.
 pub(super) async fn ids_of(names: &[String], configuration: &Configuration) -> Result<Vec<ServerId>> {
     let mut ids = Vec::new();
     for name in names {

@@ -1,4 +1,5 @@
-//! Requests of `atomix member` to the leader.
+//! Sends the requests of `atomix member` to the leader, with retries, and finds out what happened when a
+//! response is lost.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -21,35 +22,37 @@ use crate::args::Cluster;
 use crate::exit::{Exit, Failure, Result, bail, denial, failure};
 use crate::operations::status;
 
-/// Number of the last version whose counters tell no version.
+/// The version number to assume for a server that doesn't report one. 0.1.2 was the last release that didn't.
 const V0_1_2: u64 = 1_002;
 
-/// Time before a request is repeated that was refused for a moment.
+/// How long to wait before retrying a request.
 const PAUSE: Duration = Duration::from_millis(50);
-/// Minimum wait for the answer to a request, even if the time of the command is up.
+/// The minimum time to wait for a response, even if the command's deadline has passed.
 const MIN_REQUEST_TIMEOUT: Duration = Duration::from_millis(200);
-/// Time that a new server has to answer before the leader is asked for a relay.
+/// How long to wait for a new server to respond directly before asking the leader to relay the request.
 const HEAD_START: Duration = Duration::from_millis(250);
-/// Maximum wait for the status of a server.
+/// How long to wait for a server's status.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Sends the requests of one command.
+/// Sends the requests of one `atomix member` command, which all share one deadline.
 pub(super) struct Operator {
     transport: Arc<dyn Transport>,
-    /// The same with relays. It remembers which cluster answers at the servers in `--cluster`.
+    /// `transport`, wrapped so that it can fall back to relays. The wrapper remembers which cluster responds
+    /// at the addresses in `--cluster`.
     with_relays: Arc<dyn Transport>,
     cluster: Cluster,
-    /// The cluster of the first view. Behind a tunnel, the addresses of its members may lead to another one.
+    /// The ID of the cluster that responded first. If we reach that cluster through a tunnel, its members'
+    /// addresses may lead to a different cluster from this machine.
     cluster_id: Option<ClusterId>,
-    /// The servers in `--cluster`, and the members that they know.
+    /// The addresses in `--cluster`, followed by the member addresses that we learned from those servers.
     addresses: Vec<String>,
-    /// Newest term of a leader before the first request.
+    /// The newest term in which `view` saw a leader. `look_for` treats it as the term of the request.
     term: Term,
     until: Instant,
 }
 
 impl Operator {
-    /// Starts the `--timeout` deadline.
+    /// Creates an operator and starts the `--timeout` deadline.
     pub(super) fn new(cluster: &Cluster) -> Result<Self> {
         let addresses = cluster.cluster.clone();
         let until = Instant::now() + cluster.timeout;
@@ -66,8 +69,8 @@ impl Operator {
         })
     }
 
-    /// Returns the status of a server that may not be a member. If this machine does not reach it, the leader
-    /// relays the request.
+    /// Returns the status of a server that may not be a member yet. If this machine can't reach the server,
+    /// the leader relays the request.
     pub(super) async fn status_of_newcomer(&self, address: &str) -> Result<Status> {
         let mut direct = pin!(self.ask_newcomer(address));
         let failure = match timeout(HEAD_START, &mut direct).await {
@@ -87,7 +90,8 @@ impl Operator {
         }
     }
 
-    /// Asks that server directly. If it is no member, it knows no tokens, and refuses each of them.
+    /// Queries a new server directly. If that fails, retries without the access token, because a server that
+    /// isn't a member yet doesn't know any tokens and rejects them all.
     async fn ask_newcomer(&self, address: &str) -> Result<Status> {
         let with_token = status::query_one(&self.transport, address, STATUS_TIMEOUT).await;
         let Err(failure) = with_token else { return with_token };
@@ -95,8 +99,10 @@ impl Operator {
         status::query_one(&without_token, address, STATUS_TIMEOUT).await.or(Err(failure))
     }
 
-    /// Refuses a new server whose version lacks a feature in use. From 0.1.3 on, such a server stops by itself.
-    /// If a server does not answer, the later steps report that.
+    /// Rejects a new server whose version is too old for the features that the cluster uses. Servers from
+    /// 0.1.3 on also detect this themselves and stop.
+    ///
+    /// The check passes if either server doesn't respond, because later steps will report that.
     pub(super) async fn check_version(&self, address: &str, view: &View) -> Result {
         let counter = async |transport: Arc<dyn Transport>, address: &str, wanted: &str| {
             let counters =
@@ -120,12 +126,13 @@ impl Operator {
         Ok(())
     }
 
-    /// Returns the zones and the next changes of the members, if the leader chooses their roles. They need the right
-    /// `manage`.
+    /// Returns each member's zone and next planned change if the cluster uses automatic roles. Returns an
+    /// empty list otherwise, or if this client doesn't have the `manage` permission.
     pub(super) async fn outlooks(&self, view: &View) -> Vec<Outlook> {
         let ask = async {
             let mut link = StatusLink::open(&*self.with_relays, &view.leader()?.client_address).await.ok()?;
-            // Servers log each denial, so the request goes only to a leader that has an answer.
+            // Check for automatic roles first. Servers log every denial, so avoid a privileged request that
+            // couldn't return anything useful.
             let counters = link.counters().await.ok()?;
             counters.iter().find(|(name, value)| name == "automatic_roles" && *value > 0)?;
             Some(link.setup().await.ok()??.outlooks)
@@ -138,7 +145,8 @@ impl Operator {
         Instant::now() < self.until
     }
 
-    /// Waits before another attempt. Returns false at once if there is no time for one.
+    /// Pauses before another attempt and returns `true`, or returns `false` immediately if the deadline has
+    /// passed.
     pub(super) async fn may_retry(&self) -> bool {
         let has_time = self.has_time();
         if has_time {
@@ -147,13 +155,15 @@ impl Operator {
         has_time
     }
 
-    /// Returns the members as the leader knows them. Waits while a change is in progress, since its end has
-    /// another index.
+    /// Returns the leader's view of the members, or the last result of `look` if the deadline passes.
+    ///
+    /// Waits while there is no leader or the configuration is joint. Leaving a joint configuration changes
+    /// the configuration index, so a change based on the current index would be rejected.
     pub(super) async fn view(&mut self) -> Result<View> {
         loop {
             let view = self.look().await;
             let leader = view.as_ref().ok().and_then(View::leader);
-            // A retry cures neither a missing right nor a wrong list of servers.
+            // Retrying won't fix a missing permission or an invalid `--cluster`.
             let is_final =
                 view.as_ref().is_err_and(|failure| matches!(failure.exit, Exit::Refused | Exit::Usage));
             let is_settled = leader.is_some_and(|leader| !leader.joint);
@@ -164,7 +174,8 @@ impl Operator {
         }
     }
 
-    /// As [`Operator::view`], but fails without a leader. The answers of other servers may be out of date.
+    /// Like [`Operator::view`], but fails if there is no leader, because the other servers may be out of
+    /// date.
     pub(super) async fn view_with_leader(&mut self) -> Result<View> {
         let view = self.view().await?;
         if view.leader().is_none() {
@@ -178,8 +189,8 @@ impl Operator {
         Ok(view)
     }
 
-    /// Returns the members as the servers know them now. Adds the members to the known addresses.
-    /// Fails if the servers in `--cluster` belong to different clusters.
+    /// Queries the servers once for their view of the members, and remembers any new member addresses. Fails
+    /// if the servers in `--cluster` belong to different clusters.
     pub(super) async fn look(&mut self) -> Result<View> {
         let within = self.cluster.timeout.min(STATUS_TIMEOUT);
         let answers = status::query_all(&self.with_relays, &self.addresses, within).await?;
@@ -199,9 +210,10 @@ impl Operator {
         Ok(view)
     }
 
-    /// Makes a change. Repeats the request while the leader refuses it only for a moment, and there is time.
-    /// The inner error is the leader's refusal. The outer error means that no leader was reached, or that its
-    /// answer was lost.
+    /// Submits a membership change, and retries temporary rejections until the deadline.
+    ///
+    /// The inner error is the leader's rejection. The outer error covers all other failures, such as an
+    /// unreachable leader, a missing permission or a lost response.
     pub(super) async fn make(&mut self, change: &Change) -> Result<Result<Configuration, ChangeRefused>> {
         loop {
             match self.request(ManageAction::Change(change.clone())).await? {
@@ -224,9 +236,9 @@ impl Operator {
         }
     }
 
-    /// Transfers the leadership. Returns the new leader.
+    /// Transfers leadership and returns the ID of the new leader.
     pub(super) async fn transfer(&mut self, to: Option<&str>) -> Result<ServerId> {
-        // The servers in `--cluster` may not be members any more, but they know members.
+        // Look up the members first, because the servers in `--cluster` may have been removed.
         let view = self.view().await?;
         let before = view.leader().and_then(|leader| leader.server);
         let to = match to {
@@ -242,7 +254,7 @@ impl Operator {
             };
             match (refused, to) {
                 (TransferRefused::Pending | TransferRefused::Changing, _) if self.may_retry().await => {}
-                // The transfer may still happen: the wanted server may have got the order.
+                // The transfer may still happen, because the target may have received the leader's request.
                 (TransferRefused::TimedOut, _) => return self.look_for_leader(to, before).await,
                 (TransferRefused::Nobody, Some(id)) => {
                     bail!("server {id} is not responding to the leader, so the leader was not changed")
@@ -252,7 +264,7 @@ impl Operator {
         }
     }
 
-    /// Waits a moment for the new leader after an unknown outcome.
+    /// Waits briefly for the new leader to appear after a transfer whose outcome is unknown.
     async fn look_for_leader(&mut self, to: Option<ServerId>, before: Option<ServerId>) -> Result<ServerId> {
         let begin = Instant::now();
         loop {
@@ -267,7 +279,8 @@ impl Operator {
     async fn request(&self, action: ManageAction) -> Result<ManageOutcome> {
         let left = self.until.saturating_duration_since(Instant::now()).max(MIN_REQUEST_TIMEOUT);
         let servers = self.addresses.iter().map(String::as_str);
-        // Only this transport knows which of the addresses were learned, and so may lead to a clone's original.
+        // Use `with_relays`, because only it can tell the addresses in `--cluster` from those that we
+        // learned. If the cluster is a clone of another, a learned address may lead to the original.
         let transport = self.with_relays.clone();
         let outcome = match self.cluster_id {
             Some(cluster) => manage_cluster_over(transport, servers, cluster, action, left).await,
@@ -276,7 +289,7 @@ impl Operator {
         outcome.map_err(denial::of_manager)
     }
 
-    /// Finds out from the configuration whether a change was made whose answer was lost.
+    /// Polls the configuration to find out whether a change took effect after its response was lost.
     async fn look_for(&mut self, change: &Change) -> Result<Configuration> {
         let mut successor = None;
         loop {
@@ -300,14 +313,15 @@ impl Operator {
     }
 }
 
-/// Returns the cluster that answers at the servers in `--cluster`.
+/// Returns the ID of the cluster that responded at the addresses in `--cluster`.
 fn listed_cluster(listed: &[String], answers: &[status::Answer]) -> Option<ClusterId> {
     let listed = atomix::parse_addresses(listed).ok()?;
     let of_listed = answers.iter().filter(|answer| listed.iter().any(|it| it.as_str() == answer.address));
     of_listed.filter_map(|answer| answer.status.as_ref().ok()).find_map(|status| status.cluster)
 }
 
-/// Returns whether a leader has committed a later configuration that contains the change.
+/// Returns whether the leader has committed a configuration that is newer than `change.expected` and that
+/// includes the whole change.
 fn shows(leader: &Status, change: &Change) -> bool {
     let member = |id: &ServerId| leader.members.iter().find(|member| member.id == *id);
     let is_later = leader.configuration_index > change.expected;
@@ -325,11 +339,13 @@ fn shows(leader: &Status, change: &Change) -> bool {
         && change.add.iter().all(is_member)
 }
 
-/// Returns whether a change can't happen any more.
+/// Returns whether a change definitely didn't take effect and never will.
 ///
-/// That is so if a leader of a later term than the request has committed an entry of its own term, and still
-/// has the configuration from before the change. `seen` is the term of such a leader, and the end of its log
-/// when it was first seen. Its first entry is at that end or before it.
+/// This is the case once a leader from a term after `requested_in` has committed an entry of its own term and
+/// still has the configuration from before the change.
+///
+/// `seen` stores that leader's term and its last log index when we first saw it. The leader's first entry is
+/// at or before that index, so it is committed once the commit index gets there.
 fn is_lost(leader: &Status, change: &Change, requested_in: Term, seen: &mut Option<(Term, Index)>) -> bool {
     let is_new_leader = seen.is_none_or(|(term, _)| term < leader.term);
     if is_new_leader {
@@ -340,19 +356,19 @@ fn is_lost(leader: &Status, change: &Change, requested_in: Term, seen: &mut Opti
     leader.term > requested_in && is_established && is_unchanged
 }
 
-/// Checks that the wanted server leads after a transfer.
+/// Checks that the requested server, if any, is the one that became the leader.
 fn arrived(to: Option<ServerId>, leader: ServerId) -> Result<ServerId> {
     let Some(to) = to.filter(|to| *to != leader) else { return Ok(leader) };
     bail!("server {leader} became the leader instead of server {to}; run the command again")
 }
 
-/// Returns whether the leader may accept the same change a moment later.
+/// Returns whether the leader might accept the same change if we retry shortly.
 fn is_temporary(refused: &ChangeRefused) -> bool {
     use ChangeRefused::{Busy, HandingOver, NotEstablished, Pending};
     matches!(refused, NotEstablished | Pending(_) | HandingOver | Busy)
 }
 
-/// Returns the failure of a refused change, with its remedy.
+/// Converts the leader's rejection of a change into a failure with advice.
 pub(super) fn refusal(refused: ChangeRefused) -> Failure {
     let advice = match &refused {
         ChangeRefused::Changed(_) => "check it with `atomix member list`, then retry",

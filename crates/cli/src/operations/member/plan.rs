@@ -1,4 +1,5 @@
-//! `atomix member plan`: how many failures the cluster would tolerate after a change.
+//! `atomix member plan`, which shows how many failures the cluster would tolerate before, during and after a
+//! change.
 
 use atomix::MemberKind;
 use atomix::admin::{Plan, Tolerance};
@@ -13,7 +14,6 @@ use crate::exit::{Result, bail, print_report};
 use crate::operations::status::member_as_json;
 use crate::output::table::Table;
 
-/// Runs the command.
 pub(super) async fn run(mut operator: Operator, args: &MemberPlan) -> Result {
     if args.add.is_empty() && args.remove.is_empty() && args.promote.is_empty() && args.demote.is_empty() {
         bail!(Usage, "there is no change to plan: use --add, --remove, --promote or --demote");

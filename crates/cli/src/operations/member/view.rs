@@ -1,27 +1,29 @@
-//! The members of a cluster, from the answers of its servers.
+//! Determines a cluster's members from the status responses of its servers.
 
 use atomix::admin::Configuration;
 use atomix::{ClusterId, Member, Status};
 
 use crate::operations::status::{Answer, answered};
 
-/// The answers of the servers at one moment.
+/// The result of querying all known servers once.
 #[derive(Clone, Debug)]
 pub(super) struct View {
     pub(super) answers: Vec<Answer>,
-    /// The answer of the leader. Without a leader, the answer with the newest configuration.
+    /// The leader's status. If there is no leader, this is the status with the highest term, with ties going
+    /// to the newest configuration.
     pub(super) status: Status,
-    /// Index and members of that answer.
+    /// The configuration index and the members from `status`.
     pub(super) configuration: Configuration,
 }
 
 impl View {
-    /// Returns `None` if no member of the cluster has answered. Without a cluster, each one counts.
+    /// Builds a view from the responses of `cluster`'s servers, or of any cluster's if `cluster` is `None`.
+    /// Returns `None` if no such server responded.
     pub(super) fn of(cluster: Option<ClusterId>, answers: Vec<Answer>) -> Option<Self> {
         let is_wanted =
             |status: &Status| status.cluster.is_some() && cluster.or(status.cluster) == status.cluster;
         let members = answered(&answers).filter(|status| is_wanted(status) && !status.members.is_empty());
-        // Of two leaders, the one with the newer term is right.
+        // If two servers claim to be the leader, trust the one with the newer term.
         let rank = |status: &&Status| (leads(status), status.term, status.configuration_index);
         let status = members.max_by_key(rank)?.clone();
         let index = status.configuration_index;
@@ -30,19 +32,19 @@ impl View {
         Some(View { answers, status, configuration })
     }
 
-    /// Returns the status of the leader, if it has answered.
+    /// Returns the leader's status, if the leader responded.
     pub(super) fn leader(&self) -> Option<&Status> {
         leads(&self.status).then_some(&self.status)
     }
 
-    /// Returns the status of a member. A server with another data directory at its address is not that
-    /// member.
+    /// Returns a member's status. Members are matched by incarnation, so a server that has the same address
+    /// but a different data directory doesn't count.
     pub(super) fn of_member(&self, member: &Member) -> Option<&Status> {
         let own = answered(&self.answers).filter(|status| status.incarnation == member.incarnation);
         own.max_by_key(|status| status.term)
     }
 
-    /// Returns the reason why a member has no status.
+    /// Explains why there is no status for a member.
     pub(super) fn silence_of(&self, member: &Member) -> &str {
         let answer = self.answers.iter().find(|answer| answer.address == member.client_address.as_str());
         match answer.map(|answer| &answer.status) {
