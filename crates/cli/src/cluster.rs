@@ -27,10 +27,10 @@ use crate::operations::status;
 use crate::server::config;
 use crate::signals;
 
-/// Maximum wait for the status of a server.
+/// How long to wait for a server's status.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
-/// Ports of servers lie between this one and the first ephemeral port. A client that connects from an
-/// ephemeral port to the same port of a stopped server would reach itself.
+/// The lowest port that a server can get. Server ports stay below the ephemeral range, because a client that
+/// connects to a stopped server could otherwise get the same port as its source and connect to itself.
 const FIRST_PORT: u16 = 10_000;
 
 /// A cluster of server processes on the local machine.
@@ -41,7 +41,7 @@ pub struct Cluster {
     executable: PathBuf,
     options: Vec<String>,
     root: PathBuf,
-    /// Folder of the data directories.
+    /// The directory that contains the servers' data directories.
     data: PathBuf,
     lease: PipeWriter,
     guard: Child,
@@ -51,9 +51,10 @@ pub struct Cluster {
 #[derive(Debug)]
 struct Server {
     address: String,
-    /// Where the server listens, if a proxy has its address.
+    /// The address on which the server listens if a proxy has taken over `address`.
     behind_proxy: Option<String>,
-    /// `--bootstrap`, `--join` or `--seeds` for `atomix serve`.
+    /// The `atomix serve` arguments that tell the server how to find its cluster: `--bootstrap`, `--join` or
+    /// `--seeds`.
     entry: Vec<String>,
     process: Option<Child>,
 }
@@ -105,7 +106,7 @@ impl Cluster {
             .stdout(guards_output)
             .process_group(0)
             .spawn()?;
-        // If the guard could not create the directory, it has printed the reason.
+        // If the guard couldn't create the directory, it has already printed the reason.
         let missing = || io::Error::other("couldn't create a temporary directory for the servers' data");
         let root = PathBuf::from(BufReader::new(output).lines().next().ok_or_else(missing)??);
         let entry = ["--bootstrap".to_owned(), addresses.join(",")].to_vec();
@@ -152,8 +153,8 @@ impl Cluster {
         Ok(server)
     }
 
-    /// Starts a server from seeds, with the running servers and itself as the seeds. The number after the last one
-    /// adds a server.
+    /// Starts a server with `--seeds`, listing the running servers and the server itself. To add a new
+    /// server, pass the index that follows the last one.
     pub(crate) fn start_from_seeds(&mut self, server: usize) -> io::Result<()> {
         if server == self.size() {
             let address = free_addresses(1)?.remove(0);
@@ -195,7 +196,8 @@ impl Cluster {
             .stdin(Stdio::piped())
             .stdout(Stdio::from(self.lease.try_clone()?))
             .stderr(File::options().create(true).append(true).open(self.log(server))?)
-            // Ctrl-C in a terminal signals a whole process group. Only the owner should get it.
+            // Ctrl-C in a terminal signals the whole process group, but only the cluster's owner should
+            // receive it.
             .process_group(0)
             .kill_on_drop(true)
             .spawn()?;
@@ -253,7 +255,7 @@ impl Cluster {
     /// Returns an error if the operating system fails to kill or wait for the process.
     pub async fn kill(&mut self, server: usize) -> io::Result<()> {
         let Some(mut process) = self.servers[server].process.take() else { return Ok(()) };
-        // `kill` fails for a process that has ended by itself.
+        // Only kill the process if it hasn't already exited.
         if process.try_wait()?.is_none() { process.kill().await } else { Ok(()) }
     }
 
@@ -286,7 +288,7 @@ impl Cluster {
     /// Returns an error if the server doesn't exit in the time given by `within`.
     pub async fn ended(&mut self, server: usize, within: Duration) -> Result<Option<i32>> {
         let Some(mut process) = self.servers[server].process.take() else { return Ok(None) };
-        // `wait` closes the standard input of a child, which would end the server.
+        // `wait` would close the child's standard input, which makes the server exit, so keep it open here.
         let _stdin = process.stdin.take();
         Ok(in_time(&format!("server {} to exit", server + 1), within, process.wait()).await??.code())
     }
@@ -341,7 +343,7 @@ impl Cluster {
     }
 }
 
-/// Returns the number of the leader, if it has the newest term and a majority of its voters follows it.
+/// Returns the leader's index if no server knows a newer term and a majority of the voters follow the leader.
 fn followed_leader(statuses: &[Option<Status>]) -> Option<usize> {
     let known = || statuses.iter().flatten();
     let leader = known().find(|status| status.role == "leader")?;
@@ -354,13 +356,14 @@ fn followed_leader(statuses: &[Option<Status>]) -> Option<usize> {
     statuses.iter().position(|status| status.as_ref() == Some(leader)).filter(|_| is_followed)
 }
 
-/// Runs the guard: creates a directory, prints its path, and removes it when all other ends of its standard
-/// input are closed.
+/// Runs the guard process, which creates a temporary directory, prints its path, and removes the directory
+/// when standard input closes.
 ///
-/// The owner does not create the directory, since a kill between the two steps would leave it behind.
+/// The cluster's owner doesn't create the directory itself, because it would leave the directory behind if it
+/// were killed before it started the guard.
 pub(crate) async fn guard(place: &Path) -> Result {
     let directory = tempfile::Builder::new().prefix("atomix-").tempdir_in(place)?.keep();
-    // Fails if the owner has ended already.
+    // This write fails if the owner has already exited, but we still have to remove the directory.
     let _ = try_write(format!("{}\n", directory.display()).as_bytes());
     signals::stdin_closed().await;
     match fs::remove_dir_all(&directory) {
@@ -384,12 +387,12 @@ pub async fn until<T>(what: &str, within: Duration, mut look: impl AsyncFnMut() 
     }
 }
 
-/// Waits for a future. Fails if that takes too long.
+/// Waits for `future`, and returns an error that mentions `what` if it takes longer than `within`.
 pub(crate) async fn in_time<F: Future>(what: &str, within: Duration, future: F) -> Result<F::Output> {
     tokio::time::timeout(within, future).await.map_err(|_| late(what, within))
 }
 
-/// The failure of a wait.
+/// Returns the error for a wait that timed out.
 fn late(what: &str, within: Duration) -> Failure {
     failure!(Unreachable, "timed out after waiting {} ms for {what}", within.as_millis())
 }

@@ -1,6 +1,8 @@
-//! Fallbacks for servers of earlier releases. Each names the last release that needs it.
+//! Fallbacks for servers that run an older release. Each function's comment names the last release that needs
+//! it.
 //!
-//! The worker of `atomix tasks run` has a `legacy` of its own, which needs the worker's private parts.
+//! The fallbacks for `atomix tasks run` are in the worker's own `legacy` module, because they use the
+//! worker's private items.
 
 use atomix::overview::Participant;
 use atomix::queue::Queue;
@@ -10,7 +12,8 @@ use atomix::{Atomix, Consistency, Error, ResourceError};
 
 use crate::exit::{Failure, Result, failure};
 
-/// Returns the number of clients that share a lock. The last release whose locks can't be shared is 0.1.0.
+/// Returns the number of clients that hold a lock in shared mode. Returns 0 on servers up to 0.1.0, which
+/// don't support shared locks.
 pub(crate) async fn readers(atomix: &Atomix, path: &str) -> Result<u32> {
     match atomix.read_write_lock(path).await {
         Err(Error::Resource(ResourceError::WrongKind { .. } | ResourceError::UnknownKind(_))) => Ok(0),
@@ -18,7 +21,8 @@ pub(crate) async fn readers(atomix: &Atomix, path: &str) -> Result<u32> {
     }
 }
 
-/// Converts the error of a query for clients. The last release without such queries is 0.1.1.
+/// Converts the error from a query for clients, holders or waiters. Servers up to 0.1.1 don't support these
+/// queries, so the message then tells the user to upgrade.
 pub(crate) fn explain_version(error: Error) -> Failure {
     if matches!(error, Error::Resource(ResourceError::NotUnderstood { .. })) {
         return failure!(
@@ -28,7 +32,7 @@ pub(crate) fn explain_version(error: Error) -> Failure {
     error.into()
 }
 
-/// Returns the holders and waiters of a resource, if the servers name them. The last release that does not is 0.1.1.
+/// Returns the holders and waiters of a resource, or `None` on servers up to 0.1.1, which can't list them.
 pub(crate) async fn participants(atomix: &Atomix, path: &str) -> Result<Option<Vec<Participant>>> {
     match atomix.participants_at(path).await {
         Err(Error::Resource(ResourceError::NotUnderstood { .. })) => Ok(None),
@@ -36,7 +40,7 @@ pub(crate) async fn participants(atomix: &Atomix, path: &str) -> Result<Option<V
     }
 }
 
-/// Returns the status of a queue, if the servers know that query. The last release without it is 0.1.2.
+/// Returns the status of a queue, or `None` on servers up to 0.1.2, which don't support this query.
 pub(crate) async fn queue_status(queue: &Handle<Queue>) -> Result<Option<QueueStatus>, ResourceError> {
     match queue.query(&Status {}, Consistency::Linearizable).await {
         Err(ResourceError::NotUnderstood { .. }) => Ok(None),
@@ -44,14 +48,17 @@ pub(crate) async fn queue_status(queue: &Handle<Queue>) -> Result<Option<QueueSt
     }
 }
 
-/// Returns the id and the count of an import that must count its tasks, instead of sending their origins. The last
-/// release without origins is 0.1.3, whose own imports have `id_of_file`.
+/// Checks whether an import must track its progress by counting tasks instead of by sending their origins. If
+/// so, returns the import's ID and the number of records that were already imported.
+///
+/// Servers up to 0.1.3 don't support origins. `id_of_file` is the ID that the 0.1.3 command line gave to the
+/// import, and `id_of_all` is the ID that this version uses when it has to count.
 pub(crate) async fn counted_import(
     queue: &Handle<Queue>,
     id_of_file: ImportId,
     id_of_all: ImportId,
 ) -> Result<Option<(ImportId, u64)>> {
-    // An import that began before the upgrade goes on in the same way.
+    // An import that started counting before the servers were upgraded must continue to count.
     for import in [id_of_file, id_of_all] {
         let counted = queue.query(&Imported { import }, Consistency::Linearizable).await?.1;
         if counted > 0 {

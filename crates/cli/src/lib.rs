@@ -7,10 +7,11 @@
 //! benchmarks of Atomix itself. If you only want to use a cluster, depend on the `atomix` crate instead,
 //! whose public API the commands also use.
 
-// A module uses only those before it in `LAYERS` of `tests/usage/modules.rs`.
+// To prevent import cycles, a module may only use the modules that precede it in `LAYERS` in
+// `tests/usage/modules.rs`.
 
 #![forbid(unsafe_code)]
-// These macros panic, or block, if standard error can't be written. Use the module `stderr`.
+// These macros panic or block if standard error isn't writable. Use the `stderr` module instead.
 #![deny(clippy::print_stderr, clippy::dbg_macro)]
 
 #[cfg(not(unix))]

@@ -1,4 +1,4 @@
-//! The binary `atomix`.
+//! The `atomix` binary.
 
 use std::process::ExitCode;
 

@@ -1,4 +1,4 @@
-//! `atomix completions` and `atomix man`, which are generated from the definition of the command line.
+//! `atomix completions` and `atomix man`, which generate their output from the command-line definition.
 
 use std::path::Path;
 use std::{fs, io};
@@ -10,9 +10,9 @@ use clap_mangen::Man;
 use crate::args::command_line;
 use crate::exit::{self, Result, failure};
 
-/// Prints the script that lets a shell complete commands and options.
+/// Prints the completion script for `shell`.
 pub(crate) fn completions(shell: Shell) {
-    // The generator panics if it can't write, as into a closed pipe. So it writes to memory.
+    // Generate into memory, because the generator panics if a write fails, for example on a closed pipe.
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut visible_commands(), "atomix", &mut script);
     exit::write(&script);
@@ -35,7 +35,8 @@ fn write_pages(command: &Command, directory: &Path) -> io::Result<()> {
     visible.try_for_each(|command| write_pages(command, directory))
 }
 
-/// Returns the command line without its internal commands, which the generator of completions would offer.
+/// Returns the command-line definition without its hidden commands, because the completion generator would
+/// otherwise suggest them.
 fn visible_commands() -> Command {
     let atomix = command_line();
     let commands = atomix.get_subcommands().filter(|command| !command.is_hide_set());

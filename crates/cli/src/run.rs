@@ -1,4 +1,4 @@
-//! Reads the command line, and runs the command.
+//! The entry points, which parse the command line and run the selected command.
 
 use std::cell::Cell;
 use std::ffi::OsString;
@@ -79,15 +79,16 @@ pub fn run_with(
     start(Box::new(register), Storages::Own(&open))
 }
 
-/// Checks a command line without running it. `words` begins with the program's name. The checks of this
-/// project's manual call it.
+/// Checks a command line without running it. The first element of `words` is the program name.
+///
+/// This function is used to check the commands in the Atomix manual.
 ///
 /// # Errors
-/// The message that `atomix` would print for these words.
+/// Returns the message that `atomix` would print if the arguments are invalid.
 #[doc(hidden)]
 pub fn check_arguments(words: &[String]) -> Result<(), String> {
     match parse(words.iter().map(OsString::from).collect()) {
-        // `--help` and `--version` end the parsing too, but are no mistakes.
+        // Clap also reports `--help` and `--version` as errors, but they are valid arguments.
         Err(error) if error.use_stderr() => Err(error.to_string()),
         _ => Ok(()),
     }
@@ -101,10 +102,12 @@ fn parse(words: Vec<OsString>) -> Result<ArgMatches, clap::Error> {
         .or_else(|error| as_released().try_get_matches_from(words).or(Err(error)))
 }
 
-/// Adds a program's kinds of resources.
+/// A callback that adds an application's custom resource types to the registry.
 type Register<'a> = Box<dyn FnOnce(Registry) -> Registry + 'a>;
 
-/// Runs the command line. It is not generic, because every program would then compile all commands again.
+/// Parses the command line and runs the command.
+///
+/// This function isn't generic, so that applications don't have to compile all the commands again.
 fn start(register: Register<'_>, storages: Storages<'_>) -> ExitCode {
     signals::hold_back_hangup(true);
     let register = Box::new(|registry| register(etcd::register(registry)));
@@ -115,8 +118,8 @@ fn start(register: Register<'_>, storages: Storages<'_>) -> ExitCode {
     }
     crate::exit::changes::expect_of(&command);
     let mut runtime = match command {
-        // One thread takes a write from the socket to the log and back. Handing it to another thread would
-        // cost more than it gains.
+        // For a server, a single thread takes each write from the socket to the log and back, because handing
+        // the write to another thread would cost more time than it saves.
         Command::Serve(_) | Command::Supervise { .. } => tokio::runtime::Builder::new_current_thread(),
         _ => tokio::runtime::Builder::new_multi_thread(),
     };
@@ -125,13 +128,13 @@ fn start(register: Register<'_>, storages: Storages<'_>) -> ExitCode {
         Err(error) => return print_failure(&failure!("can't start threads: {error}")).into(),
     };
     let result = runtime.block_on(execute(command, &line, register, storages));
-    // Tasks that still run are not needed after the command.
+    // Don't wait for background tasks, which are no longer needed once the command has finished.
     runtime.shutdown_background();
     stderr::flush();
     result.map_or_else(|failure| print_failure(&denial::of_command(&line, failure)).into(), ExitCode::from)
 }
 
-/// Ends the process with the help text, or with the fault in its command line.
+/// Prints clap's output, which is either help text or a usage error, and exits the process.
 fn refuse(error: &clap::Error) -> ! {
     if error.use_stderr() && !stderr::is_writable() {
         std::process::exit(error.exit_code());
@@ -146,7 +149,7 @@ fn refuse(error: &clap::Error) -> ! {
     error.exit()
 }
 
-/// Runs a command. Returns the exit code.
+/// Runs a command and returns its exit code.
 async fn execute(
     command: Command,
     line: &ArgMatches,

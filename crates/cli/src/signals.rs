@@ -14,7 +14,7 @@ use crate::exit::{Failure, Result, bail, failure};
 
 /// Signals that interrupt a command.
 pub(crate) const INTERRUPTS: &[Signal] = &[Signal::INT, Signal::TERM, Signal::HUP];
-/// Signals that end a server.
+/// Signals that shut down a server.
 pub(crate) const SHUTDOWN_SIGNALS: &[Signal] = &[Signal::INT, Signal::TERM];
 
 /// Waits until the process receives SIGINT, SIGTERM or SIGHUP. Under `nohup`, SIGHUP remains ignored.
@@ -26,12 +26,13 @@ pub async fn interrupted() -> io::Result<()> {
     Ok(())
 }
 
-/// Runs a future until a signal arrives. The signal drops the future, and becomes a failure.
+/// Runs `future` unless one of the `INTERRUPTS` arrives first, in which case this function drops the future
+/// and returns an error.
 pub(crate) async fn unless_interrupted<T>(future: impl Future<Output = Result<T>>) -> Result<T> {
     Signals::to(INTERRUPTS)?.interrupt(future).await
 }
 
-/// Returns a field of `/proc/self/status`. `None` on a system without it.
+/// Returns a field of `/proc/self/status`, or `None` if the file or the field doesn't exist.
 pub(crate) fn own_status(field: &str) -> Option<String> {
     let status = std::fs::read("/proc/self/status").ok()?;
     let status = String::from_utf8_lossy(&status);
@@ -42,21 +43,23 @@ pub(crate) fn own_status(field: &str) -> Option<String> {
 #[derive(Debug)]
 pub(crate) struct Signals {
     streams: Vec<(Signal, unix::Signal)>,
-    /// Whether a signal has arrived.
+    /// Whether `next` has returned a signal.
     pub(crate) has_received: bool,
 }
 
 impl Signals {
-    /// From now on these signals have no effect except in [`Signals::next`]. If SIGHUP was ignored at the
-    /// start of this process, as under `nohup`, it stays ignored, also in its child processes.
+    /// Starts listening for `signals`. From now on, their only effect is that [`Signals::next`] returns them.
+    ///
+    /// If the process started with SIGHUP ignored, as it does under `nohup`, SIGHUP remains ignored both here
+    /// and in child processes.
     pub(crate) fn to(signals: &[Signal]) -> io::Result<Self> {
         let heard = signals.iter().filter(|signal| **signal != Signal::HUP || !ignores_hangup());
         let streams = heard.map(|heard| Ok((*heard, signal(SignalKind::from_raw(heard.as_raw()))?)));
         Ok(Signals { streams: streams.collect::<io::Result<_>>()?, has_received: false })
     }
 
-    /// Listens for the signals that this process passes on to its command. With `exit_with_stdin`, the end of
-    /// the parent counts as SIGTERM.
+    /// Listens for the signals that this process forwards to the command that it runs. If `exit_with_stdin`
+    /// is set, the process also sends itself SIGTERM when its standard input closes.
     pub(crate) fn to_pass_on(exit_with_stdin: bool) -> io::Result<Self> {
         let signals = Signals::to(&[Signal::INT, Signal::TERM, Signal::HUP, Signal::QUIT])?;
         tokio::spawn(async move {
@@ -75,7 +78,7 @@ impl Signals {
         })
     }
 
-    /// As [`unless_interrupted`], with these signals.
+    /// Like [`unless_interrupted`], but uses the signals that `self` listens for.
     pub(crate) async fn interrupt<T>(&mut self, future: impl Future<Output = Result<T>>) -> Result<T> {
         tokio::select! {
             result = future => result,
@@ -84,17 +87,20 @@ impl Signals {
     }
 }
 
-/// Lets SIGHUP wait, or passes it on again. It waits until a process knows whether it is a server.
+/// Blocks or unblocks SIGHUP on the current thread.
+///
+/// SIGHUP is blocked during startup, until the process knows whether it is a server. A server treats the
+/// signal as a request to reload, so it must not be terminated by one that arrives early.
 pub(crate) fn hold_back_hangup(holds: bool) {
     let hangup = SigSet::from(nix::sys::signal::SIGHUP);
-    // Only a wrong argument lets these calls fail.
+    // These calls can only fail if an argument is invalid.
     let _ = if holds { hangup.thread_block() } else { hangup.thread_unblock() };
 }
 
 /// Returns whether this process ignores SIGHUP.
 fn ignores_hangup() -> bool {
     let Some(ignored) = own_status("SigIgn") else {
-        // Without `/proc`, a child shows it: an ignored signal is inherited.
+        // Without `/proc`, test whether a child survives SIGHUP. Children inherit ignored signals.
         return Command::new("/bin/sh")
             .args(["-c", "kill -HUP $$"])
             .stderr(Stdio::null())
@@ -105,14 +111,14 @@ fn ignores_hangup() -> bool {
     bits & (1 << (Signal::HUP.as_raw() - 1)) != 0
 }
 
-/// Returns the id of a child process.
+/// Returns a child's process ID, or an error if the child has already been reaped.
 pub(crate) fn pid(child: &Child) -> io::Result<Pid> {
     let pid = child.id().and_then(|pid| Pid::from_raw(pid.cast_signed()));
     pid.ok_or_else(|| io::Error::other("the process has ended"))
 }
 
-/// Resolves when standard input closes, if `watch` is set. Otherwise never resolves. Returns the failure of a
-/// command that this interrupts.
+/// Waits until standard input closes, and returns the error that the interrupted command should report. Never
+/// completes if `watch` is false.
 pub(crate) async fn parent_ended(watch: bool) -> Failure {
     if watch {
         stdin_closed().await
@@ -122,9 +128,10 @@ pub(crate) async fn parent_ended(watch: bool) -> Failure {
     failure!(Interrupted, "standard input was closed")
 }
 
-/// Resolves when standard input closes. So a child notices the end of its parent in all cases.
+/// Waits until standard input closes. If a parent process holds the other end, this detects the parent's exit
+/// even when it is killed.
 ///
-/// Another thread reads, since a blocked read would delay the end of the runtime.
+/// The read runs on a dedicated thread, because a blocked read would delay the runtime's shutdown.
 pub(crate) async fn stdin_closed() {
     let (sender, closed) = oneshot::channel();
     thread::spawn(|| sender.send(io::copy(&mut io::stdin(), &mut io::sink())));

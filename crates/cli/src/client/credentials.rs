@@ -1,4 +1,5 @@
-//! Certificates and tokens, from flags and from the environment.
+//! Builds a client's transport from the certificates and the access token given in flags or environment
+//! variables.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use crate::exit::{Result, bail, failure};
 use crate::output::warnings::warn_of_variables;
 
 impl Identity {
-    /// Returns a transport that shows the certificate and the token of this client.
+    /// Returns a transport that presents this client's certificate and access token.
     pub(crate) fn transport(&self) -> Result<Arc<dyn Transport>> {
         if self.reads_environment {
             warn_of_variables(Reader::Client);
@@ -22,7 +23,7 @@ impl Identity {
         self.transport_with(if self.reads_environment { token(file.as_deref())? } else { None })
     }
 
-    /// As [`Identity::transport`], with another token or none.
+    /// Like [`Identity::transport`], but uses `token` instead of the configured access token.
     pub(crate) fn transport_with(&self, token: Option<AccessToken>) -> Result<Arc<dyn Transport>> {
         let credentials =
             self.expected_name().into_iter().fold(Credentials::new(), Credentials::cluster_name);
@@ -31,7 +32,7 @@ impl Identity {
         credentials.transport().map_err(|error| failure!(Usage, "{error}"))
     }
 
-    /// Returns the cluster name that this client requires of the servers, as the user wrote it.
+    /// Returns the cluster name that this client expects the servers to have, exactly as the user entered it.
     pub(crate) fn expected_name(&self) -> Option<String> {
         let variable = from_environment("cluster-name").filter(|_| self.reads_environment);
         self.cluster_name.clone().or_else(|| Some(variable?.to_string_lossy().into_owned()))
@@ -64,7 +65,7 @@ impl Identity {
     }
 }
 
-/// Returns TCP without credentials.
+/// Returns a plain TCP transport without credentials.
 pub(crate) fn plain_transport() -> Result<Arc<dyn Transport>> {
     Credentials::new().transport().map_err(|error| failure!(Usage, "{error}"))
 }

@@ -1,4 +1,4 @@
-//! How a command reaches a cluster: its certificate and token, and its session.
+//! Connects a command to a cluster, which includes loading its credentials and opening its session.
 
 pub(crate) mod credentials;
 pub(crate) mod session;

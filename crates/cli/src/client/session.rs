@@ -1,4 +1,4 @@
-//! Session of one command.
+//! Opens and closes the session in which a command runs.
 
 use std::pin::pin;
 use std::sync::Once;
@@ -13,18 +13,20 @@ use crate::exit::{Failure, Result, denial};
 use crate::output::stderr;
 use crate::signals;
 
-/// Default session timeout. If the close of the session does not reach the cluster, the session ends after
-/// this time.
+/// The default session timeout. If the request to close a session doesn't reach the cluster, the session
+/// expires after this time.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
-/// Time between two checks of an awaited condition.
+/// The interval at which commands poll for a condition.
 pub(crate) const POLL: Duration = Duration::from_millis(5);
-/// Time to close a session that has probably ended already, or whose process was told to stop.
+/// How long to spend closing a session when the command is in a hurry, for example because the session has
+/// probably expired already or the process was told to stop.
 pub(crate) const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
-/// Filter for the log lines that say why a TLS handshake has failed, and that the client is cut off.
+/// A log filter for the messages that explain a failed TLS handshake or report that the client lost contact
+/// with the cluster.
 pub(crate) const CONNECTION_WARNINGS: &str = "atomix_transport_tls=warn,atomix_client::outage=info";
 
 impl At {
-    /// Opens the resource, and creates it if there is none. Then runs a command.
+    /// Opens the resource, creating it if necessary, and calls `run` with its handle.
     pub(crate) async fn open<H: ResourceHandle, T>(
         &self,
         run: impl AsyncFnOnce(H) -> Result<T>,
@@ -32,8 +34,8 @@ impl At {
         with(&self.cluster, async |atomix| run(atomix.get(&self.path).await?).await).await
     }
 
-    /// Opens the resource, and runs a command. If there is no resource, returns the default: a command that
-    /// only reads creates none.
+    /// Opens the resource and calls `command` with its handle. If the resource doesn't exist, returns
+    /// `T::default()` instead, so that read-only commands don't create it.
     pub(crate) async fn find<H: ResourceHandle, T: Default>(
         &self,
         command: impl AsyncFnOnce(H) -> Result<T>,
@@ -51,7 +53,7 @@ pub(crate) async fn with<T>(cluster: &Cluster, command: impl AsyncFnOnce(&Atomix
     with_settings(cluster, std::convert::identity, command).await
 }
 
-/// As [`with`], over a client that may recover: see [`connect`].
+/// Like [`with`], but enables session recovery if `recovers` is set. See [`connect`].
 pub(crate) async fn with_client<T>(
     cluster: &Cluster,
     recovers: bool,
@@ -60,7 +62,7 @@ pub(crate) async fn with_client<T>(
     with_settings(cluster, |builder| if recovers { builder.recover() } else { builder }, command).await
 }
 
-/// As [`with`], over a client whose settings `adjust` has changed.
+/// Like [`with`], but lets `adjust` change the client's settings first.
 pub(crate) async fn with_settings<T>(
     cluster: &Cluster,
     adjust: impl Fn(AtomixBuilder) -> AtomixBuilder,
@@ -75,10 +77,10 @@ pub(crate) async fn with_settings<T>(
     Ok(value.expect("a command that succeeds has a value"))
 }
 
-/// A command of any type.
+/// A type-erased command.
 type Command<'a> = Box<dyn FnOnce(Atomix) -> LocalBoxFuture<'a, Result<()>> + 'a>;
 
-/// The body of [`with_settings`]. It has no type parameter, so that it is compiled once.
+/// The body of [`with_settings`]. It isn't generic, so that it is only compiled once.
 async fn run(
     cluster: &Cluster,
     adjust: &dyn Fn(AtomixBuilder) -> AtomixBuilder,
@@ -98,8 +100,8 @@ async fn run(
     result
 }
 
-/// Adds to a failure that a restore, a denial or an operator has ended the session. Names
-/// the right that the client lacks.
+/// Adds context to a failed result: why the session ended, if the cause was a restore, a denial, an operator
+/// or an ignored revocation, and which permission the client is missing.
 pub(crate) fn explained<T>(atomix: &Atomix, result: Result<T>) -> Result<T> {
     result.map_err(|failure| match (atomix.session_end(), atomix.missing_right()) {
         (Some(end @ SessionEnd::Denied), Some(missing)) => Failure::new(
@@ -120,13 +122,14 @@ pub(crate) fn explained<T>(atomix: &Atomix, result: Result<T>) -> Result<T> {
     })
 }
 
-/// Connects to a cluster. A client that recovers opens a new session when its session has ended.
+/// Connects to a cluster. If `recovers` is set, the client opens a new session whenever it loses the current
+/// one.
 pub(crate) async fn connect(cluster: &Cluster, session_timeout: Duration, recovers: bool) -> Result<Atomix> {
     let builder = builder(cluster, session_timeout)?;
     connect_with(if recovers { builder.recover() } else { builder }, cluster).await
 }
 
-/// Returns the settings of a command's client.
+/// Returns a client builder that is configured from the command-line options.
 pub(crate) fn builder(cluster: &Cluster, session_timeout: Duration) -> Result<AtomixBuilder> {
     Ok(Atomix::builder()
         .transport(cluster.identity.transport()?)
@@ -140,22 +143,24 @@ pub(crate) async fn connect_with(builder: AtomixBuilder, cluster: &Cluster) -> R
     let builder = super::sizes::allow_input(builder, cluster).await?;
     let atomix =
         builder.connect(cluster.cluster.iter().map(String::as_str)).await.map_err(denial::of_any_client)?;
-    // Otherwise a running command would not report that it is cut off, or that its certificate has expired.
+    // Let a running command report that it lost contact with the cluster or that its certificate expired.
     print_warnings(CONNECTION_WARNINGS);
     Ok(atomix)
 }
 
-/// Prints the log lines that a filter selects. Only the first call has an effect.
+/// Starts printing the log messages that match `filter` to standard error. Only the first call has an effect.
 pub(crate) fn print_warnings(filter: &str) {
     static STARTED: Once = Once::new();
     STARTED.call_once(|| {
         let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(|| stderr::Writer);
-        // A program that embeds the command line may have its own log.
+        // This fails harmlessly if an application that embeds the command line already installed a
+        // subscriber.
         let _ = log.with_ansi(false).try_init();
     });
 }
 
-/// Closes a session. A failure changes no outcome: the session then ends by its timeout.
+/// Closes a session, waiting at most `within`. Errors are ignored because they don't affect the command's
+/// outcome: the session simply expires after its timeout.
 pub(crate) async fn close(atomix: &Atomix, within: Duration) {
     let _ = tokio::time::timeout(within, atomix.close()).await;
 }

@@ -1,7 +1,7 @@
-//! The size of a command's input, and the cluster's limit for it.
+//! Applies the cluster's `max-command-bytes` limit to a command's input.
 //!
-//! A client can't just leave the check to the leader, which accepts a little more than `max-command-bytes`. An import
-//! needs that room for the largest value.
+//! The client can't leave this check to the leader, because the leader accepts slightly more than the limit.
+//! That headroom is reserved for imports, which must be able to send the largest allowed value.
 
 use std::sync::atomic::Ordering;
 
@@ -16,17 +16,17 @@ use crate::args::Cluster;
 use crate::exit::Result;
 use crate::exit::too_large::{INPUT, LIMIT};
 
-/// Maximum size of an input that fits into a command of any cluster, also with the longest key.
+/// Inputs up to this size fit within every cluster's limit, even together with the longest key.
 const SMALL_INPUT: usize = COMMAND_BYTES_MIN / 2;
 
-/// Records an input that the command will send. Call it before the command connects.
+/// Records the size of an input that the command will send. Call this function before connecting.
 pub(crate) fn note_input(input: &Any) {
-    // The call that sends the input reports why it can't be encoded.
+    // Ignore encoding errors here, because the call that sends the input will report them.
     let bytes = encode_value(input).map_or(0, |encoded| encoded.len());
     INPUT.fetch_max(bytes, Ordering::Relaxed);
 }
 
-/// Gives a client the limit of its cluster, if the input is large.
+/// If the input is large, asks the servers for their command size limit and sets it on `builder`.
 pub(super) async fn allow_input(builder: AtomixBuilder, cluster: &Cluster) -> Result<AtomixBuilder> {
     if INPUT.load(Ordering::Relaxed) <= SMALL_INPUT {
         return Ok(builder);
@@ -46,6 +46,6 @@ pub(super) async fn allow_input(builder: AtomixBuilder, cluster: &Cluster) -> Re
             return Ok(builder.command_bytes(limit));
         }
     }
-    // Servers before 0.1.4 don't tell their limit, so the leader decides.
+    // No server reported a limit (those before 0.1.4 never do), so leave the check to the leader.
     Ok(builder.command_bytes(COMMAND_BYTES_MAX))
 }

@@ -1,5 +1,7 @@
-//! Whether the running command changes something before it prints. If it then can't print or decode its
-//! result, the exit code must not say that nothing was changed.
+//! Tracks whether the running command modifies anything.
+//!
+//! If such a command fails to decode or print its result, the change may already have happened, so the exit
+//! code must not claim that nothing was changed.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -8,25 +10,27 @@ use crate::args::{
     Shards, Tasks, Topic, Upgrade, Value,
 };
 
-/// Whether the command of this process changes something. It is global, because each line of output needs it.
+/// Whether this process's command modifies anything. The flag is global because any write to standard output
+/// may need it.
 static IS_EXPECTED: AtomicBool = AtomicBool::new(false);
 
-/// Records whether the command of this process changes something.
+/// Records whether `command` modifies anything.
 pub(crate) fn expect_of(command: &Command) {
     expect(changes(command));
 }
 
-/// Corrects that record, for a command whose input decides it.
+/// Overrides the flag, for a command such as `txn` whose input determines whether it modifies anything.
 pub(crate) fn expect(is_change: bool) {
     IS_EXPECTED.store(is_change, Ordering::Relaxed);
 }
 
-/// Returns whether the command of this process changes something.
+/// Returns whether this process's command modifies anything.
 pub(super) fn is_expected() -> bool {
     IS_EXPECTED.load(Ordering::Relaxed)
 }
 
-/// The subcommands that only read are named, so that a new one counts as a change.
+/// Returns whether `command` modifies anything. The patterns list the read-only subcommands, so that a newly
+/// added subcommand counts as a modification by default.
 fn changes(command: &Command) -> bool {
     match command {
         Command::Map(map) => !matches!(map, Map::Get { .. } | Map::List { .. } | Map::Watch { .. }),
@@ -60,7 +64,7 @@ fn changes(command: &Command) -> bool {
         | Command::Resume(_)
         | Command::Restore { .. }
         | Command::Cert(_) => true,
-        // Of these, only `status` prints. The output of `run` is that of its job.
+        // `status` is read-only, and the output of `run` comes from the user's command.
         Command::Lock(_) | Command::Election(_) => false,
         Command::Exists(_)
         | Command::List { .. }

@@ -1,4 +1,4 @@
-//! Messages that name the right which a refused client lacks.
+//! Error messages that tell a rejected client which permission it is missing.
 
 use std::iter;
 
@@ -10,15 +10,17 @@ use clap::ArgMatches;
 use super::{Failure, changes, failure};
 use crate::output::text::message;
 
-/// The denial of a client without any rule. The server refuses it before it has named a path.
+/// The message for a client that has no ACL rules at all. The server rejects such a client before the client
+/// mentions a path.
 const NO_RULES: &str = "no rule allows this client to access the cluster";
-/// The remedy for that, if the command line has no path either.
+/// The advice that follows `NO_RULES` if the command line doesn't contain a path either.
 const FIRST_RULE: &str =
     "ask an operator to add its first rule with `atomix permit add CLIENT RIGHTS PREFIX`";
-/// Where to find the name for a rule. A client with a token does not know its own name.
+/// Tells the user where to find the client name for a new rule, because a client that uses an access token
+/// doesn't know its own name.
 const NAME: &str = "the server's log shows the name to use for CLIENT";
 
-/// Converts the error of a request that needs the right `manage` at `/`.
+/// Converts the error from a request that requires the `manage` permission at `/`.
 pub(crate) fn of_manager(error: Error) -> Failure {
     match error {
         Error::Denied(Denial::Forbidden) | Error::Resource(ResourceError::NotDone(NotDone::Forbidden)) => {
@@ -31,7 +33,8 @@ pub(crate) fn of_manager(error: Error) -> Failure {
     }
 }
 
-/// Converts the error of a request for which any rule is enough: connecting, or reading the status.
+/// Converts the error from a request that any ACL rule allows, such as connecting or reading a server's
+/// status.
 pub(crate) fn of_any_client(error: Error) -> Failure {
     match error {
         Error::Denied(Denial::Forbidden) => failure!("{NO_RULES}: {FIRST_RULE}; {NAME}"),
@@ -39,11 +42,12 @@ pub(crate) fn of_any_client(error: Error) -> Failure {
     }
 }
 
-/// Puts a missing right in place of the general words of a denial. Another failure stays as it is.
+/// Replaces the generic denial text in `failure` with a description of the missing permission. Other failures
+/// are returned unchanged.
 pub(crate) fn naming(missing: &MissingRight, failure: Failure) -> Failure {
     let mut words = missing.to_string();
     if missing.client() == ANONYMOUS {
-        // The proposed rule would hold for everybody.
+        // A rule for `anonymous` would apply to every client without a token, so suggest a token first.
         words.insert_str(
             0,
             "this client didn't send an access token: if you have one, pass it with --token-file. Without a token, ",
@@ -52,8 +56,9 @@ pub(crate) fn naming(missing: &MissingRight, failure: Failure) -> Failure {
     Failure { message: failure.message.replacen(&Denial::Forbidden.to_string(), &words, 1), ..failure }
 }
 
-/// Names the path and the right of a command line in a denial that has neither. A server names none to a
-/// client without rules, and a server of an earlier version never does.
+/// Adds the permission and the path that the command needs to a denial that doesn't mention them.
+///
+/// Servers don't provide these details to a client that has no rules, and older servers never provide them.
 pub(crate) fn of_command(line: &ArgMatches, failure: Failure) -> Failure {
     if line.subcommand_name() == Some("import") && changes::is_expected() {
         return instead_of_read(Right::Write, failure);
@@ -72,8 +77,8 @@ pub(crate) fn of_command(line: &ArgMatches, failure: Failure) -> Failure {
     Failure { message: message.replacen(&Denial::Forbidden.to_string(), &unnamed, 1), ..failure }
 }
 
-/// Names the right of the whole command in the denial of its first step. For example, `queue clear` first asks whether
-/// the queue exists, so the server names only `read`.
+/// Replaces `read` in a denial with the permission that the whole command needs. For example, `queue clear`
+/// first checks whether the queue exists, so the server only reports that `read` is missing.
 fn instead_of_read(right: Right, failure: Failure) -> Failure {
     const REMEDY: &str = "an operator adds it with `atomix permit add ";
     let Some((cause, rule)) = failure.message.split_once(REMEDY) else { return failure };
@@ -85,7 +90,7 @@ fn instead_of_read(right: Right, failure: Failure) -> Failure {
     Failure { message, ..failure }
 }
 
-/// Returns the right that a command line needs, and the path.
+/// Returns the permission that a command line needs and the path at which it is needed.
 fn needs(line: &ArgMatches) -> Option<(Right, String)> {
     let commands = Vec::from_iter(iter::successors(line.subcommand(), |(_, flags)| flags.subcommand()));
     let right = match Vec::from_iter(commands.iter().map(|(name, _)| *name))[..] {

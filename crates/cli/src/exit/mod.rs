@@ -54,17 +54,18 @@ impl From<Exit> for std::process::ExitCode {
     }
 }
 
-/// Writes a line to standard output, like `println!`. If that fails, it ends the process: quietly if the
-/// reader has closed the pipe, otherwise with the reason. The session of the command then ends by its
-/// timeout.
+/// Writes a line to standard output, like `println!`.
+///
+/// If the write fails, the process exits without closing its session, which then expires. It exits silently
+/// if the reader closed the pipe, and prints the error otherwise.
 macro_rules! say {
     ($($line:tt)*) => {
         $crate::exit::print(format_args!($($line)*))
     };
 }
 
-/// Creates a [`Failure`] with a formatted message. The exit code is [`Exit::Refused`], unless the first
-/// argument names another.
+/// Creates a [`Failure`] with a formatted message. The exit code is [`Exit::Refused`] unless the first
+/// argument names a different `Exit` variant.
 macro_rules! failure {
     ($exit:ident, $($message:tt)+) => {
         $crate::exit::Failure::new($crate::exit::Exit::$exit, format!($($message)+))
@@ -85,18 +86,18 @@ pub(crate) use {bail, failure, say};
 /// The result of a command.
 pub(crate) type Result<T = (), E = Failure> = std::result::Result<T, E>;
 
-/// Writes a value as a line. See [`say`].
+/// Writes `line` and a newline to standard output. See [`say`].
 pub(crate) fn print(line: impl fmt::Display) {
     write(format!("{line}\n").as_bytes());
 }
 
-/// Writes a report of several lines, as indented JSON or as text.
+/// Prints a multi-line report, either as pretty-printed JSON or as text.
 pub(crate) fn print_report(is_json: bool, json: serde_json::Value, text: String) {
     let report = if is_json { format!("{json:#}") } else { text };
     print(text::listed_value(report.trim_end()));
 }
 
-/// Writes bytes to standard output as they are. Otherwise like [`say`].
+/// Writes raw bytes to standard output, and handles errors like [`say`].
 pub(crate) fn write(bytes: &[u8]) {
     match try_write(bytes) {
         Ok(true) => {}
@@ -105,12 +106,12 @@ pub(crate) fn write(bytes: &[u8]) {
     }
 }
 
-/// Writes bytes to standard output. Returns false if the reader has closed the pipe.
+/// Writes bytes to standard output. Returns `false` if the reader closed the pipe.
 pub(crate) fn try_write(bytes: &[u8]) -> Result<bool> {
     match io::stdout().write_all(bytes).and_then(|()| io::stdout().flush()) {
         Ok(()) => Ok(true),
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(false),
-        // A command prints after it has made its change.
+        // Commands print their result after making a change, so the change may already have happened.
         Err(error) if changes::is_expected() => {
             bail!(
                 OutcomeUnknown,
@@ -125,8 +126,8 @@ pub(crate) fn try_write(bytes: &[u8]) -> Result<bool> {
     }
 }
 
-/// Writes a line to standard error, since results go to standard output. Waits at most a second for a blocked
-/// reader.
+/// Writes a message to standard error, keeping standard output free for results. Waits at most a second if
+/// nothing is reading standard error.
 pub(crate) fn note(words: &str) {
     crate::output::stderr::tell(words);
     crate::output::stderr::flush();
@@ -165,7 +166,7 @@ impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         use Exit::{DataDirectory, DuplicateIdentity, LockLost, Refused, Unreachable, Usage};
         let (exit, advice) = match &error {
-            // A denial names its remedy.
+            // A denial's message already says what to do.
             Error::Denied(_) => return Failure::new(Refused, error.to_string()),
             Error::DataDirectory { reason, .. } | Error::DiskFailed(reason)
                 if files::is_explained(reason) =>
@@ -269,7 +270,7 @@ from!(
     WatchEnd
 );
 
-/// Returns the exit code and the advice that follow from the effect alone.
+/// Returns the exit code and advice for an error about which only its effect is known.
 fn by_effect(effect: Effect) -> (Exit, &'static str) {
     match effect {
         Effect::NotDone => (Exit::Refused, "nothing was changed"),
@@ -328,7 +329,7 @@ fn resource(error: &ResourceError) -> (Exit, &'static str) {
     (Exit::Refused, advice)
 }
 
-/// Returns the remedy for a problem of a data directory.
+/// Returns advice on how to fix a problem with the data directory at `path`.
 fn advice(path: &Path, problem: DirectoryProblem) -> String {
     let verify = format!("`atomix log verify {}` shows what is wrong", path.display());
     let advice = match problem {

@@ -1,14 +1,15 @@
-//! The advice for a command that is too large.
+//! Builds the advice for a write that exceeds the command size limit.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Encoded bytes of the largest input of this process. It is global, because any failure may need it.
+/// The encoded size of this process's largest input, in bytes. It is global because any conversion of an
+/// error to a `Failure` may need it.
 pub(crate) static INPUT: AtomicUsize = AtomicUsize::new(0);
-/// The servers' `max-command-bytes`, once one has told it.
+/// The cluster's `max-command-bytes` setting, once a server has reported it.
 pub(crate) static LIMIT: OnceLock<usize> = OnceLock::new();
 
-/// Returns size, limit and remedy for a command that is too large.
+/// Returns a message that states the input's size, the limit and how to stay within it.
 pub(crate) fn advice() -> String {
     let size = match INPUT.load(Ordering::Relaxed) {
         0 => String::new(),

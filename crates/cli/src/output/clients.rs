@@ -1,7 +1,7 @@
-//! How clients, holders and waiters are printed.
+//! Formats clients, holders and waiters for output.
 //!
-//! What the cluster has verified of a client comes first. What the client reports comes last, under a head or
-//! a key that says so.
+//! Facts that the cluster verified about a client come first. Anything that the client reported about itself
+//! comes last, under a column header or JSON key that marks it as self-reported.
 
 use atomix::overview::{ClientInfo, Elapsed, Participant, Role, quoted};
 use atomix_http::json::{ClusterClient, ClusterParticipant};
@@ -12,7 +12,7 @@ use crate::output::durations::rough;
 use crate::output::table::{Table, or_dash};
 use crate::output::text::name;
 
-/// Heads of the columns of [`client_cells`].
+/// The column headers for [`client_cells`].
 pub(crate) const CLIENT_HEADS: [&str; 3] = ["client", "address", "reported by the client"];
 
 pub(crate) fn client_cells(client: &ClientInfo) -> [String; 3] {
@@ -37,7 +37,7 @@ pub(crate) fn elapsed(elapsed: Elapsed) -> String {
     }
 }
 
-/// Returns what a participant does: `holds 2 permits`.
+/// Describes what a participant is doing, for example `holds 2 permits`.
 pub(crate) fn activity(participant: &Participant) -> String {
     let Participant { role, detail, is_revoked, .. } = participant;
     let verb = match role {
@@ -49,7 +49,8 @@ pub(crate) fn activity(participant: &Participant) -> String {
         Role::Watcher => "has",
         _ => "uses",
     };
-    // A resource may repeat a client's text here. Two blanks would look like the end of the column.
+    // The detail may contain text from a client. Collapse its whitespace, because two spaces would look like
+    // the end of the column.
     let words: Vec<&str> = [verb].into_iter().chain(detail.split_whitespace()).collect();
     words.join(" ") + if *is_revoked { " (revoked)" } else { "" }
 }
@@ -58,7 +59,7 @@ pub(crate) fn participant_json(participant: &Participant) -> Value {
     json!(ClusterParticipant::from(participant.clone()))
 }
 
-/// Returns a table of participants. `has_paths` adds the columns that tell resources apart.
+/// Formats participants as a table. If `has_paths` is set, the table includes each resource's path and type.
 pub(crate) fn participant_table(participants: &[Participant], has_paths: bool) -> String {
     let skipped = if has_paths { 0 } else { 2 };
     let heads = ["path", "kind", "session", "state", "for"].into_iter().chain(CLIENT_HEADS);
@@ -77,9 +78,9 @@ pub(crate) fn participant_table(participants: &[Participant], has_paths: bool) -
     table.to_string().trim_end().into()
 }
 
-/// Returns JSON as one line without control characters.
+/// Serializes a value as a single line of JSON, with all control characters escaped.
 pub(crate) fn json_line(json: &impl Serialize) -> String {
-    // Only data of an unusual depth fails.
+    // Serialization only fails for data that is nested unusually deeply.
     name(
         &serde_json::to_string(json)
             .unwrap_or_else(|error| json!({ "error": error.to_string() }).to_string()),

@@ -1,13 +1,14 @@
-//! How durations are printed.
+//! Formats durations for output.
 
 use std::time::Duration;
 
 use atomix_http::json::milliseconds;
 
-/// Units of durations with their milliseconds, from the greatest down.
+/// The duration units and their lengths in milliseconds, from largest to smallest.
 const UNITS: [(&str, u64); 5] = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
 
-/// Formats a duration as a flag takes it: `90s`.
+/// Formats a duration in the syntax that flags accept, using the largest unit that divides it evenly, for
+/// example `90s`.
 pub(crate) fn exact(time: Duration) -> String {
     let time = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     let unit = UNITS.into_iter().find(|(_, unit)| time >= *unit && time.is_multiple_of(*unit));
@@ -15,7 +16,7 @@ pub(crate) fn exact(time: Duration) -> String {
     format!("{}{name}", time / unit)
 }
 
-/// Formats a duration in at most two units: `1m30s`.
+/// Formats a duration approximately, with at most two units, for example `1m30s`.
 pub(crate) fn rough(time: Duration) -> String {
     let time = milliseconds(time);
     match UNITS[UNITS.iter().position(|(_, unit)| time >= *unit).unwrap_or(UNITS.len())..] {

@@ -1,4 +1,5 @@
-//! What commands print: values, tables and events on standard output, and messages on standard error.
+//! Formatting and output. Commands print values, tables and events to standard output, and messages to
+//! standard error.
 
 pub(crate) mod clients;
 pub(crate) mod durations;

@@ -1,11 +1,11 @@
-//! How sizes are printed.
+//! Formats sizes for output.
 
 use atomix::ResourceSize;
 use serde_json::{Value, json};
 
 use crate::output::table::Table;
 
-/// Returns a size such as `1.5 GiB`.
+/// Formats a number of bytes in readable units, for example `1.5 GiB`.
 pub(crate) fn format_bytes(bytes: u64) -> String {
     let units = [("GiB", 1_u64 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)];
     match units.into_iter().find(|(_, unit)| bytes >= *unit) {
@@ -14,7 +14,8 @@ pub(crate) fn format_bytes(bytes: u64) -> String {
     }
 }
 
-/// Returns the table of `atomix list --long`. The bytes are one plain number, for `sort` and `awk`.
+/// Returns the table for `atomix list --long`. The `bytes` column contains plain numbers so that `sort` and
+/// `awk` can process it.
 pub(crate) fn size_table(sizes: &[ResourceSize]) -> Table {
     let mut table = Table::new(["path", "kind", "entries", "bytes", "size"]);
     for size in sizes {

@@ -1,6 +1,8 @@
-//! Standard error, which may be closed, full, or never read. No command ends or stands still because of that.
+//! Writes to standard error without crashing or blocking the command, even if the stream is closed, full or
+//! never read.
 //!
-//! One thread writes. All others only queue lines for it, and a full queue loses lines.
+//! A dedicated thread does the writing. Other threads only add lines to its queue, and lines are dropped
+//! while the queue is full.
 
 use std::collections::VecDeque;
 use std::io::{self, Write};
@@ -13,25 +15,25 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::{SigSet, Signal};
 use rustix::io::Errno;
 
-/// Maximum bytes that wait for the reader.
+/// The capacity of the queue, in bytes.
 const QUEUE_BYTES: usize = 4 << 20;
-/// Maximum wait of [`flush`].
+/// How long [`flush`] waits at most.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 static QUEUE: Mutex<Queue> = Mutex::new(Queue::new());
-/// Signals a new text to the thread.
+/// Wakes the writer thread when text is added to the queue.
 static FILLED: Condvar = Condvar::new();
-/// Signals that all texts are written.
+/// Notified when the writer thread has written everything in the queue.
 static EMPTIED: Condvar = Condvar::new();
 
 struct Queue {
     texts: VecDeque<Vec<u8>>,
-    /// Bytes of the texts, and of the one that is being written.
+    /// The total size of `texts`, plus the text that is currently being written.
     bytes: usize,
-    /// Lines that found no room since the last report of that.
+    /// The number of dropped lines that haven't been reported yet.
     lost: u64,
     has_thread: bool,
-    /// Whether a flush has waited in vain since the last write ended.
+    /// Whether a flush timed out since the last write completed.
     is_stalled: bool,
 }
 
@@ -63,17 +65,17 @@ impl Queue {
     }
 }
 
-/// Queues a message as one line of bounded length, and never waits.
+/// Queues a message as a single line, shortening it if necessary. Never blocks.
 pub(crate) fn tell(words: impl fmt::Display) {
     line(format_args!("atomix: {}", crate::output::text::message(words)));
 }
 
-/// Returns the bytes that wait for the reader.
+/// Returns the number of queued bytes that haven't been written yet.
 pub(crate) fn backlog() -> usize {
     Queue::lock().bytes
 }
 
-/// Queues a line as it is.
+/// Queues a line without escaping or shortening it.
 pub(crate) fn line(words: impl fmt::Display) {
     queue(format!("{words}\n").as_bytes());
 }
@@ -87,13 +89,14 @@ fn queue(text: &[u8]) {
         queue.push(text);
         FILLED.notify_one();
     } else if is_writable() {
-        // A limit of processes is reached, which the message probably reports.
+        // We couldn't start the writer thread, probably because of a process limit. Write directly, since
+        // this message may be the one that reports the problem.
         write(text);
     }
 }
 
-/// Waits at most a second until the queued lines are written. Does not wait again for a reader that stands
-/// still.
+/// Waits up to a second for the queued lines to be written. Returns immediately if an earlier flush timed out
+/// and no write has completed since.
 pub(crate) fn flush() {
     let is_writing = |queue: &mut Queue| queue.bytes > 0 && !queue.is_stalled;
     let (mut queue, _) = EMPTIED
@@ -102,7 +105,7 @@ pub(crate) fn flush() {
     queue.is_stalled = queue.bytes > 0;
 }
 
-/// Returns whether a short write would not wait.
+/// Returns whether a short write to standard error would complete without blocking.
 pub(crate) fn is_writable() -> bool {
     await_writable(PollTimeout::ZERO)
 }
@@ -111,14 +114,16 @@ fn await_writable(limit: PollTimeout) -> bool {
     poll(&mut [PollFd::new(io::stderr().as_fd(), PollFlags::POLLOUT)], limit).is_ok_and(|ready| ready > 0)
 }
 
-/// Keeps the message of a panic from blocking its thread. A server survives the panic of a resource.
+/// Installs a panic hook that queues the panic message if printing it would block. This matters because a
+/// server keeps running after a resource panics.
 pub(crate) fn guard_panics() {
     let earlier = panic::take_hook();
     panic::set_hook(Box::new(move |panic| if is_writable() { earlier(panic) } else { tell(panic) }));
 }
 
 fn write_queued() {
-    // A file at its size limit would end the process, and a terminal of other processes would stop it.
+    // Block the signals that a write can raise. SIGXFSZ would kill the process if the file reached its size
+    // limit, and SIGTTOU would suspend it if it wrote to a terminal from the background.
     let _ = SigSet::from_iter([Signal::SIGXFSZ, Signal::SIGTTOU]).thread_block();
     let mut queue = Queue::lock();
     loop {
@@ -135,13 +140,14 @@ fn write_queued() {
     }
 }
 
-/// Writes without the lock of the standard library, which a blocked write would keep from other threads.
+/// Writes directly to the file descriptor. This avoids the standard library's lock on standard error, which a
+/// blocked write would hold while other threads wait for it.
 fn write(mut text: &[u8]) {
     while !text.is_empty() {
         match rustix::io::write(io::stderr(), text) {
             Ok(written @ 1..) => text = &text[written..],
             Err(Errno::INTR) => {}
-            // Another process that shares the file has made it non-blocking.
+            // Another process that shares the open file made it non-blocking.
             Err(Errno::AGAIN) => _ = await_writable(PollTimeout::NONE),
             // There is no other place to report the failure.
             _ => return,
@@ -149,7 +155,7 @@ fn write(mut text: &[u8]) {
     }
 }
 
-/// The writer of a log. Each write is one line.
+/// A writer for `tracing` that queues each write as one log line.
 #[derive(Debug)]
 pub(crate) struct Writer;
 

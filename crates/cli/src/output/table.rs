@@ -25,7 +25,7 @@ impl Table {
     }
 }
 
-/// Returns the cell for a value that may be absent.
+/// Formats an optional value as a table cell, using a dash for `None`.
 pub(crate) fn or_dash(value: Option<impl ToString>) -> String {
     value.map_or("-".into(), |value| value.to_string())
 }
@@ -36,7 +36,7 @@ impl fmt::Display for Table {
         for (column, cell) in self.0.iter().flat_map(|row| row.iter().enumerate()) {
             widths[column] = cell.chars().count().max(widths[column]);
         }
-        // A width in a format string has 16 bits.
+        // Pad manually, because a width in a format string is limited to 16 bits.
         let padded = |(cell, width): (&String, _)| cell.clone() + &" ".repeat(width - cell.chars().count());
         self.0.iter().try_for_each(|row| {
             let line: Vec<String> = row.iter().zip(&widths).map(padded).collect();

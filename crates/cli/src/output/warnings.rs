@@ -6,7 +6,8 @@ use atomix_service::internal::variables::{self, Reader};
 
 use super::stderr;
 
-/// Writes warnings about variables that look like settings and have no effect. Only the first call does so.
+/// Warns about environment variables that look like settings but have no effect. Only the first call prints
+/// anything.
 pub(crate) fn warn_of_variables(reader: Reader) {
     static WARNED: Once = Once::new();
     WARNED.call_once(|| tell(variables::warnings(reader)));
