@@ -17,9 +17,9 @@
 //!
 //! Use [`register()`] to add these resource types to a server.
 
-// Each resource is a folder. `mod` states its guarantees, and `op` is its wire format. `state` runs on
-// servers, and `handle` on clients. Maps, sets and multimaps share the operations and the state in
-// `map::table`.
+// Each resource has its own directory, in which `mod` documents the guarantees, `op` defines the wire format,
+// `state` runs on the servers and `handle` runs on the clients. Maps, sets and multimaps share the operations
+// and state machine in `map::table`.
 
 #![cfg_attr(docsrs, feature(doc_cfg))]
 #![deny(unsafe_code)]

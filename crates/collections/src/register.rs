@@ -21,7 +21,7 @@ pub fn register(registry: Registry) -> Registry {
     registry.with::<Table<Sets>>().with::<Table<MultiMaps>>().with::<Queue>()
 }
 
-/// Returns a loop-back that audits each kind of this crate.
+/// Returns a loopback cluster that audits every resource type in this crate.
 #[cfg(test)]
 pub(crate) fn loopback() -> atomix_testkit::loopback::Loopback {
     atomix_testkit::loopback::Loopback::new(register(Registry::new()))
@@ -32,8 +32,8 @@ pub(crate) fn loopback() -> atomix_testkit::loopback::Loopback {
         .audit::<Queue>()
 }
 
-/// As [`loopback`], for a test with thousands of commands. The audits would take most of its time, so it has
-/// them only at the full size of the tests.
+/// Like [`loopback`], but for tests that run thousands of commands. The audits would dominate the run time,
+/// so they are enabled only when the tests run at full size.
 #[cfg(test)]
 pub(crate) fn bulk_loopback() -> atomix_testkit::loopback::Loopback {
     test_sizes::pick(atomix_testkit::loopback::Loopback::new(register(Registry::new())), loopback())

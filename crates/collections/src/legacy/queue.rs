@@ -1,5 +1,5 @@
-//! The older operations of a task queue. A handle calls one of these functions after the servers have answered the
-//! current operation with `NotUnderstood`.
+//! Fallbacks that use the task queue's older operations. A handle calls one of these functions when the
+//! servers reject the current operation with `NotUnderstood`.
 
 use atomix_resource::{Call, Consistency, Handle, Index, ResourceError};
 
@@ -8,7 +8,7 @@ use crate::queue::op::{
 };
 use crate::queue::{Queue, QueueSettings};
 
-/// Replaces `Status` for servers up to 0.1.2, which can't pause a queue and don't measure waits.
+/// The fallback for `Status` on servers up to 0.1.2, which can't pause a queue and don't measure wait times.
 pub(crate) async fn status(queue: &Handle<Queue>) -> Result<QueueStatus, ResourceError> {
     let overview = match queue.query(&Survey {}, Consistency::Linearizable).await {
         Err(ResourceError::NotUnderstood { .. }) => survey(queue).await?,
@@ -18,7 +18,7 @@ pub(crate) async fn status(queue: &Handle<Queue>) -> Result<QueueStatus, Resourc
     Ok(QueueStatus { overview, settings, is_paused: false, longest_wait_ms: 0 })
 }
 
-/// Replaces `Survey` for servers up to 0.1.1.
+/// The fallback for `Survey` on servers up to 0.1.1.
 async fn survey(queue: &Handle<Queue>) -> Result<Overview, ResourceError> {
     let (_, found) = queue.query(&Inspect {}, Consistency::Linearizable).await?;
     Ok(Overview {
@@ -30,12 +30,12 @@ async fn survey(queue: &Handle<Queue>) -> Result<Overview, ResourceError> {
     })
 }
 
-/// Replaces `Reconfigure` for servers up to 0.1.2. The older command can't carry a rate limit.
+/// The fallback for `Reconfigure` on servers up to 0.1.2. The older command doesn't support rate limits.
 pub(crate) fn configure(queue: &Handle<Queue>, settings: QueueSettings) -> Call<()> {
     queue.command(&Configure { settings: settings.into() })
 }
 
-/// Replaces `ListExtras` for servers up to 0.1.2, whose tasks have no groups or headers.
+/// The fallback for `ListExtras` on servers up to 0.1.2, whose tasks have no groups or headers.
 pub(crate) async fn list(
     queue: &Handle<Queue>,
     state: TaskState,
@@ -45,7 +45,7 @@ pub(crate) async fn list(
     Ok(tasks.into_iter().map(|task| (task, Extras::default())).collect())
 }
 
-/// Replaces `FindExtras` for servers up to 0.1.2.
+/// The fallback for `FindExtras` on servers up to 0.1.2.
 pub(crate) async fn find(
     queue: &Handle<Queue>,
     task: Selector,

@@ -1,7 +1,8 @@
-//! `DistributedMap::set` for servers up to 0.1.2, which lack the operation `Set`.
+//! Makes `DistributedMap::set` work with servers up to 0.1.2, which don't support the `Set` operation.
 //!
-//! A handle can't try `Set` and then fall back, because its later writes would overtake the second attempt. So
-//! the handle uses the ordinary write until a query has shown that all servers know `Set`.
+//! A handle can't try `Set` first and fall back if it fails, because the handle's later writes could overtake
+//! the second attempt. The handle therefore sends an ordinary `Write` until a `KnowsSet` query confirms that
+//! every server supports `Set`.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -13,10 +14,10 @@ use crate::map::handle::backend::WriteFuture;
 use crate::map::table::op::KnowsSet;
 use crate::map::table::{Table, Written};
 
-/// Ordinary writes between two queries, while an upgrade is not finished.
+/// How many fallback writes to send between `KnowsSet` queries, as long as those queries fail.
 const WRITES_PER_QUERY: u32 = 1_024;
 
-/// Whether the servers know `Set`. The clones of a handle share this.
+/// Tracks whether the servers are known to support `Set`. All clones of a handle share one instance.
 #[derive(Default)]
 pub(crate) struct SetSupport {
     is_known: AtomicBool,
@@ -28,13 +29,15 @@ impl SetSupport {
         self.is_known.load(Relaxed)
     }
 
-    /// Waits for an ordinary write that replaces `Set`. If a query is due, immediately submits it to `table`.
+    /// Wraps a `write` that was submitted in place of `Set`. If it is time to check for `Set` support, also
+    /// submits a `KnowsSet` query to `table` immediately. The returned future waits for both.
     pub(crate) fn probe_after(
         self: Arc<Self>,
         write: WriteFuture<Written>,
         table: Option<&Handle<Table>>,
     ) -> WriteFuture<()> {
-        // A handle that writes only once would gain nothing from the answer.
+        // Send the first query with the second write, because a handle that writes only once wouldn't benefit
+        // from the result.
         let is_due = self.ordinary_writes.fetch_add(1, Relaxed) % WRITES_PER_QUERY == 1;
         let query = table.filter(|_| is_due).map(|table| table.query(&KnowsSet {}, Consistency::Causal));
         Box::pin(async move {

@@ -1,4 +1,4 @@
-//! Errors of maps and of single entries.
+//! The errors of maps, sets and multimaps, and of their change streams.
 
 use std::fmt;
 
@@ -114,7 +114,8 @@ pub(super) fn read_entry<V: DeserializeOwned>(
     encoding.read_value(&entry.value).map_err(|reason| unreadable(encoding, key, entry, reason))
 }
 
-/// Creates the error for an entry that does not decode.
+/// Builds the error for an entry that couldn't be decoded. If the entry can't be shown as JSON, as is always
+/// the case in a legacy map, the error is a plain `Undecodable`.
 pub(super) fn unreadable(encoding: Encoding, key: &[u8], entry: &Entry, reason: EncodingError) -> MapError {
     match encoding.shown(key, &entry.value) {
         Some((key, value)) => Unreadable { key, value, version: entry.version.into(), reason }.into(),
@@ -135,14 +136,15 @@ impl MapError {
         self.effect() == Effect::Unknown
     }
 
-    /// Sets the effect of an error from decoding an entry. Only the call that decodes the entry knows whether
-    /// it has written.
+    /// Records in a decoding error whether the call modified the map, which only the caller knows. Other
+    /// errors are returned unchanged.
     pub(super) fn with_effect(self, effect: Effect) -> Self {
         match (self, effect) {
             (MapError::Unreadable(entry), _) => {
                 Unreadable { reason: entry.reason.with_effect(effect), ..entry }.into()
             }
-            // Maps of the first release can't show the entry, and report this variant. It means *done*.
+            // A legacy map reports an unreadable entry as `Undecodable`, whose effect is always *done*. We
+            // need a different variant to say that nothing was written.
             (MapError::Resource(ResourceError::Undecodable), Effect::NotDone) => ResourceError::Declined(
                 "not done: the current value can't be decoded as the expected type".into(),
             )
@@ -151,8 +153,8 @@ impl MapError {
         }
     }
 
-    /// Converts the error of a later step of a call whose earlier steps may have taken effect. `progress`
-    /// describes these steps.
+    /// Adjusts an error from a multi-step call to show that earlier steps may already have taken effect.
+    /// `progress` describes those steps.
     pub(super) fn after_steps(self, progress: &str) -> Self {
         match self {
             MapError::Unreadable(_) => self.with_effect(Effect::Unknown),
@@ -238,7 +240,7 @@ impl HasEffect for WatchEnd {
     fn effect(&self) -> Effect {
         match self {
             WatchEnd::Lagged | WatchEnd::Deleted => Effect::NotDone,
-            // As for each end of a session: commands that were in progress may have taken effect.
+            // Whenever a session ends, commands that were in progress may have taken effect.
             WatchEnd::SessionEnded => Effect::Unknown,
             WatchEnd::Undecodable => ResourceError::Undecodable.effect(),
             WatchEnd::Unreadable(entry) => entry.effect(),
@@ -252,8 +254,8 @@ impl From<MapError> for WatchEnd {
         match error {
             MapError::Unreadable(unreadable) => WatchEnd::Unreadable(unreadable),
             MapError::Resource(error) => error.into(),
-            // Only writes and registrations are refused, and no stream is made of a range that the servers do
-            // not know.
+            // These errors shouldn't occur on an open stream. They come from writes, from registering a
+            // watch, or from using a range on a legacy map, which fails before a stream is created.
             MapError::Refused(_) | MapError::Fenced(_) | MapError::Occupied(_) | MapError::EarlierMap(_) => {
                 WatchEnd::Unread(ResourceError::with_effect_of(&error))
             }

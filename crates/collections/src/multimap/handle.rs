@@ -1,4 +1,5 @@
-//! The handle of a multimap. On servers, a multimap has the state of a map: `map::table`.
+//! The client-side handle of a multimap. On the servers, a multimap is a table (see `map::table`) whose keys
+//! are the key-value pairs (L12).
 
 use std::borrow::Borrow;
 use std::sync::Arc;
@@ -372,17 +373,19 @@ where
     }
 }
 
-/// The pairs of a key. A multimap is a map whose keys are pairs of key and value (L12).
+/// Returns the range of table keys that holds all pairs for `key`. Each table key is a `(key, value)` tuple
+/// (L12).
 pub(super) fn pairs_of<Q: Serialize + ?Sized>(key: &Q) -> Result<Span, ResourceError> {
     let list = selecting_key(&(key,))?;
-    // Without its end mark, a list is what all longer lists begin with. 0xff would go on with text at the end
-    // of the key: no value begins with it.
+    // Without its terminator, the tuple `(key,)` is a prefix of every `(key, value)`. The range must stop
+    // before a following 0xff byte. No value starts with that byte, but it does appear in a different key:
+    // one whose final string continues with an escaped zero byte.
     let from = list.slice(..list.len() - 1);
     let to = [&from, &[u8::MAX][..]].concat().into();
     Ok(Span { from, to: Some(to) })
 }
 
-/// Reads the value of a pair. The type of its key does not matter.
+/// Decodes the value of a key-value pair, skipping the key regardless of its type.
 pub(super) fn read_value<V: DeserializeOwned>(
     encoding: Encoding,
     pair: &Bytes,

@@ -1,4 +1,4 @@
-//! A multimap as a part of a transaction.
+//! Reading and writing a multimap as part of a transaction.
 
 use std::borrow::Borrow;
 

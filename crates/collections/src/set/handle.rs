@@ -1,4 +1,5 @@
-//! The handle of a set. On servers, a set has the state of a map: `map::table` (L12).
+//! The client-side handle of a set. On the servers, a set is a table (see `map::table`) whose keys are the
+//! set's values (L12).
 
 use std::borrow::Borrow;
 use std::fmt;
@@ -337,7 +338,7 @@ impl<T: DeserializeOwned> SetStream<T> {
     }
 }
 
-/// `None` if a value was written again.
+/// Converts a map change into a set change. Returns `None` if an existing value was merely written again.
 fn changed<T>(change: MapChange<T, ()>) -> Option<SetChange<T>> {
     match change {
         MapChange::Current { key, .. } => Some(SetChange::Current(key)),

@@ -1,4 +1,4 @@
-//! Sets and multimaps against those of the standard library.
+//! Tests that compare sets and multimaps with the standard library's collections.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

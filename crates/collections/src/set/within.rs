@@ -1,4 +1,4 @@
-//! A set as a part of a transaction.
+//! Reading and writing a set as part of a transaction.
 
 use std::borrow::Borrow;
 use std::time::Duration;

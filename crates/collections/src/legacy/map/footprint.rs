@@ -1,4 +1,4 @@
-//! Runs on clients: the keys that the operations of the frozen kind read and write.
+//! Reports which keys each operation of a legacy map reads or writes, so that clients can predict conflicts.
 
 use atomix_resource::fencing::Fenceable;
 use atomix_resource::footprint::{Keys, KeysRead, KeysWritten, Precondition};
@@ -16,7 +16,7 @@ pub(super) fn keys_read(query: u16, body: &Bytes, reply: Option<&[u8]>) -> Optio
             KeysRead::presence(Keys::One(postcard::from_bytes::<ContainsKey>(body).ok()?.key))
         }
         Len::NUMBER => KeysRead::presence(Keys::ALL),
-        // A transaction reads all pages.
+        // A transaction always reads every page, so treat any page as a read of the whole map.
         Entries::NUMBER => KeysRead::entries(Keys::ALL),
         _ => return None,
     };

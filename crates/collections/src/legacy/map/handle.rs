@@ -1,4 +1,4 @@
-//! Runs on clients: translates the writes, ranges and watches of a table into operations of the frozen kind.
+//! Client-side translation of a table's writes, range reads and watches into the operations of a legacy map.
 
 use std::future::ready;
 
@@ -12,7 +12,7 @@ use crate::map::handle::backend::{WriteFuture, sent};
 use crate::map::table::op::{Entry, MapRefusal, Page, Range, Scope, Write};
 use crate::map::table::{Span, When, Written};
 
-/// Submits a write immediately.
+/// Immediately submits the legacy operation that corresponds to `write`. Fails if `write` has a TTL.
 pub(crate) fn write(
     map: &Handle<MapState>,
     fence: Option<FencingToken>,
@@ -40,7 +40,10 @@ pub(crate) fn write(
     }
 }
 
-/// Reads the page behind the key `last`. This kind can only read all keys, in ascending order.
+/// Requests the page of entries that follows the key `last`.
+///
+/// A legacy map can only be read in full and in ascending order, so any other range fails. The range's
+/// `limit` is ignored, and the caller must enforce it.
 pub(crate) fn page(
     map: &Handle<MapState>,
     range: &Range,
@@ -53,7 +56,7 @@ pub(crate) fn page(
     Ok(map.query(&op::Entries { after: last.cloned() }, consistency))
 }
 
-/// Registers for the changes of all keys, or of one.
+/// Registers a watch on the whole map or on one key. Fails if `scope` is a range.
 pub(crate) fn watch(
     map: &Handle<MapState>,
     scope: Scope,
@@ -67,7 +70,7 @@ pub(crate) fn watch(
     Ok(map.command_numbered(&op::Watch { scope }, numbered))
 }
 
-/// Returns the error for what only a table has: ranges, and a time to live.
+/// Returns the error for a feature that legacy maps don't support, namely ranges and TTLs.
 pub(crate) fn unsupported(map: &Handle<MapState>) -> MapError {
     MapError::EarlierMap(map.path().into())
 }

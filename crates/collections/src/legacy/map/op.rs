@@ -9,7 +9,7 @@ use atomix_resource::{Index, Sequence, operations};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-// Both kinds use these. Golden bytes keep their form.
+// Legacy and current maps share these types. Golden tests ensure that their encoding never changes.
 pub use crate::map::table::op::{Entry, MOST_WATCHES, MapEvent, MapRefusal, Page};
 
 /// A command that removes all entries from the map.

@@ -1,4 +1,4 @@
-//! The replicated state of a map of the first release.
+//! The state machine of a map created by Atomix 0.1.0.
 
 use std::ops::Bound;
 
@@ -22,16 +22,16 @@ use crate::map::table::page;
 /// The replicated state of a map created by Atomix 0.1.0, including its entries and watches.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MapState {
-    /// The entries by encoded key. The container is persistent, so a snapshot is cheap however large the map
-    /// is.
+    /// The entries, by encoded key. `OrdMap` shares its nodes with its clones, so cloning the state for a
+    /// snapshot is cheap regardless of the map's size.
     ///
-    /// Invariant: keys and values own their bytes. Decoding copies them, because a slice would keep the whole
-    /// buffer of its command in memory.
+    /// Invariant: keys and values own their bytes. They are copied when a command is decoded, because a slice
+    /// would keep the command's entire buffer in memory.
     #[serde(with = "atomix_resource::ordered")]
     entries: OrdMap<Bytes, Entry>,
-    /// Invariant: at most [`MOST_WATCHES`].
+    /// The registered watches. Invariant: there are at most [`MOST_WATCHES`].
     watches: Watchers<Scope>,
-    /// Greatest token seen of each lock that guards the map.
+    /// The highest fencing token seen for each lock that guards this map.
     fences: Fences,
 }
 
@@ -90,8 +90,10 @@ impl MapState {
         Some(old)
     }
 
-    /// Publishes an event to the watchers of this key and of all keys. The first release has no optional
-    /// events, so this is not [`Watchers::tell`].
+    /// Publishes an event to the watchers of `key` and the watchers of the whole map.
+    ///
+    /// This doesn't use [`Watchers::tell`], which removes the watches of a client that falls behind. Atomix
+    /// 0.1.0 didn't do that, and this type's behavior must not change.
     fn publish(&self, cx: &mut CommandContext<'_>, key: Bytes, event: &MapEvent) {
         let watchers = self.watches.of_scope(Scope::All).chain(self.watches.of_scope(Scope::Key(key)));
         cx.publish(watchers, event);

@@ -1,4 +1,5 @@
-//! The open resource behind a map: a [`Table`], or a map that the first release created.
+//! Hides the difference between the two resource types that can back a map: a [`Table`], or a *legacy* map,
+//! which has the format of Atomix 0.1.0.
 
 use std::future::ready;
 use std::pin::Pin;
@@ -20,28 +21,28 @@ use crate::map::table::op as table;
 use crate::map::table::op::{Entry, MapRefusal, Page, Range, RemoveRange, Scope, Write};
 use crate::map::table::{Span, Table, Written};
 
-/// The open resource. Clones share the instance.
+/// The open resource behind a map handle. Clones share the same resource instance.
 #[derive(Clone, Debug)]
 pub(super) enum MapBackend {
-    /// A table: the kind of all new maps.
+    /// The current resource type.
     Table(Handle<Table>),
-    /// A map that the first release created.
+    /// The resource type of Atomix 0.1.0.
     Legacy(Handle<MapState>),
 }
 
-/// The future of a submitted write.
+/// The future of a write that was already submitted. It resolves to the write's log index and result.
 pub(crate) type WriteFuture<T> = Pin<Box<dyn Future<Output = Result<(Index, T), MapError>> + Send>>;
 
-/// A write of one key that was submitted.
+/// A single-key write that was submitted and is waiting for its response.
 pub(crate) struct PendingWrite {
-    /// The index of the write, and whether the key was written.
+    /// Resolves to the write's log index, whether the write took effect, and the key's previous entry.
     pub(crate) reply: WriteFuture<Written>,
     key: Bytes,
     encoding: Encoding,
 }
 
 impl PendingWrite {
-    /// Waits for the reply, and returns the previous value of the key.
+    /// Waits for the response, and decodes the value that the key had before the write.
     pub(super) async fn before<V: DeserializeOwned>(self) -> Result<Option<V>, MapError> {
         let (_, written) = self.reply.await?;
         let effect = if written.done { Effect::Done } else { Effect::NotDone };
@@ -73,7 +74,7 @@ impl MapBackend {
         }
     }
 
-    /// What passes the events of this session to streams.
+    /// Returns the registry of streams for this backend's session, creating it on first use.
     pub(super) fn watching(&self, watching: &PerSession<SessionWatches>) -> Arc<SessionWatches> {
         match self {
             MapBackend::Table(table) => watching.of(table, || SessionWatches::new(table)),
@@ -81,7 +82,8 @@ impl MapBackend {
         }
     }
 
-    /// Submits a write immediately.
+    /// Immediately submits a single-key write. If `keeps_deadline` is set, an existing entry keeps its
+    /// deadline.
     pub(super) fn submit(
         &self,
         fence: Option<FencingToken>,
@@ -89,7 +91,7 @@ impl MapBackend {
         keeps_deadline: bool,
     ) -> PendingWrite {
         let (key, reply) = match self {
-            // A clone of the key would cost an allocation.
+            // In the common case, move the key instead of cloning it, which would allocate.
             MapBackend::Table(table) if fence.is_none() && !keeps_deadline => {
                 let call = table.command(&write);
                 (write.key, unfenced(call, |written| written))
@@ -169,7 +171,7 @@ impl MapBackend {
         }
     }
 
-    /// Reads a page of the entries behind the last one of the pages before.
+    /// Requests the next page of `range`. `last` is the last key of the previous page, if there was one.
     pub(super) fn page(
         &self,
         range: &Range,
@@ -187,7 +189,7 @@ impl MapBackend {
         }
     }
 
-    /// Removes the first entries of a range, and returns them.
+    /// Immediately submits a command that removes and returns the first batch of entries in `span`.
     pub(super) fn remove_range(&self, fence: Option<FencingToken>, span: &Span) -> WriteFuture<Page> {
         match self {
             MapBackend::Table(table) => sent(table, fence, RemoveRange { span: span.clone() }, Ok),
@@ -195,7 +197,7 @@ impl MapBackend {
         }
     }
 
-    /// Registers for changes. `numbered` gets the sequence number of the registration before any event can
+    /// Registers a watch. `numbered` is called with the command's sequence number before any event can
     /// arrive.
     pub(super) fn watch(
         &self,
@@ -226,7 +228,7 @@ fn unfenced<R: DeserializeOwned + 'static, T>(
     })
 }
 
-/// Submits a write immediately.
+/// Immediately submits `operation`, with the fencing token if there is one. `written` converts the response.
 pub(crate) fn sent<R, O, T>(
     handle: &Handle<R>,
     fence: Option<FencingToken>,

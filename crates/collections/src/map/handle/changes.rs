@@ -85,56 +85,58 @@ pub enum MapChange<K, V> {
 pub struct MapStream<K, V> {
     encoding: Encoding,
     subscriber: Subscriber,
-    /// Whether the program has asked for the current entries.
+    /// Whether the application called `current_first`. If so, a resubscribed stream does the same.
     is_current_first: bool,
-    /// `None` once the stream has ended.
+    /// Keeps the watch registered. `None` once the stream has closed.
     registration: Option<Registration>,
     events: EventStream<IndexedEvent>,
-    /// An event that was taken from `events`, and that is not to be returned yet.
+    /// An event that was taken from `events` but has to wait until the current entries before it are yielded.
     peeked: Option<(Index, MapEvent)>,
-    /// The watched key, if it is one.
+    /// The watched key, if the stream watches a single key.
     key: Option<Bytes>,
-    /// The entry of that key after the last change that the stream has returned.
+    /// For a single-key watch, the key's entry as of the last change that the stream yielded.
     holds: Option<Entry>,
     phase: Phase,
-    /// Why the stream has ended, and whether the [`Stream`] implementation has already returned this.
+    /// The reason why the stream closed, and whether the [`Stream`] implementation has already yielded it.
     end: Option<(WatchEnd, bool)>,
     types: PhantomData<fn() -> (K, V)>,
 }
 
-/// What the stream returns next.
+/// What the stream is currently doing. Only `current_first` uses the phases other than `Changes`.
 enum Phase {
-    /// Changes, as they arrive.
+    /// Yielding changes as they arrive.
     Changes,
-    /// Current entries. The next page is being read: the first one, or the one after the key `shown`.
+    /// Waiting for a page of existing entries. `shown` is the last key of the previous page, if there was
+    /// one.
     Reading { page: Call<Page>, shown: Option<Bytes> },
-    /// The entries of a page.
+    /// Yielding the entries of a page.
     Showing(CurrentPage),
 }
 
-/// A page of current entries.
+/// A page of existing entries for a stream that uses `current_first`.
 ///
-/// Changes can arrive while pages are read. Each change and each page has an index in the log, which decides
-/// what happens to the change:
+/// The map can change while the stream reads its pages. To decide what to do with a change, we compare its
+/// log index with the index at which the page was read:
 ///
-/// - If the change is not later than the page, and its key was in an earlier page, it is returned before this
-///   page.
-/// - If the change is not later than the page, and its key was in no earlier page, it is dropped. This page
-///   or a later one includes it.
-/// - If the change is later than the page, it waits until this page has been returned.
+/// - If the change is no newer than the page and an earlier page covered its key, the stream yields the
+///   change before this page.
+/// - If the change is no newer than the page and no earlier page covered its key, the stream drops the
+///   change, because this page or a later one reflects it.
+/// - If the change is newer than the page, it waits until the stream has yielded this page.
 ///
-/// So what the stream has returned always adds up to a state that the returned keys had.
+/// As a result, the items yielded so far always describe a state that those keys really had.
 struct CurrentPage {
-    /// Index at which the page was read. All events up to this index have arrived before the page.
+    /// The log index at which the page was read. Every event up to this index arrived before the page did.
     at: Index,
-    /// Last key of the earlier pages. `None` if there are none.
+    /// The last key of the previous page, or `None` if this is the first page.
     shown: Option<Bytes>,
     entries: vec::IntoIter<(Bytes, Entry)>,
-    /// Last key of this page, if more pages follow.
+    /// The last key of this page, or `None` if this is the last page.
     more_behind: Option<Bytes>,
 }
 
 impl CurrentPage {
+    /// Returns whether the event affects a key that an earlier page covered.
     fn concerns(&self, event: &MapEvent) -> bool {
         self.shown.as_ref().is_some_and(|shown| match event {
             MapEvent::Added { key, .. } | MapEvent::Updated { key, .. } | MapEvent::Removed { key, .. } => {
@@ -186,13 +188,13 @@ assert!(matches!(changes.next().await?, MapChange::Current { key, .. } if key ==
             (Some(key), _) => {
                 let entries: Vec<_> = self.holds.iter().map(|entry| (key.clone(), entry.clone())).collect();
                 let entries = entries.into_iter();
-                // This entry includes exactly the changes that the stream has returned. With index zero, no
-                // later change is dropped.
+                // `holds` reflects exactly the changes that the stream has yielded so far. Use index zero so
+                // that none of the remaining changes is dropped.
                 Phase::Showing(CurrentPage { at: Index::ZERO, shown: None, entries, more_behind: None })
             }
             (None, Some(registration)) => match registration.page(None) {
                 Ok(page) => Phase::Reading { page, shown: None },
-                // Such a map has no watch of a range either.
+                // This only fails for a range on a legacy map, and such a watch can't be registered.
                 Err(_) => Phase::Changes,
             },
             (None, None) => Phase::Changes,
@@ -271,8 +273,8 @@ assert!(matches!(changes.next().await?, StreamItem::Value(MapChange::Added { key
             && !matches!(end, WatchEnd::Unreadable(_))
         {
             self.end = Some((end.clone(), false));
-            // Dropping the registration ends the watch. If the servers have already removed it, no command is
-            // sent.
+            // Dropping the registration sends `Unwatch`. Skip that command if the servers have already
+            // removed the watch.
             if let Some(mut registration) = self.registration.take()
                 && matches!(end, WatchEnd::SessionEnded | WatchEnd::Deleted)
             {
@@ -315,8 +317,8 @@ assert!(matches!(changes.next().await?, StreamItem::Value(MapChange::Added { key
         Poll::Ready(received.map_err(end_of).and_then(|(index, event)| Ok((index, event?))))
     }
 
-    /// Returns the next item of the current page: an entry, or a change that belongs before it. Returns
-    /// `None` if the page is complete.
+    /// Returns the next item for the current page, which is either an entry or a change that must precede the
+    /// page. Once the page is exhausted, moves to the next phase and returns `None`.
     fn show(&mut self) -> Result<Option<MapChange<K, V>>, WatchEnd> {
         let Phase::Showing(showing) = &mut self.phase else { return Ok(None) };
         loop {
@@ -348,8 +350,10 @@ assert!(matches!(changes.next().await?, StreamItem::Value(MapChange::Added { key
         Ok(None)
     }
 
-    /// Updates the entry of the watched key, and returns whether the event is a change for this stream. If
-    /// another stream watches all keys, the instance also gets a clearing while this key is absent.
+    /// Updates `holds` for a single-key watch, and returns whether the stream should yield the event.
+    ///
+    /// `Cleared` is skipped if the key didn't exist. The stream can still receive that event, because another
+    /// stream on the same resource instance may be watching other keys.
     fn follow(&mut self, event: &MapEvent) -> bool {
         if self.key.is_none() {
             return true;
@@ -369,7 +373,7 @@ fn interruption(end: &WatchEnd) -> Interruption {
     match end {
         WatchEnd::Unreadable(_) => Interruption::OneValue,
         WatchEnd::Lagged | WatchEnd::SessionEnded => Interruption::Gap,
-        // The next attempt to subscribe finds out whether the reason lasts.
+        // The failure may be temporary. If it isn't, the attempt to resubscribe will report it.
         WatchEnd::Unread(ResourceError::NotDone(_) | ResourceError::Unknown(_)) => Interruption::Gap,
         WatchEnd::Deleted | WatchEnd::Undecodable | WatchEnd::Unread(_) => Interruption::End,
     }
@@ -397,7 +401,7 @@ where
             let (key, new) = read(encoding, &bytes, &new)?;
             match read::<K, V>(encoding, &bytes, &old) {
                 Ok((_, old)) => MapChange::Updated { key, old, new },
-                // The program can't read the old value, so the key counts as absent before.
+                // The application can't decode the old value, so report the key as new.
                 Err(WatchEnd::Unreadable(_)) => MapChange::Added { key, entry: new },
                 Err(end) => return Err(end),
             }
@@ -411,7 +415,7 @@ where
     })
 }
 
-/// Decodes an entry.
+/// Decodes an entry's key and value, and attaches its version.
 fn read<K, V>(encoding: Encoding, key: &Bytes, entry: &Entry) -> Result<(K, Versioned<V>), WatchEnd>
 where
     K: DeserializeOwned,

@@ -1,5 +1,7 @@
-//! Writes that depend on the value before. The client reads, decides, and writes if the entry has not changed
-//! meanwhile.
+//! Conditional writes and atomic updates.
+//!
+//! An update is a compare-and-swap loop. The client reads the entry, computes the new value, and writes it on
+//! the condition that the entry's version hasn't changed.
 
 use std::borrow::Borrow;
 use std::convert::Infallible;
@@ -15,11 +17,11 @@ use crate::map::error::{MapError, read_entry};
 use crate::map::table::When;
 use crate::map::table::op::Entry;
 
-/// What becomes of an entry.
+/// What one attempt of an update decided to do, along with the result `T` to return to the caller.
 enum Next<T> {
-    /// The key is written, with this value, or removed.
+    /// Store this value, or remove the key if the value is `None`.
     Write(Option<Bytes>, T),
-    /// Nothing is written.
+    /// Leave the entry unchanged.
     Keep(T),
 }
 
@@ -261,6 +263,7 @@ where
         .await
     }
 
+    /// Runs the compare-and-swap loop for `key`, calling `decide` with the current entry on each attempt.
     async fn exchange<Q, T>(
         &self,
         key: &Q,

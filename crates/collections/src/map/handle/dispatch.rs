@@ -1,10 +1,12 @@
-//! Passing the events of an open map to its streams.
+//! Distributes the events of an open map to its streams.
 //!
-//! The servers send each change once to an instance, even if several of its streams cover the key. One
-//! dispatcher, which the handles of the instance share, decodes the event and passes it to those streams.
+//! The servers send each change only once to a resource instance, even if several of the instance's streams
+//! cover the key. All handles of the instance share one dispatcher, which decodes each event and passes it to
+//! the matching streams.
 //!
-//! A stream must not return changes that precede its own registration. But its instance can get such changes,
-//! because of earlier registrations. So each stream drops the events up to the index of its registration.
+//! A stream must not yield changes from before its own watch was registered, but the instance can receive
+//! such changes on behalf of older watches. Each stream therefore drops all events up to the log index of its
+//! registration.
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -17,17 +19,17 @@ use crate::map::error::WatchEnd;
 use crate::map::table::op::{MapEvent, Scope};
 use crate::map::table::spans::Spans;
 
-/// The index of an event, and the event. An error takes the place of an event that can't be read.
+/// An event and its log index. If the event couldn't be decoded, an error takes its place.
 pub(super) type IndexedEvent = (Index, Result<MapEvent, WatchEnd>);
 
-/// The streams of an open map in one session. The map's clones and streams share this.
+/// The registry of an open map's streams in one session. It is shared by the map's clones and their streams.
 pub(super) struct SessionWatches {
     inputs: Arc<Mutex<Inputs>>,
     _dispatcher: Arc<dyn Any + Send + Sync>,
 }
 
-/// Passes the events of an instance to its streams. When the last handle or stream that uses it is dropped,
-/// the subscription ends.
+/// Owns the subscription that passes a resource instance's events to its streams. The subscription is
+/// canceled when the last handle or stream that uses the dispatcher is dropped.
 struct Dispatcher<R> {
     handle: Handle<R>,
     inputs: Arc<Mutex<Inputs>>,
@@ -35,7 +37,8 @@ struct Dispatcher<R> {
 }
 
 impl SessionWatches {
-    /// `handle` is [present](Handle::present).
+    /// Attaches to the instance's dispatcher, creating it if necessary. `handle` must be bound to a single
+    /// session by [`Handle::present`].
     pub(super) fn new<R: Resource<Event = MapEvent>>(handle: &Handle<R>) -> Self {
         let create = || {
             let inputs = Arc::<Mutex<Inputs>>::default();
@@ -49,7 +52,7 @@ impl SessionWatches {
         SessionWatches { inputs: dispatcher.inputs.clone(), _dispatcher: dispatcher }
     }
 
-    /// Adds a stream, and returns its number.
+    /// Registers a stream for the events in `scope`, and returns a number that identifies it for `remove`.
     pub(super) fn add(&self, scope: &Scope, feed: Feed<IndexedEvent>) -> u64 {
         let mut inputs = locked(&self.inputs);
         inputs.last += 1;
@@ -74,24 +77,27 @@ impl SessionWatches {
     }
 }
 
-/// The streams of an instance. The session's lock may be held when their lock is taken. So never use the
-/// session while holding their lock.
+/// The streams of one resource instance.
+///
+/// This struct's mutex can be locked while the session's lock is held. To avoid a deadlock, never call the
+/// session while holding the mutex.
 #[derive(Default)]
 struct Inputs {
-    /// The streams by what they watch, each with its number.
+    /// The sending ends of the streams, keyed by watched scope and then by stream number.
     feeds: BTreeMap<Scope, BTreeMap<u64, Feed<IndexedEvent>>>,
-    /// The watched ranges. Invariant: derived from `feeds`.
+    /// An index of the watched ranges in `feeds`.
     spans: Spans,
-    /// Number of the last stream.
+    /// The number that was assigned to the most recent stream.
     last: u64,
 }
 
-/// The part of a dispatcher that the session holds. Once the session has ended, it drops this, which ends the
+/// The part of a dispatcher that the session owns. The session drops it when it ends, which closes the
 /// streams.
 struct Sink(Arc<Mutex<Inputs>>);
 
 impl Sink {
-    /// Passes an event of this length to all streams that cover its key. They share the bytes of the event.
+    /// Passes an event to every stream that covers its key, or to all streams if it has no key. `bytes` is
+    /// the event's encoded size. The streams share the event's buffers instead of copying them.
     fn receive(&self, received: IndexedEvent, bytes: usize) {
         let Inputs { feeds, spans, .. } = &mut *locked(&self.0);
         let push = |same: &mut BTreeMap<u64, Feed<IndexedEvent>>| {
@@ -125,8 +131,8 @@ impl Drop for Sink {
     }
 }
 
-/// Locks a mutex. Poisoning can be ignored: code that holds these locks does not panic, and leaves the data
-/// valid at every step.
+/// Locks a mutex, ignoring poisoning. That is safe because the code that holds these locks doesn't panic, and
+/// leaves the data valid after every step.
 fn locked<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
     shared.lock().unwrap_or_else(PoisonError::into_inner)
 }

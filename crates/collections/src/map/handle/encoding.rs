@@ -1,4 +1,4 @@
-//! Encoding of the keys and values of maps. Servers store them as opaque bytes.
+//! Client-side encoding of a map's keys and values, which the servers store as opaque bytes.
 
 use atomix_resource::ResourceError;
 use atomix_resource::encoding::{Any, Encoder, EncodingError, decode_key, decode_postcard, decode_value};
@@ -7,14 +7,14 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// The encoding of a map. It depends on the map's kind, and never changes. The encoder has the client's
-/// limit.
+/// The encoding that a map uses, which is determined by its resource type and never changes. The `Encoder`
+/// enforces the client's size limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Encoding {
-    /// The bytes hold names and types.
+    /// The encoding of current maps, which includes types and the names of fields and variants.
     SelfDescribing(Encoder),
-    /// The encoding of the first release. Its bytes hold neither names nor types. If a program changes its
-    /// types, it can read wrong values from them.
+    /// The encoding of legacy maps, which includes neither types nor names. If an application changes its
+    /// types, existing entries may silently decode to the wrong values.
     Postcard(Encoder),
 }
 
@@ -69,8 +69,8 @@ impl Encoding {
         }
     }
 
-    /// Returns key and value as JSON, for error messages. Returns `None` if the bytes hold no names and
-    /// types, or are invalid.
+    /// Formats an encoded key and value as JSON for an error message. Returns `None` if they are invalid, or
+    /// if the encoding isn't self-describing.
     pub(crate) fn shown(self, key: &[u8], value: &[u8]) -> Option<(String, String)> {
         let (key, value): (Any, Any) = match self {
             Encoding::SelfDescribing(_) => (decode_key(key).ok()?, decode_value(value).ok()?),
@@ -80,7 +80,8 @@ impl Encoding {
     }
 }
 
-/// Encodes a key that only selects entries. It is refused long before its length matters to a command.
+/// Encodes a key that is only used to select entries, such as the bound of a range. This doesn't need a
+/// handle, because it uses the maximum frame size as its limit instead of the client's own.
 pub(crate) fn selecting_key<Q: Serialize + ?Sized>(key: &Q) -> Result<Bytes, ResourceError> {
     Encoder::new(limits::FRAME_BYTES).key(key).map_err(EncodingError::not_sent)
 }
@@ -92,14 +93,15 @@ where
 {
     let bytes = encoder.postcard(value)?;
     let read: T = read_postcard(&bytes).map_err(ResourceError::Refused)?;
-    // The order of a hash set can differ each time, but its length can't.
+    // Check that the value survives a round trip. Compare only the lengths, because a hash set may encode its
+    // elements in a different order each time.
     if encoder.postcard(&read)?.len() != bytes.len() {
         return Err(ResourceError::Refused(EncodingError::new(UNREADABLE)));
     }
     Ok(bytes)
 }
 
-/// The error of a map of the first release if its encoding can't hold a value.
+/// The error message for a value that a legacy map's encoding can't represent.
 const UNREADABLE: &str =
     "this map uses the encoding of Atomix 0.1.0, which can't represent the value; use a new map";
 

@@ -1,4 +1,7 @@
-//! Moving the entries of a map to another one, while clients write.
+//! Copies the entries of one map to another while clients keep writing to the old one.
+//!
+//! The migration keeps a view of the old map. Each call to `catch_up` compares the view with the contents
+//! that were last copied, and writes the differences to the new map.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -17,7 +20,7 @@ use crate::map::error::MapError;
 use crate::map::table::When;
 use crate::map::table::op::Entry;
 
-/// Maximum number of writes in progress.
+/// The maximum number of writes that a migration has in flight.
 const MAX_OUTSTANDING: usize = 256;
 
 /// # Migrating from another map
@@ -84,8 +87,9 @@ pub struct Copying<K, V> {
     old: MapBackend,
     view: MapView<K, V>,
     new: DistributedMap<K, V>,
-    /// What the old map held at the last complete copy, and at each incomplete one since. A key of the new
-    /// map can be as in any of them.
+    /// The old map's contents as of the last successful `catch_up`, followed by its contents at each
+    /// unfinished one since. A key in the new map may match any of these, so `catch_up` must compare against
+    /// them all.
     copied: Vec<OrdMap<Bytes, Entry>>,
 }
 
@@ -155,18 +159,18 @@ where
     }
 }
 
-/// The writes of one [`Copying::catch_up`].
+/// Tracks the writes of one call to [`Copying::catch_up`].
 #[derive(Default)]
 struct Writes {
     outstanding: VecDeque<PendingWrite>,
-    /// Number of writes that have taken effect, or may have.
+    /// The number of writes that took effect or may have.
     effective: usize,
-    /// The first error.
+    /// The error that stopped the copy, if any.
     failure: Option<MapError>,
 }
 
 impl Writes {
-    /// Waits until at most this many writes are outstanding.
+    /// Waits until at most `max` writes are in flight.
     async fn wait_until(&mut self, max: usize) {
         while self.outstanding.len() > max
             && let Some(write) = self.outstanding.pop_front()
@@ -177,8 +181,8 @@ impl Writes {
         }
     }
 
-    /// Waits for all writes. After a refusal too, because the writes behind the refused one decide the effect
-    /// of the whole call.
+    /// Waits for all remaining writes. This is necessary even after a failure, because the writes that follow
+    /// the failed one also determine whether the call as a whole had any effect.
     async fn finish(mut self) -> Result<(), MapError> {
         self.wait_until(0).await;
         match self.failure {

@@ -1,5 +1,7 @@
-//! Runs on clients: the handle that users call. It encodes operations, waits for their outcome, and decodes
-//! the replies. Each further subject, such as ranges or watches, adds its methods in a file of its own.
+//! `DistributedMap`, the client-side handle that encodes operations, submits them and decodes the responses.
+//!
+//! This file defines the struct and its shared helpers. Each group of methods, such as reads or watches, is
+//! in its own submodule.
 
 pub(crate) mod backend;
 pub(super) mod changes;
@@ -9,7 +11,8 @@ mod opening;
 pub(super) mod range;
 pub(super) mod versioned;
 
-// Rustdoc shows the methods of these modules in this order. Blank lines keep rustfmt from sorting them.
+// Rustdoc lists the methods in the order of these declarations. The blank lines stop rustfmt from sorting
+// them.
 mod write;
 
 pub(super) mod read;
@@ -55,7 +58,8 @@ use super::table::op::{Entry, Write};
 use super::table::{Span, Table, When};
 use crate::legacy::set_support::SetSupport;
 
-/// Makes a complete doc example out of some lines. The lines can use an empty `map` over a loop-back session.
+/// Wraps lines of code in a complete doc example. The code can use `map`, an empty map, and `session`, the
+/// loopback session that it is open in.
 macro_rules! example {
     ($lines:literal) => {
         concat!(
@@ -101,10 +105,10 @@ use example;
 pub struct DistributedMap<K, V> {
     backend: MapBackend,
     consistency: Consistency,
-    /// Maximum number of changes in the queue of a stream.
+    /// The maximum number of unread changes that each stream buffers.
     queue: usize,
     fence: Option<FencingToken>,
-    /// How long entries live that this handle writes.
+    /// The TTL settings for entries that are written through this handle.
     lifetime: Lifetime,
     updates: Arc<Updates>,
     erased_fields: ErasedFields,
@@ -159,7 +163,7 @@ where
     K: Serialize + DeserializeOwned,
     V: Serialize + DeserializeOwned,
 {
-    /// Encodes key and value, and submits the write immediately.
+    /// Encodes a key and value, and immediately submits a write with the condition `when`.
     pub(crate) fn submit_write<Q, W>(
         &self,
         key: &Q,
@@ -174,7 +178,7 @@ where
         Ok(self.submit(key, Some(value), when))
     }
 
-    /// Encodes a key and a value that will be written.
+    /// Encodes a key and value for writing, and checks that both can be decoded again.
     fn encode_entry<Q, W>(&self, key: &Q, value: &W) -> Result<(Bytes, Bytes), ResourceError>
     where
         Q: Serialize + ?Sized,
@@ -192,7 +196,7 @@ where
         }
     }
 
-    /// Submits the removal of a key immediately.
+    /// Encodes a key, and immediately submits its removal with the condition `when`.
     pub(crate) fn unset<Q: Serialize + ?Sized>(
         &self,
         key: &Q,
@@ -202,7 +206,8 @@ where
         Ok(self.submit(key, None, when))
     }
 
-    /// Submits the write or the removal of an encoded key immediately.
+    /// Immediately submits a write of an encoded key, or a removal if `value` is `None`. Applies the handle's
+    /// fencing token and TTL settings.
     fn submit(&self, key: Bytes, value: Option<Bytes>, when: When) -> PendingWrite {
         let Lifetime { keep_ms, keeps_deadline } =
             if value.is_some() { self.lifetime } else { Lifetime::default() };
@@ -210,7 +215,7 @@ where
         self.backend.submit(self.fence, Write { key, value, when, keep_ms }, keeps_deadline && may_replace)
     }
 
-    /// Removes the keys of a range, and returns what `read` makes of their entries.
+    /// Removes all keys in a range, and decodes the removed entries with `read`.
     pub(crate) fn remove_span<T>(
         &self,
         span: Result<Span, ResourceError>,
@@ -224,8 +229,8 @@ where
         }
     }
 
-    /// Removes the keys of a range, and returns what `keep` keeps of each entry. The first step is submitted
-    /// immediately.
+    /// Removes all keys in a range, one batch at a time, and collects the result of calling `keep` on each
+    /// removed entry. The first batch is submitted immediately.
     fn remove_in_steps<T: Send>(
         &self,
         span: Result<Span, ResourceError>,
@@ -253,7 +258,7 @@ where
     }
 }
 
-/// Returns a map over a table of any kind.
+/// Wraps a table in a `DistributedMap`. Sets and multimaps use this to reuse the map's implementation.
 pub(crate) fn table_map<K, V>(table: Handle<Table>) -> DistributedMap<K, V> {
     MapBackend::Table(table).into()
 }

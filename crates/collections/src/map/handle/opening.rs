@@ -1,4 +1,4 @@
-//! Opens a map of the current kind, or one of the first release.
+//! Opens a map, which may have either the current resource type or the legacy type of Atomix 0.1.0.
 
 use std::sync::Arc;
 
@@ -11,6 +11,9 @@ use crate::legacy::map::MapState;
 /// [`from_handle`](ResourceHandle::from_handle) only wraps a map that was created by Atomix 0.1.0. Use
 /// [`open_at`](ResourceHandle::open_at) to open a map regardless of which version created it.
 impl<K, V> ResourceHandle for DistributedMap<K, V> {
+    // This type is frozen. It has been public since 0.1.0, and applications may name it or pass a
+    // `Handle<MapState>` to `from_handle`, so changing it to `Table` would break their builds. It doesn't
+    // determine the type of new maps, because `open_at` supports both types and prefers the current one.
     type State = MapState;
 
     fn from_handle(handle: Handle<MapState>) -> Self {

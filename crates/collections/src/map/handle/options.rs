@@ -1,4 +1,4 @@
-//! Handles of the same map with other options.
+//! Methods that return a handle to the same map with different options.
 
 use atomix_resource::Consistency;
 use atomix_resource::fencing::Fencing;
@@ -38,8 +38,8 @@ assert_eq!(map.get("a").await?, Some(2));
 "#)]
     #[must_use]
     pub fn fenced(&self, guard: &impl Fencing) -> Self {
-        // The lock is lost with the session. An earlier server would notice that only after a write of the
-        // next holder.
+        // Pin the handle to the current session, because the lock is lost when that session ends. An older
+        // server would keep accepting the token until the next holder writes to the map.
         let backend = self.backend.for_fencing();
         DistributedMap { fence: Some(guard.fencing_token()), backend, ..self.clone() }
     }

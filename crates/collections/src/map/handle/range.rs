@@ -1,4 +1,4 @@
-//! Ranges of keys, and the entries of a range.
+//! Key ranges, and the stream that reads the entries in a range one page at a time.
 
 use std::fmt;
 use std::future::poll_fn;
@@ -43,7 +43,7 @@ pub struct Prefix<'a>(pub &'a str);
 impl KeyRange for Prefix<'_> {
     fn span(&self) -> Result<Span, ResourceError> {
         let prefix = selecting_key(self.0)?;
-        // Without its end mark, text is what all longer texts begin with.
+        // Remove the string's terminator, which leaves the bytes that all matching keys start with.
         Ok(Span::starting_with(prefix.slice(..prefix.len() - 1)))
     }
 }
@@ -76,7 +76,7 @@ fn bound<Q: Serialize>(bound: Bound<&Q>) -> Result<Bound<Bytes>, ResourceError> 
     })
 }
 
-/// Decodes an entry.
+/// A function that decodes an entry into the item that the caller wants, such as a key or a key-value pair.
 pub(crate) type Read<T> = fn(Encoding, &Bytes, &Entry) -> Result<T, MapError>;
 
 /// A stream of the entries in a range of keys, which are fetched in pages of about 256 KiB.
@@ -91,11 +91,11 @@ pub(crate) type Read<T> = fn(Encoding, &Bytes, &Entry) -> Result<T, MapError>;
 pub struct Entries<T> {
     backend: MapBackend,
     consistency: Consistency,
-    /// What is left to read.
+    /// The range to read, or the error from encoding it. Its `limit` counts down as pages arrive.
     range: Result<Range, ResourceError>,
     reading: Option<Call<Page>>,
     page: vec::IntoIter<(Bytes, Entry)>,
-    /// Last key that was read.
+    /// The last key of the most recent page. The next page continues from there.
     last: Option<Bytes>,
     is_over: bool,
     read: Read<T>,
@@ -152,7 +152,7 @@ impl<T> Entries<T> {
     /// Fails if [`Entries::next`] would return an error for any part of the range. No entries are returned in
     /// that case.
     pub fn all(mut self) -> impl Future<Output = Result<Vec<T>, MapError>> + Send + use<T> {
-        // After an error, `poll` asks again and reports it.
+        // Ignore an error here, because `poll` repeats the request and reports the error then.
         self.reading = self.ask().ok().or(self.reading);
         async move {
             let mut all = Vec::new();
@@ -163,7 +163,7 @@ impl<T> Entries<T> {
         }
     }
 
-    /// Asks for the next page.
+    /// Submits the query for the next page.
     fn ask(&self) -> Result<Call<Page>, MapError> {
         self.backend.page(self.range.as_ref().map_err(Clone::clone)?, self.last.as_ref(), self.consistency)
     }
@@ -181,7 +181,7 @@ impl<T> Entries<T> {
             let mut entries = page?.entries;
             self.last = entries.last().map(|(key, _)| key.clone());
             if let Ok(range) = &mut self.range {
-                // Maps of the first release know no limit.
+                // Enforce the limit here, because a legacy map ignores it.
                 entries.truncate(usize::try_from(range.limit).unwrap_or(usize::MAX));
                 range.limit -= entries.len() as u64;
             }
@@ -189,7 +189,7 @@ impl<T> Entries<T> {
         }
     }
 
-    /// Polls for the next page. Asks for it first, if that has not happened yet.
+    /// Polls for the next page, submitting the query first if necessary.
     fn poll_page(&mut self, cx: &mut Context<'_>) -> Poll<Result<Page, MapError>> {
         let reading = match &mut self.reading {
             Some(reading) => reading,

@@ -200,7 +200,7 @@ assert_eq!(map.get_or_default("a", 7).await?, 1);
         async move { Ok(get?.await?.map_or(default, |found| found.value)) }
     }
 
-    /// Returns whether an encoded key is present.
+    /// Returns whether the map contains an already encoded key.
     pub(crate) fn contains(
         &self,
         key: Result<Bytes, ResourceError>,
@@ -225,10 +225,10 @@ assert_eq!(map.get_or_default("a", 7).await?, 1);
     }
 }
 
-/// The future of a read entry.
+/// The future of a submitted read of one entry.
 type ReadFuture<V> = Pin<Box<dyn Future<Output = Result<Option<Versioned<V>>, MapError>> + Send>>;
 
-/// Decodes an entry of a map.
+/// Decodes the key and value of an entry.
 pub(super) fn read_pair<K, V>(encoding: Encoding, key: &Bytes, entry: &Entry) -> Result<(K, V), MapError>
 where
     K: DeserializeOwned,

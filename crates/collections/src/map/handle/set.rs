@@ -1,4 +1,4 @@
-//! Variants of `put`, which differ in what they do with the previous value.
+//! Variants of `put` that differ in how they handle the previous value.
 
 use std::borrow::Borrow;
 
@@ -87,7 +87,8 @@ assert_eq!(map.get_and_put("a", &2).await?, Some(1));
 
     fn submit_set(&self, key: Bytes, value: Bytes) -> WriteFuture<()> {
         let table = match &self.backend {
-            // The repeat of a keyed request may come from another handle, and must have the same operation.
+            // `Set` can't preserve a deadline. Also avoid it for a request with an idempotency key, because a
+            // retry must use the same operation, and may come from a handle that doesn't use `Set` yet.
             MapBackend::Table(table) if !self.lifetime.keeps_deadline && !table.is_keyed() => Some(table),
             _ => None,
         };

@@ -1,4 +1,4 @@
-//! The time to live of a map's entries.
+//! The methods that set and read the time to live (TTL) of a map's entries.
 
 use std::borrow::Borrow;
 use std::time::Duration;
@@ -174,7 +174,7 @@ assert_eq!(map.ttl("a").await?, atomix_collections::Ttl::Unlimited);
         map
     }
 
-    /// Immediately asks for the time to live of an encoded key.
+    /// Immediately submits a request for the remaining TTL of an encoded key.
     pub(crate) fn time_left(
         &self,
         key: Result<Bytes, ResourceError>,
@@ -186,7 +186,8 @@ assert_eq!(map.ttl("a").await?, atomix_collections::Ttl::Unlimited);
         async move { call?.reply().await }
     }
 
-    /// Immediately submits a new deadline for an encoded key, or the end of its deadline.
+    /// Immediately submits a command that sets the TTL of an encoded key, or removes the TTL if `ttl` is
+    /// `None`.
     pub(crate) fn set_deadline(
         &self,
         key: Result<Bytes, ResourceError>,

@@ -1,4 +1,4 @@
-//! Calls that return the version beside each result, for gateways. HTTP needs it for its `ETag`.
+//! Writes and range reads that also return entry versions, which the HTTP gateway uses as `ETag`s.
 
 use atomix_resource::encoding::Any;
 use atomix_resource::{Version, Versioned};

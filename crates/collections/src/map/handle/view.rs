@@ -1,4 +1,4 @@
-//! A local copy of a map, which stays exact.
+//! `MapView`, a local copy of a map that the client keeps up to date.
 
 use std::borrow::Borrow;
 use std::fmt;
@@ -64,7 +64,7 @@ assert_eq!(view.get("a")?, Some(1)); // The view includes this client's complete
 /// reported. You should therefore give each task its own clone.
 #[must_use = "dropping it ends the view"]
 pub struct MapView<K, V> {
-    /// Whether reads succeed after the view has ended.
+    /// Whether reads return the last known entries, instead of failing, after the view stops updating.
     allows_old: bool,
     copy: ViewBackend,
     encoding: Encoding,
@@ -248,7 +248,7 @@ assert!(!view.has_changed());
         }
     }
 
-    /// The encoded entries, unless the view has ended.
+    /// Returns the encoded entries, or an error if the view stopped updating and can no longer be read.
     fn readable(&self) -> Result<OrdMap<Bytes, Entry>, ResourceError> {
         match &self.copy {
             _ if self.allows_old => Ok(self.held()),
@@ -257,7 +257,7 @@ assert!(!view.has_changed());
         }
     }
 
-    /// The encoded entries.
+    /// Returns the encoded entries, even if the view stopped updating.
     pub(super) fn held(&self) -> OrdMap<Bytes, Entry> {
         match &self.copy {
             ViewBackend::Table(view) => view.values(),

@@ -1,4 +1,4 @@
-//! Watching a map: registering streams for its changes.
+//! The methods that watch a map, and the code that registers a watch with the servers.
 
 use std::borrow::Borrow;
 use std::pin::Pin;
@@ -128,25 +128,26 @@ assert!(matches!(changes.next().await?, MapChange::Added { key, .. } if key == "
     }
 }
 
-/// All that is needed to register a watch, in this session or a later one.
+/// Everything that is needed to register a watch, either in the current session or again after a recovery.
 #[derive(Clone)]
 pub(super) struct Subscriber {
     pub(super) backend: MapBackend,
     watching: Arc<PerSession<SessionWatches>>,
-    /// Maximum number of changes in the queue of the stream.
+    /// The maximum number of unread changes that the stream buffers.
     queue: usize,
     pub(super) scope: Scope,
 }
 
-/// A watch that the servers have registered.
+/// A watch that the servers accepted, from which a `MapStream` can be built.
 pub(super) struct ServerWatch {
     pub(super) registration: Registration,
     pub(super) events: EventStream<IndexedEvent>,
-    /// The entry of the watched key at the registration, if the watch is about one key.
+    /// For a single-key watch, the key's entry at the time of registration.
     pub(super) holds: Option<Entry>,
 }
 
-/// The outcome of a registration. The inner error is a refusal, which another session would get too.
+/// The outcome of registering a watch. The inner error is a rejection, which is kept separate because
+/// retrying in a new session wouldn't help.
 type Outcome = Result<Result<ServerWatch, MapError>, ResourceError>;
 
 impl Subscriber {
@@ -162,11 +163,11 @@ impl Subscriber {
         }
     }
 
-    /// Immediately registers the watch in the session of `present`.
+    /// Immediately submits the watch through `present`, a backend that is bound to a single session.
     pub(super) fn register(&self, present: MapBackend) -> impl Future<Output = Outcome> + Send + use<> {
         let (feed, mut events) = EventStream::unstarted(self.queue);
         let watching = present.watching(&self.watching);
-        // Add the stream before the command is submitted. Otherwise it could miss the first events.
+        // Add the stream to the dispatcher before submitting the command, or it could miss the first events.
         let number = watching.add(&self.scope, feed);
         let mut registration =
             Registration { backend: present, watch: None, scope: self.scope.clone(), number, watching };
@@ -187,14 +188,15 @@ impl Subscriber {
     }
 }
 
-/// The registration of a stream. Dropping it ends the watch, on any thread and without a runtime.
+/// Keeps a stream's watch registered. Dropping it cancels the watch, which works on any thread and doesn't
+/// need a runtime.
 pub(super) struct Registration {
     backend: MapBackend,
-    /// Sequence number of the command that registered the watch. `None` if the servers have no watch to
-    /// remove.
+    /// The sequence number of the command that registered the watch, or `None` if the servers have no watch
+    /// to remove.
     pub(super) watch: Option<Sequence>,
     scope: Scope,
-    /// Number of the stream in `watching`.
+    /// The number that identifies the stream in `watching`.
     number: u64,
     watching: Arc<SessionWatches>,
 }
@@ -209,8 +211,10 @@ impl Drop for Registration {
 }
 
 impl Registration {
-    /// Reads a page of entries. A sequential read that is sent after the registration sees at least the state
-    /// at the registration.
+    /// Requests the page of watched entries that follows the key `last`.
+    ///
+    /// A sequential read is sufficient. It is sent after the watch was registered, so it sees a state that is
+    /// at least as new as the registration.
     pub(super) fn page(&self, last: Option<&Bytes>) -> Result<Call<Page>, MapError> {
         let span = match &self.scope {
             Scope::Span(span) => span.clone(),

@@ -1,4 +1,4 @@
-//! The everyday writes of a map.
+//! The basic methods that write to a map.
 
 use std::borrow::Borrow;
 
@@ -47,8 +47,8 @@ assert_eq!(map.put("a", &2).await?, Some(1));
     {
         let put = self.submit_write(key, value, When::Always);
         async move {
-            // The key was written. So it is no error if only another release of the program can read the
-            // previous value.
+            // The write succeeded, so don't fail just because the previous value can't be decoded. A
+            // different release of the application may have written it.
             put?.before().await.or_else(|error| match error {
                 MapError::Unreadable(_) => Ok(None),
                 other => Err(other),

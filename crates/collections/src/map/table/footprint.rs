@@ -1,4 +1,4 @@
-//! The keys that the operations of a table read and write.
+//! Reports which keys each table operation reads or writes, so that clients can predict conflicts.
 
 use atomix_resource::fencing::Fenceable;
 use atomix_resource::footprint::{Keys, KeysRead, KeysWritten, Precondition};
@@ -33,7 +33,7 @@ pub(super) fn keys_written(command: u16, body: &Bytes) -> KeysWritten {
     } else if matches!(command, Clear::NUMBER | Clear::FENCED_NUMBER) {
         KeysWritten::Removes(Keys::ALL, Precondition::Always)
     } else {
-        // Watches, turns and deadlines leave entries and their versions as they are.
+        // Watches, reservations and TTL commands don't change any entry's value or version.
         KeysWritten::Nothing
     }
 }

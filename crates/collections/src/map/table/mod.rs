@@ -1,8 +1,10 @@
-//! A table: the replicated state of maps, sets and multimaps, from keys to values, both of them bytes.
+//! The *table*, a sorted map from byte keys to byte values that is the replicated state of every map, set and
+//! multimap.
 //!
-//! Keys are in order. Each entry has the version of its last write, and can have a deadline at which the
-//! servers remove it. Clients can watch all keys, one key or a range. A client that is too slow to watch
-//! loses its watches, not its session.
+//! Each entry has a version, which is the log index of its last write. An entry can also have a *deadline*,
+//! the cluster time at which its TTL runs out and the servers remove it. Clients can watch the whole table,
+//! one key or a range of keys (a *span*). A client that falls too far behind its events loses its watches but
+//! keeps its session.
 
 mod footprint;
 pub mod op;

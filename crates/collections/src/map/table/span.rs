@@ -56,7 +56,7 @@ impl Span {
     }
 }
 
-/// The smallest key that is greater.
+/// Returns the smallest key that is greater than `key`.
 fn next(key: &Bytes) -> Bytes {
     [key, &[0][..]].concat().into()
 }

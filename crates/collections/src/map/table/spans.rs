@@ -1,4 +1,4 @@
-//! A set of ranges that finds those which contain a key.
+//! An interval tree, which is used to find the watched ranges that contain a key.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -7,18 +7,18 @@ use bytes::Bytes;
 
 use super::span::Span;
 
-/// A set of ranges: an AVL tree in which each node knows how far the ranges below it reach. Clones are cheap,
-/// and share their nodes.
+/// A set of key ranges, stored as an AVL tree in which each node records the highest upper bound in its
+/// subtree. Clones share their nodes, so cloning is cheap.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Spans(Option<Arc<Node>>);
 
 #[derive(Clone, Debug)]
 struct Node {
     span: Span,
-    /// The smaller ranges, and the greater ones.
+    /// The subtrees with the smaller and the larger ranges, indexed by `LEFT` and `RIGHT`.
     sides: [Spans; 2],
     height: u8,
-    /// The greatest end of a range in this subtree. `None`: one of them has no end.
+    /// The highest upper bound of any range in this subtree, or `None` if one of the ranges is unbounded.
     reach: Option<Bytes>,
 }
 
@@ -26,7 +26,7 @@ const LEFT: usize = 0;
 const RIGHT: usize = 1;
 
 impl Spans {
-    /// Adds a range, unless it is there.
+    /// Adds a range, unless it is already in the set.
     pub(crate) fn insert(&mut self, span: &Span) {
         let Some(node) = self.node_mut() else {
             let node =
@@ -42,7 +42,7 @@ impl Spans {
         self.balance();
     }
 
-    /// Removes a range, if it is there.
+    /// Removes a range if it is in the set.
     pub(crate) fn remove(&mut self, span: &Span) {
         let Some(node) = self.node_mut() else { return };
         match span.cmp(&node.span) {
@@ -59,8 +59,8 @@ impl Spans {
         self.balance();
     }
 
-    /// Calls `found` with each range that contains a key. The time grows with their number, and with the
-    /// logarithm of all ranges.
+    /// Calls `found` for each range that contains `key`. Subtrees that can't contain a match are skipped, so
+    /// each match costs time that is only logarithmic in the size of the set.
     pub(crate) fn containing(&self, key: &Bytes, found: &mut impl FnMut(&Span)) {
         let Some(node) = &self.0 else { return };
         if node.reach.as_ref().is_some_and(|reach| reach <= key) {
@@ -88,7 +88,8 @@ impl Spans {
         self.0.as_ref().map_or(0, |node| node.height)
     }
 
-    /// Restores the balance of the root, whose sides are balanced and differ in height by at most two.
+    /// Rebalances the root after an insertion or removal, and updates its `height` and `reach`. Both subtrees
+    /// must already be balanced, and their heights must differ by at most two.
     fn balance(&mut self) {
         let Some(node) = self.node_mut() else { return };
         let is_too_high = |side: &usize| node.sides[*side].height() > node.sides[1 - side].height() + 1;
@@ -100,7 +101,7 @@ impl Spans {
         self.lift(side);
     }
 
-    /// Rotates the tree, so that the child on this side becomes the root.
+    /// Rotates the tree so that the child on `side` becomes the root.
     fn lift(&mut self, side: usize) {
         let mut lowered = std::mem::take(self);
         let root = lowered.node_mut().expect("a tree with a higher side has a root");
@@ -114,7 +115,7 @@ impl Spans {
 }
 
 impl Node {
-    /// Derives the height and the reach from the sides.
+    /// Recomputes `height` and `reach` from this node's range and subtrees.
     fn measure(&mut self) {
         self.height = 1 + self.sides[LEFT].height().max(self.sides[RIGHT].height());
         let sides = self.sides.iter().filter_map(|side| side.0.as_ref()).map(|side| side.reach.as_ref());

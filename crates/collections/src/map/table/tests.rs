@@ -1,4 +1,5 @@
-//! Released operations and bytes, and watchers that are too slow. The naive model of maps tests the rest.
+//! Tests that a table's released operations and snapshots never change, and that slow watchers are dropped.
+//! The model tests in `map::tests` cover the remaining behavior.
 
 use std::fmt::Debug;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! Streams that begin with the current entries. Entries and changes fit together without a gap or an overlap,
-//! even if the map changes between two pages.
+//! Tests of `current_first`. The existing entries and the changes must fit together with no gap or overlap,
+//! even if the map changes between pages.
 
 use super::slow::Slow;
 use super::*;

@@ -1,4 +1,4 @@
-//! Futures that are dropped before they complete. They leave no watch behind.
+//! Tests that dropping a future before it completes doesn't leak a watch.
 
 use super::slow::Slow;
 use super::*;

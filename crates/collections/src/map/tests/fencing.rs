@@ -1,4 +1,4 @@
-//! Fenced writes. A map accepts them only from the latest holder of a lock.
+//! Tests that a map accepts fenced writes only from a lock's latest holder.
 
 use atomix_coordination::DistributedLock;
 use atomix_resource::fencing::{FenceRefusal, Fencing, FencingToken};

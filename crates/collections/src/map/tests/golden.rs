@@ -1,4 +1,4 @@
-//! Golden bytes of everything that is sent or stored. They never change.
+//! Golden tests for the bytes that maps send and store. These bytes must never change.
 
 use atomix_resource::fencing::{FenceRefusal, Fenced, FencingToken};
 use atomix_resource::{Operation, Resource, ResourceId, Sequence};

@@ -1,4 +1,4 @@
-//! Tests of maps: against a reference model, of the wire format, and of single properties.
+//! Tests of maps, including comparisons with a reference model and checks of the wire format.
 
 mod current;
 mod drops;

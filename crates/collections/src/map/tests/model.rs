@@ -1,5 +1,5 @@
-//! Both kinds of maps against a reference model: the commands of two clients, and the changes in their
-//! streams.
+//! Compares current and legacy maps with a reference model, checking both the commands of two clients and the
+//! changes in their streams.
 
 use atomix_coordination::DistributedLock;
 

@@ -1,4 +1,4 @@
-//! Closures that write a map of the first release outside their transaction.
+//! Tests of transaction closures that also write to a legacy map outside of their transaction.
 
 use atomix_resource::{ResourceError, Transaction, TransactionError};
 

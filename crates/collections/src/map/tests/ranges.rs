@@ -1,5 +1,4 @@
-//! What only new maps can do, against a reference model: ranges, a time to live, values that are compared,
-//! and copies.
+//! Tests of ranges, TTLs, value comparisons and copying between maps, some of which use a reference model.
 
 use std::ops::{Bound, RangeBounds};
 use std::time::Duration;

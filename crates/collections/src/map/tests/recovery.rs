@@ -1,4 +1,4 @@
-//! A map whose client recovers (S14).
+//! Tests of how a map behaves when its client recovers with a new session (S14).
 
 use atomix_resource::fencing::{Fencing, FencingToken};
 use atomix_resource::management::{self, Deleted};

@@ -1,4 +1,5 @@
-//! Writes without a previous value. The first two calls of a handle use the ordinary write.
+//! Tests of `DistributedMap::set`. A handle's first two calls use `Write`, before it learns that the servers
+//! support `Set`.
 
 use std::time::Duration;
 

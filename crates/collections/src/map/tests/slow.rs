@@ -1,4 +1,4 @@
-//! A session whose messages arrive only when the test lets them.
+//! A test session that delivers messages only when the test allows it.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};

@@ -1,4 +1,4 @@
-//! Streams under large values and bursts, and streams that subscribe again.
+//! Tests of streams with large values or bursts of changes, and of resubscribing.
 
 use std::time::Duration;
 

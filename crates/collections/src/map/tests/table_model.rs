@@ -1,4 +1,4 @@
-//! All operations of a table against a reference model. Maps, sets and multimaps share this state machine.
+//! Compares every table operation with a reference model. Maps, sets and multimaps share this state machine.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The deadlines of maps, sets and multimaps.
+//! Tests of TTLs in maps, sets and multimaps.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Updates that wait for their turn at the servers.
+//! Tests of conflicting updates that wait in line using reservations.
 
 use std::pin::{Pin, pin};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Maps that were never written, beside clients and servers of earlier versions.
+//! Tests of removing maps that were never written, including with older clients and servers.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Views that catch up, remember changes and report their end.
+//! Tests of how views catch up, track unseen changes and report that they stopped updating.
 
 use atomix_resource::stream::StreamEnd;
 use atomix_resource::{View, management};

@@ -1,4 +1,4 @@
-//! Single properties of watching.
+//! Tests of individual guarantees of watches.
 
 use std::pin::Pin;
 

@@ -1,4 +1,7 @@
-//! The encoded entries of a table or of a legacy map, as a part of a transaction.
+//! Adds a map's reads, conditions and writes to a transaction, for both tables and legacy maps.
+//!
+//! This module works with encoded keys and values. It also tracks the transaction's pending writes, so that
+//! reads can see them and so that repeated writes to a key can be merged.
 
 use std::collections::BTreeMap;
 use std::mem::replace;
@@ -14,30 +17,33 @@ use crate::map::handle::backend::MapBackend;
 use crate::map::table::op::{self as table, Entry, Page, Write};
 use crate::map::table::{Span, Table, When};
 
-/// What the effects of a transaction have done to a map so far.
+/// The changes that a transaction's pending writes make to a map.
 #[derive(Clone, Default)]
 pub(super) struct Overlay {
     pub(super) is_cleared: bool,
-    /// The last value of each key since then. `None`: the key was removed.
+    /// The latest value of each key that was written after the last `clear`, if any. `None` marks a removal.
     pub(super) writes: BTreeMap<Bytes, Option<Bytes>>,
 }
 
 impl Overlay {
-    /// Returns what a key holds. `None` if the effects have not changed it.
+    /// Returns a key's pending value, or `Some(None)` if the transaction removes the key. Returns `None` if
+    /// the transaction doesn't affect the key.
     pub(super) fn get(&self, key: &Bytes) -> Option<Option<Bytes>> {
         self.writes.get(key).cloned().or(self.is_cleared.then_some(None))
     }
 }
 
-/// The effects of a transaction on a map. Each key has one write at most, so a version names one value.
+/// A transaction's pending writes to one map. There is at most one write per key, because the writes all get
+/// the same version, and a version must identify a single value.
 #[derive(Default)]
 struct Effects {
     overlay: Overlay,
-    /// The write of each key, and whether it keeps a deadline.
+    /// The pending write for each key, with its ID in the transaction and whether it preserves a deadline.
     writes: BTreeMap<Bytes, (EffectId, Write, bool)>,
 }
 
-/// Returns one write that does what two do. The flags tell whether a write keeps a deadline.
+/// Merges two consecutive writes to the same key into one equivalent write. The flag that accompanies each
+/// write says whether it preserves an existing deadline.
 fn merged((first, first_keeps): (Write, bool), (second, second_keeps): (Write, bool)) -> (Write, bool) {
     let leaves_deadline = second.value.is_some() && (second_keeps || second.when == When::Absent);
     match (leaves_deadline, &first.value) {
@@ -50,11 +56,11 @@ fn merged((first, first_keeps): (Write, bool), (second, second_keeps): (Write, b
 #[derive(Clone, Debug)]
 pub(super) enum Backend<'a> {
     Table(Scope<'a, Table>),
-    /// With the map's path.
+    /// A legacy map, and its path for error messages.
     Legacy(Scope<'a, MapState>, &'a str),
 }
 
-/// Evaluates an expression with the scope of either kind.
+/// Evaluates an expression with the backend's `Scope`, whichever resource type it has.
 macro_rules! either {
     ($backend:expr, $scope:ident => $expression:expr) => {
         match $backend {
@@ -72,7 +78,8 @@ impl<'a> Backend<'a> {
         }
     }
 
-    /// Names a part. The keys of a legacy map can't be shown without their type.
+    /// Returns the label that identifies a read, condition or write in error messages. A legacy map's label
+    /// omits the key, which can't be displayed without knowing its type.
     pub(super) fn label(&self, method: &'static str, key: &Bytes) -> Label {
         match self {
             Backend::Table(_) => Label::with_key(method, key.clone()),
@@ -123,7 +130,7 @@ impl<'a> Backend<'a> {
         }
     }
 
-    /// Reads the entries of a range behind `last`, as many as one reply holds.
+    /// Reads the page of `span` that follows the key `last`.
     pub(super) fn page(
         &self,
         method: &'static str,
@@ -160,12 +167,16 @@ impl<'a> Backend<'a> {
         let label = self.label("require_value", &key);
         match self {
             Backend::Table(scope) => scope.require_value(label, &table::Get { key }, value, reencode),
-            // Postcard has only one form of a value.
+            // Postcard has only one encoding of each value, so there is nothing to re-encode.
             Backend::Legacy(scope, _) => scope.require_value(label, &op::Get { key }, value, |_| None),
         }
     }
 
-    /// Sets or removes a key. The write's condition is `Always`, or `Absent` for a key that holds nothing.
+    /// Adds a write or removal to the transaction, merging it with any pending write to the same key.
+    ///
+    /// The condition must be `Always`, or `Absent` if the value is `()`, as in a set. In both cases, the key
+    /// ends up with the given value, so the overlay can record it without knowing whether the condition
+    /// holds.
     pub(super) fn write(
         &self,
         method: &'static str,

@@ -1,4 +1,4 @@
-//! A map as a part of a transaction.
+//! Reading and writing a map as part of a transaction.
 
 mod backend;
 
@@ -213,7 +213,8 @@ where
         }
     }
 
-    /// Returns what `read` makes of the entries of a range.
+    /// Reads all entries in a range, including the transaction's pending writes, and decodes them with
+    /// `read`.
     pub(crate) fn of_span<T>(
         &self,
         method: &'static str,
@@ -349,7 +350,7 @@ where
         self.add(method, key, |key| self.backend.require_presence(method, key, is_present))
     }
 
-    /// Sets a key, for `ttl` or with the handle's time to live.
+    /// Adds a write to the transaction. If `ttl` is `None`, the handle's TTL settings apply.
     pub(crate) fn set<Q, W>(
         &self,
         method: &'static str,
@@ -380,7 +381,8 @@ where
         self.backend.write(method, self.map.fence, write, keeps_deadline);
     }
 
-    /// Adds a part, or the error of its encoding.
+    /// Calls `add` to add a condition or write to the transaction. If its arguments couldn't be encoded,
+    /// records that error instead, so that the commit fails.
     fn add<T>(&self, method: &'static str, encoded: Result<T, ResourceError>, add: impl FnOnce(T)) -> &Self {
         match encoded {
             Ok(encoded) => add(encoded),
@@ -390,7 +392,7 @@ where
     }
 }
 
-/// Returns the entry of a value that only the transaction has. It has no version yet.
+/// Wraps a pending value in an `Entry`. The version is a placeholder, because the value isn't committed yet.
 fn unwritten(value: Bytes) -> Entry {
     Entry { value, version: Index::ZERO }
 }

@@ -1,4 +1,5 @@
-//! Reads the entries of a stored table, for an export. This follows the order of [`Table`](super::Table)'s fields.
+//! Reads the entries of a serialized table for an export. This code depends on the order of the fields in
+//! [`Table`](super::Table).
 
 use std::iter;
 
@@ -9,7 +10,7 @@ use bytes::Bytes;
 use super::publishing::Watches;
 use crate::map::table::op::Entry;
 
-/// A key, its value and its deadline.
+/// An entry's key, value and deadline.
 type StoredEntry = (Bytes, Bytes, Option<ClusterTime>);
 
 /// Returns an iterator over the entries of a serialized table, sorted by key. Each item consists of the key,

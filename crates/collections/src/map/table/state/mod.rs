@@ -1,5 +1,7 @@
-//! Runs on servers: the state machine of a table. Entries can have a time to live. When it has passed, a log
-//! entry removes them (L11).
+//! The table's state machine, which runs on the servers.
+//!
+//! This module implements the `Resource` trait, the queries and most commands. The commands that write a
+//! single key are in `writes`. An entry with a TTL is removed when a log entry fires its expiry timer (L11).
 
 mod entries;
 pub(super) mod export;
@@ -36,7 +38,7 @@ use super::op::{
 use super::span::Span;
 use crate::map::table::op::{Entry, MOST_WATCHES, MapEvent, MapRefusal, Page};
 
-/// Maximum number of keys that one command removes from a range.
+/// The maximum number of keys that one `RemoveRange` command removes.
 const MAX_REMOVED: usize = 1_000;
 
 /// A marker trait that says whether a [`Table`] stores a map, a set or a multimap. These are separate
@@ -75,12 +77,13 @@ impl TableKind for MultiMaps {
 #[serde(bound = "")]
 pub struct Table<K: TableKind = Maps> {
     entries: Entries,
-    /// Invariant: at most [`MOST_WATCHES`].
+    /// The registered watches. Invariant: there are at most [`MOST_WATCHES`].
     watchers: Watches,
-    /// Greatest token seen of each lock that guards the table.
+    /// The highest fencing token seen for each lock that guards this table.
     fences: Fences,
-    /// When entries expire. Invariant: each key has an entry.
+    /// The deadlines of the entries that have a TTL. Invariant: every key in here is also in `entries`.
     expiry: Deadlines<Bytes>,
+    /// The reservations of clients that are waiting to update a contended key.
     #[serde(default, skip_serializing_if = "Turns::is_empty", deserialize_with = "Turns::read_last")]
     turns: Turns,
     #[serde(skip)]
@@ -134,7 +137,7 @@ impl<K: TableKind> Resource for Table<K> {
     }
 }
 
-/// The hooks.
+/// The functions behind `HOOKS`. See `Hooks` for what each of them must do.
 impl<K: TableKind> Table<K> {
     fn state_size(&self) -> StateSize {
         let bytes = self.entries.stored_bytes(self.expiry.len());
@@ -173,20 +176,20 @@ impl<K: TableKind> Table<K> {
         let had_deadline = self.expiry.remaining(&key, ClusterTime::ZERO).is_some();
         let has_deadline = if keeps_deadline && held.is_some() { had_deadline } else { keep_ms.is_some() };
         let bytes = |value: &Bytes, expires| match measure {
-            // A deadline repeats its key.
+            // A deadline stores a second copy of the key.
             Measure::Bytes => value.len() + (key.len() + ENTRY_BYTES) * (1 + usize::from(expires)),
             Measure::Memory => entry_memory(&key, value, expires),
         };
         let after = value.map_or(0, |value| bytes(&value, has_deadline));
         let before = held.as_ref().map_or(0, |held| bytes(&held.value, had_deadline));
-        // A write whose condition fails frees nothing.
+        // If the condition fails, the write doesn't free the old entry, so don't predict that it shrinks.
         let before =
             if when.holds(held.as_ref().map(|held| held.version)) { before } else { before.min(after) };
         Some(SizeChange { key, before, after })
     }
 
-    /// Returns how a renewal changes the memory, if it gives an entry its first deadline. A deadline takes
-    /// several times the memory of a small entry.
+    /// Predicts the change in memory if a `Renew` adds a deadline to an entry that doesn't have one. This
+    /// matters because a deadline uses several times as much memory as a small entry.
     fn first_deadline(&self, Renew { key, keep_ms }: Renew) -> Option<SizeChange> {
         let is_first = keep_ms.is_some() && self.expiry.remaining(&key, ClusterTime::ZERO).is_none();
         let held = self.entries.get(&key).filter(|_| is_first)?;
@@ -261,7 +264,8 @@ impl<K: TableKind> Apply<EndTurn> for Table<K> {
 
 impl<K: TableKind> Apply<Clear> for Table<K> {
     fn apply(&mut self, cx: &mut CommandContext<'_>, _: Clear) {
-        // The clone shares all deadlines, so they are freed with it.
+        // Keep a clone, which shares its nodes with `expiry`, so that `discard` frees the deadlines below
+        // instead of `clear_all` freeing them here. `discard` frees large values on another thread.
         let deadlines = self.expiry.clone();
         self.expiry.clear_all(cx);
         let held = mem::take(&mut self.entries);

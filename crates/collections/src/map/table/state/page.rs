@@ -1,16 +1,17 @@
-//! How many entries one reply holds. The frozen kind of map relies on these sizes too.
+//! Splits entries into pages that each fit in one response. Legacy maps use this code too, so its limits are
+//! part of their frozen behavior.
 
 use bytes::Bytes;
 
 use crate::map::table::op::{Entry, Page};
 
-/// Size at which a page ends. The entry that reaches this size is still included. Even with
-/// the largest entry, a page stays far below the size of a frame.
+/// The size at which a page is full. The entry that crosses this limit is still included, but even the
+/// largest entry leaves the page well below the maximum frame size.
 const PAGE_BYTES: usize = 256 << 10;
-/// Size that an entry adds to a page, besides its key and value.
+/// The overhead that each entry adds to a page's size, in addition to its key and value.
 const ENTRY_BYTES: usize = 16;
 
-/// Returns a page of the first entries, at most `limit`.
+/// Builds a page from the first entries of `rest`, stopping after `limit` entries or when the page is full.
 pub(crate) fn page(mut rest: impl Iterator<Item = (Bytes, Entry)>, limit: usize) -> Page {
     let mut page = Page { entries: Vec::new(), more: false };
     let mut bytes = 0;

@@ -1,4 +1,4 @@
-//! Finds the watches that a change of a table concerns, and publishes the event to them.
+//! Finds the watches that a change to a table affects, and publishes the corresponding event to them.
 
 use atomix_resource::parts::Watchers;
 use atomix_resource::{Caller, Context, Participants, SessionId, Slice};
@@ -10,12 +10,12 @@ use crate::map::table::op::{Entry, MapEvent, Scope};
 use crate::map::table::span::Span;
 use crate::map::table::spans::Spans;
 
-/// The watches of a table. Finding those of a key does not visit the others.
+/// A table's watches, indexed so that we can find the watches on a key without scanning all of them.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(from = "Watchers<Scope>", into = "Watchers<Scope>")]
 pub(super) struct Watches {
     watchers: Watchers<Scope>,
-    /// The watched ranges. Invariant: derived from `watchers`.
+    /// An index of the watched ranges in `watchers`. The index isn't serialized, but is rebuilt on restore.
     spans: Spans,
 }
 
@@ -37,7 +37,7 @@ impl From<Watches> for Watchers<Scope> {
     }
 }
 
-/// Equal watches can have trees of different shapes.
+/// Ignores `spans`, because it is derived from `watchers` and its shape depends on the order of changes.
 impl PartialEq for Watches {
     fn eq(&self, other: &Self) -> bool {
         self.watchers == other.watchers
@@ -86,7 +86,7 @@ impl Watches {
         self.forget_unwatched(lost);
     }
 
-    /// Removes the ranges among these scopes that have no watch any more.
+    /// Removes each range in `scopes` from the index if it no longer has any watches.
     fn forget_unwatched(&mut self, scopes: impl IntoIterator<Item = Scope>) {
         for scope in scopes {
             if let Scope::Span(span) = &scope
@@ -97,8 +97,8 @@ impl Watches {
         }
     }
 
-    /// Returns scopes that include each watched one with an entry. It visits the entries or the watches,
-    /// whichever are fewer.
+    /// Returns every watched scope that contains at least one of `entries`, possibly along with scopes that
+    /// nobody watches. Iterates over either the entries or the watches, whichever there are fewer of.
     fn scopes_with(&self, entries: &Entries) -> Vec<Scope> {
         if entries.len() >= self.len() {
             let has_entry = |scope: &&Scope| match scope {
@@ -123,7 +123,7 @@ impl Watches {
     }
 }
 
-/// Publishes the old and the new entry of a key to the clients that watch it.
+/// Publishes a change to the clients that watch `key`. `before` and `now` are its old and new entries.
 pub(super) fn changed(
     watchers: &mut Watches,
     cx: &mut Context<'_>,
@@ -146,7 +146,7 @@ pub(super) fn changed(
     watchers.tell(cx, scopes, &event);
 }
 
-/// Publishes the removal of all entries to the clients that watch one of them.
+/// Publishes `Cleared` to the clients that watch at least one of the removed entries, which are in `held`.
 pub(super) fn cleared(watchers: &mut Watches, cx: &mut Context<'_>, held: &Entries) {
     if !held.is_empty() {
         watchers.tell(cx, watchers.scopes_with(held), &MapEvent::Cleared);

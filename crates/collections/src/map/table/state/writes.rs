@@ -1,5 +1,7 @@
-//! The commands that write one key. They borrow key and value from the log entry, and encode the previous value
-//! from its place in the table.
+//! The commands that write a single key.
+//!
+//! To avoid copies, `apply_encoded` borrows the key and value directly from the log entry, and encodes the
+//! previous value into the response directly from where it is stored in the table.
 
 use std::time::Duration;
 
@@ -11,7 +13,7 @@ use super::entries::BorrowedEntry;
 use super::{Table, TableKind, check, publishing};
 use crate::map::table::op::{Entry, MapRefusal, Set, When, Write, WriteKeeping, Written};
 
-/// A [`Write`] or a [`WriteKeeping`], in the same encoding.
+/// A borrowed form of [`Write`] or [`WriteKeeping`]. It must have the same encoding as those types.
 #[derive(Clone, Copy, Deserialize)]
 struct BorrowedWrite<'a> {
     key: &'a [u8],
@@ -20,7 +22,7 @@ struct BorrowedWrite<'a> {
     keep_ms: Option<u64>,
 }
 
-/// A [`Written`], in the same encoding.
+/// A borrowed form of [`Written`]. It must have the same encoding as that type.
 #[derive(Serialize)]
 struct BorrowedWritten<'a> {
     done: bool,
@@ -29,7 +31,8 @@ struct BorrowedWritten<'a> {
 
 type Outcome<'a> = Result<BorrowedWritten<'a>, MapRefusal>;
 
-/// Decodes an operation without a copy. `None` if it is malformed.
+/// Decodes an operation that borrows from `body`. Returns `None` if `body` is malformed or has trailing
+/// bytes.
 pub(super) fn borrowed<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Option<T> {
     let (operation, rest) = postcard::take_from_bytes(body).ok()?;
     rest.is_empty().then_some(operation)
@@ -40,7 +43,7 @@ fn owned(outcome: Outcome<'_>) -> Result<Written, MapRefusal> {
 }
 
 impl When {
-    /// `held` is the version of the key's entry, if it has one.
+    /// Returns whether the condition is met. `held` is the version of the key's current entry, if it has one.
     pub(super) fn holds(self, held: Option<Index>) -> bool {
         match self {
             When::Always => true,
@@ -52,8 +55,8 @@ impl When {
 }
 
 impl<K: TableKind> Table<K> {
-    /// Writes a key, and returns what `reply` makes of the outcome. With `is_keeping`, an entry that is replaced
-    /// keeps its deadline.
+    /// Writes or removes a key, passes the outcome to `reply`, and returns its result. If `is_keeping` is
+    /// set, overwriting an entry preserves its deadline.
     fn write<T>(
         &mut self,
         cx: &mut Context<'_>,
@@ -64,7 +67,7 @@ impl<K: TableKind> Table<K> {
         if let Err(refusal) = check(key) {
             return reply(Err(refusal));
         }
-        // Most writes have no condition. For them, the key is looked up only once.
+        // Most writes are unconditional. Skip this lookup for them, so that they search the tree only once.
         if when != When::Always {
             let held = self.entries.borrow(key);
             if !when.holds(held.map(|held| held.version)) {

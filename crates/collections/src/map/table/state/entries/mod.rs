@@ -1,4 +1,8 @@
-//! The entries of a table, in a form that needs little memory: they are packed into the leaves of a tree.
+//! Memory-efficient storage for a table's entries, and estimates of their size for quotas.
+//!
+//! Each entry is a *record* in a B+ tree, whose leaves pack many records into one buffer. A record's value is
+//! the entry's 8-byte version followed by the entry's value. A *large* entry is stored in a separate map
+//! instead, and has a record with an empty value as a placeholder.
 
 #[cfg(test)]
 mod tests;
@@ -16,39 +20,39 @@ use super::tree::{Tree, TreeBuilder};
 use crate::map::table::op::Entry;
 use crate::map::table::span::Span;
 
-/// Maximum size of a value in the tree. A write copies the values of its neighbours there, and a read copies
-/// its own.
+/// The largest value that is stored in the tree. Packing larger values would be slow, because reading a
+/// packed value copies it, and a write may copy the other values in the same leaf.
 const PACKED_BYTES: usize = 1 << 10;
-/// Bytes of an entry in a snapshot beside its key and its value: two lengths and the version.
+/// The approximate overhead of an entry in a snapshot: the lengths of its key and value, and its version.
 pub(super) const ENTRY_BYTES: usize = 7;
-/// Memory of a record beside its key and its value: the version, its position, and its share of the leaf.
+/// The memory overhead of a record: its version, its position in the leaf, and its share of the leaf itself.
 const RECORD_MEMORY: usize = 32;
-/// Further memory of an entry whose value is not in the tree.
+/// The additional memory overhead of a large entry.
 const LARGE_MEMORY: usize = memory::item::<(Bytes, Entry)>() + 2 * memory::SHARED_BYTES;
-/// Memory of a deadline beside its key.
+/// The memory that a deadline uses, excluding its copy of the key.
 const DEADLINE_MEMORY: usize = 2 * memory::item::<(Bytes, ClusterTime)>() + memory::SHARED_BYTES;
-/// Memory of a tree with one leaf, beside its records.
+/// The memory that a tree with one leaf uses, excluding its records.
 const ROOT_MEMORY: usize = 192;
 
-/// Returns about the memory of one entry.
+/// Estimates the memory that one entry uses. `expires` says whether the entry has a deadline.
 pub(super) fn entry_memory(key: &[u8], value: &[u8], expires: bool) -> usize {
     let totals = Totals { entries: 1, key_bytes: key.len(), value_bytes: value.len() };
     totals.memory(usize::from(value.len() > PACKED_BYTES), usize::from(expires))
 }
 
-/// Entries by key. A clone is cheap.
+/// A table's entries, sorted by key. Cloning is cheap.
 ///
-/// They are encoded like a map from [`Bytes`] to [`Entry`].
+/// This type is serialized exactly like a map from [`Bytes`] to [`Entry`].
 #[derive(Clone, Default)]
 pub(super) struct Entries {
-    /// Version and value of each key. The record of a large entry is empty.
+    /// The version and value of each key, or an empty placeholder for a large entry.
     tree: Tree,
     /// The entries whose values are longer than [`PACKED_BYTES`].
     large: OrdMap<Bytes, Entry>,
     totals: Totals,
 }
 
-/// Invariant: derived from the entries.
+/// Running totals over all entries, which make size estimates cheap. They aren't serialized.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Totals {
     entries: usize,
@@ -57,10 +61,11 @@ struct Totals {
 }
 
 impl Totals {
-    /// Returns about the memory of the entries, if `large` of them are not in the tree, and `expiring` have a
-    /// deadline.
+    /// Estimates the memory that the entries use, given how many of them are `large` and how many are
+    /// `expiring` (have a deadline).
     fn memory(&self, large: usize, expiring: usize) -> usize {
-        // A separator or the map of large entries may repeat a key. Leaves have spare room.
+        // Count keys twice, because a separator or the map of large entries may hold a second copy. The extra
+        // eighth accounts for spare capacity in the leaves.
         let content = 2 * self.key_bytes + self.value_bytes + self.value_bytes / 8;
         let entries = content + self.entries * RECORD_MEMORY + large * LARGE_MEMORY;
         if expiring == 0 {
@@ -83,18 +88,18 @@ impl Totals {
 }
 
 impl Entries {
-    /// Returns about the bytes that the entries have in a snapshot, if `expiring` of them have a deadline.
+    /// Estimates the size of the entries in a snapshot, given that `expiring` of them have a deadline.
     pub(super) fn stored_bytes(&self, expiring: usize) -> usize {
         let Totals { key_bytes, value_bytes, .. } = self.totals;
         let entries = key_bytes + value_bytes + self.len() * ENTRY_BYTES;
         if expiring == 0 {
             return entries;
         }
-        // Each deadline repeats its key.
+        // Each deadline is stored with a copy of its key, which we assume is of average length.
         entries + expiring * (key_bytes.div_ceil(self.len().max(1)) + ENTRY_BYTES)
     }
 
-    /// Returns about the memory of the entries, if `expiring` of them have a deadline.
+    /// Estimates the memory that the entries use, given that `expiring` of them have a deadline.
     pub(super) fn memory(&self, expiring: usize) -> usize {
         let large = self.large.len();
         let first_nodes = large.min(1) * memory::node::<(Bytes, Entry)>()
@@ -118,14 +123,14 @@ impl Entries {
         self.tree.get(key).map(|record| self.entry(key, record))
     }
 
-    /// As [`Entries::get`], without a copy.
+    /// Like [`Entries::get`], but borrows the value instead of copying it.
     pub(super) fn borrow(&self, key: &[u8]) -> Option<BorrowedEntry<'_>> {
         self.tree
             .get(key)
             .map(|record| unpack(record).unwrap_or_else(|| BorrowedEntry::from(&self.large[key])))
     }
 
-    /// Sets a key, and returns what `read` makes of its previous entry.
+    /// Inserts or replaces an entry. Calls `read` with the previous entry, if any, and returns its result.
     pub(super) fn insert<T>(
         &mut self,
         key: &[u8],
@@ -158,7 +163,7 @@ impl Entries {
         Some(removed)
     }
 
-    /// Returns the entries of a range. A range that ends before it begins has none.
+    /// Returns the entries in a range. The result is empty if the range's end comes before its start.
     pub(super) fn range<'a>(
         &'a self,
         Span { from, to }: &'a Span,
@@ -172,7 +177,7 @@ impl Entries {
         unpack(record).map_or_else(|| self.large[key].clone(), Entry::from)
     }
 
-    /// Returns all entries without a copy.
+    /// Iterates over all entries in key order without copying them.
     fn borrowed(&self) -> impl Iterator<Item = (Slice<'_>, BorrowedEntry<'_>)> {
         let mut large = self.large.values();
         self.tree.range(&[], None, false).map(move |(key, record)| {
@@ -183,13 +188,14 @@ impl Entries {
     }
 }
 
-/// Reads a record of the tree. `None` if the entry is large.
+/// Splits a record's value into the entry's version and value. Returns `None` for a large entry's
+/// placeholder.
 fn unpack(record: &[u8]) -> Option<BorrowedEntry<'_>> {
     let (version, value) = record.split_first_chunk()?;
     Some(BorrowedEntry { value: Slice(value), version: Index(u64::from_le_bytes(*version)) })
 }
 
-/// Equal entries can have trees of different shapes.
+/// Compares the contents only, because trees with the same entries can have different shapes.
 impl PartialEq for Entries {
     fn eq(&self, other: &Self) -> bool {
         self.totals == other.totals && self.borrowed().eq(other.borrowed())
@@ -220,6 +226,7 @@ impl<'de> Deserialize<'de> for Entries {
     }
 }
 
+/// Deserializes entries by bulk loading the tree, which requires the keys to be in ascending order.
 struct Ascending;
 
 impl<'de> Visitor<'de> for Ascending {
@@ -248,7 +255,7 @@ impl<'de> Visitor<'de> for Ascending {
     }
 }
 
-/// An [`Entry`] that is written without a copy.
+/// A borrowed [`Entry`] with the same encoding, so that it can be serialized without copying its value.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 #[serde(rename = "Entry")]
 pub(super) struct BorrowedEntry<'a> {
@@ -274,7 +281,7 @@ impl From<BorrowedEntry<'_>> for Entry {
     }
 }
 
-/// Is written as bytes, and not as a list of numbers.
+/// A byte slice that is serialized as bytes. By default, serde would treat it as a sequence of numbers.
 #[derive(Clone, Copy, Debug, PartialEq)]
 struct Slice<'a>(&'a [u8]);
 

@@ -1,4 +1,4 @@
-//! Compares the entries, and so their tree, with a `BTreeMap`.
+//! Compares `Entries`, and therefore the underlying tree, with a `BTreeMap`.
 
 use std::collections::BTreeMap;
 

@@ -1,21 +1,23 @@
-//! Neighbouring records of a tree, packed into one buffer.
+//! A leaf of the tree, which packs consecutive records into a single buffer.
 
 use std::ops::Range;
 
-/// Maximum bytes of a leaf with several records. The first write after a snapshot copies that much.
+/// The maximum size of a leaf, unless it has only one record. This bounds how much a write has to copy when
+/// the leaf is shared, as it is after a snapshot.
 const MAX_BYTES: usize = 4 << 10;
-/// Maximum number of records of a leaf. A write moves the positions of all later ones.
+/// The maximum number of records in a leaf. This bounds how many positions a write has to adjust.
 const MAX_RECORDS: usize = 64;
 
-/// Records in the order of their keys. The buffer has little spare room, so a leaf need not be full.
+/// A sorted run of records. The buffer is sized to fit, so a partly filled leaf wastes little memory.
 #[derive(Clone, Default)]
 pub(super) struct Leaf {
-    /// Key and value of each record, without gaps.
+    /// The keys and values of all records, stored back to back.
     bytes: Vec<u8>,
     positions: Vec<Position>,
 }
 
-/// The place of a record in the buffer. Its value ends where the next record begins.
+/// The offsets at which a record's key and value start in the buffer. The value ends where the next record
+/// starts.
 #[derive(Clone, Copy)]
 struct Position {
     key: u32,
@@ -37,12 +39,13 @@ impl Leaf {
         &self.bytes[self.positions[place].value as usize..self.start(place + 1)]
     }
 
-    /// Returns the place of a key, or else the place at which it belongs.
+    /// Searches for `key`. Returns `Ok` with its index, or `Err` with the index at which it would be
+    /// inserted.
     pub(super) fn find(&self, key: &[u8]) -> Result<usize, usize> {
         self.positions.binary_search_by(|position| self.key_at(*position).cmp(key))
     }
 
-    /// Returns whether a further record of this many bytes fits.
+    /// Returns whether the leaf has space for another record of size `bytes`.
     pub(super) fn has_capacity(&self, bytes: usize) -> bool {
         self.bytes.len() + bytes <= MAX_BYTES && self.len() < MAX_RECORDS
     }
@@ -51,12 +54,13 @@ impl Leaf {
         self.len() > MAX_RECORDS || (self.bytes.len() > MAX_BYTES && self.len() > 1)
     }
 
-    /// Returns whether both leaves together fill at most half of one, so that writes don't split it again soon.
+    /// Returns whether this leaf and the next one are small enough to merge. The result must be at most half
+    /// full, so that it isn't split again by the next few writes.
     pub(super) fn may_absorb(&self, later: &Leaf) -> bool {
         self.len() + later.len() <= MAX_RECORDS / 2 && self.bytes.len() + later.bytes.len() <= MAX_BYTES / 2
     }
 
-    /// Adds the records of the next leaf.
+    /// Appends all records of `later`, which must be the next leaf.
     pub(super) fn absorb(&mut self, later: &Leaf) {
         for place in 0..later.len() {
             self.push(later.key(place), [later.value(place), &[]]);
@@ -65,7 +69,7 @@ impl Leaf {
         self.positions.shrink_to_fit();
     }
 
-    /// Adds a record at the end. The buffer may keep spare room, which a clone does not have.
+    /// Appends a record. This may leave spare capacity in the buffer, which cloning the leaf gets rid of.
     pub(super) fn push(&mut self, key: &[u8], value: [&[u8]; 2]) {
         self.positions.push(Position::new(self.bytes.len(), key));
         for part in [key, value[0], value[1]] {
@@ -73,7 +77,7 @@ impl Leaf {
         }
     }
 
-    /// Removes all records, and keeps the buffer.
+    /// Removes all records but keeps the allocated capacity.
     pub(super) fn clear(&mut self) {
         self.bytes.clear();
         self.positions.clear();
@@ -94,7 +98,7 @@ impl Leaf {
         self.positions.remove(place);
     }
 
-    /// Moves the later half of the records into a new leaf.
+    /// Moves the second half of the records into a new leaf and returns it.
     pub(super) fn split(&mut self) -> Leaf {
         let middle = self.len() / 2;
         let start = self.start(middle);
@@ -116,7 +120,8 @@ impl Leaf {
         self.positions.get(place).map_or(self.bytes.len(), |position| position.key as usize)
     }
 
-    /// Replaces bytes of the buffer. `following` is the place of the first record behind them.
+    /// Replaces the `old` range of the buffer with the concatenation of `parts`. `following` is the index of
+    /// the first record after that range, from which positions have to be adjusted.
     fn splice(&mut self, old: Range<usize>, parts: &[&[u8]], following: usize) {
         let end = old.start + parts.iter().map(|part| part.len()).sum::<usize>();
         if end != old.end {
@@ -128,7 +133,7 @@ impl Leaf {
             }
             self.bytes.copy_within(rest, end);
             self.bytes.truncate(length);
-            // A little spare room stays, so that values of varying length rarely need an allocation.
+            // Tolerate some spare capacity, so that a value whose length varies rarely causes a reallocation.
             if self.bytes.capacity() > length + length / 8 {
                 self.bytes.shrink_to_fit();
             }
@@ -141,7 +146,8 @@ impl Leaf {
         }
     }
 
-    /// Corrects the positions from a place on, after the byte at `from` has moved to `to`.
+    /// Adjusts the positions of the records from index `place` onward, after their bytes were moved by the
+    /// distance from offset `from` to offset `to`.
     fn shift(&mut self, place: usize, from: usize, to: usize) {
         let distance = offset(to).wrapping_sub(offset(from));
         for position in &mut self.positions[place..] {

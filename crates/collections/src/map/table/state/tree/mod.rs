@@ -1,9 +1,13 @@
-//! A persistent B+ tree from bytes to short bytes. A record has no allocation of its own.
+//! A copy-on-write B+ tree that maps byte keys to short byte values.
 //!
-//! A clone shares all nodes, and a write copies the shared nodes on its path. An empty node is removed, and
-//! small neighbours merge. Otherwise the few records that outlive their neighbours would each keep a node.
+//! A key and its value form a *record*. Records are packed into leaves, so they don't need individual
+//! allocations. Clones of the tree share all nodes, and a write copies only the shared nodes on its path.
 //!
-//! A value is passed in two parts, so that the caller need not join them first.
+//! Removing records deletes empty nodes and merges small siblings. Without merging, each record that outlived
+//! its neighbors would keep a whole node allocated.
+//!
+//! Methods take a value as two slices, so that the caller doesn't have to concatenate them first. A `place`
+//! is the index of a record within a leaf, or of a child within a branch.
 
 mod leaf;
 
@@ -13,14 +17,16 @@ use std::{iter, mem};
 
 use self::leaf::Leaf;
 
-/// Maximum number of children of a branch. Each transaction copies the branches on its paths.
+/// The maximum number of children of a branch. It is small because every transaction copies the branches on
+/// the paths to the keys that it writes.
 const MAX_CHILDREN: usize = 24;
-/// Maximum length of an inline separator. It needs no more memory than a pointer to it would.
+/// The maximum length of a separator that is stored inline. Up to this length, an inline separator takes no
+/// more space than a heap-allocated one.
 const SHORT: usize = 22;
 
 #[derive(Clone, Default)]
 pub(super) struct Tree {
-    /// Invariant: no other node is empty.
+    /// Invariant: the root is the only node that can be empty.
     root: Arc<Node>,
 }
 
@@ -32,21 +38,25 @@ enum Node {
 
 #[derive(Clone)]
 struct Child {
-    /// Above all keys of earlier children, and not above any key of this one. Searches ignore that of the
-    /// first child.
+    /// A lower bound for this child: greater than every key in the preceding children, and less than or equal
+    /// to every key in this one. Searches ignore the separator of a branch's first child.
     separator: Separator,
     node: Arc<Node>,
 }
 
-/// A short separator lies in its branch, so that a comparison follows no pointer.
+/// The boundary between two children. Short separators are stored inline, so that comparing them doesn't
+/// require following a pointer.
 #[derive(Clone)]
 enum Separator {
     Short(Padded),
     Long(Arc<[u8]>),
 }
 
-/// The first bytes of a key, with zeros behind them, and then its length, up to one more than [`SHORT`]. A
-/// short separator compares with a key as their padded forms do, and those compare as two numbers.
+/// A fixed-size form of a key that can be compared quickly, as a pair of integers.
+///
+/// It consists of the key's first [`SHORT`] bytes, padded with zeros, followed by the key's length, capped at
+/// `SHORT + 1`. Comparing a short separator with any key gives the same result as comparing their padded
+/// forms.
 #[derive(Clone, Copy)]
 struct Padded([u8; SHORT + 1]);
 
@@ -61,13 +71,13 @@ impl Padded {
 
     #[inline]
     fn numbers(&self) -> (u128, u64) {
-        // The parts overlap by one byte, which does not change the order.
+        // The two integers overlap by one byte, which doesn't affect the ordering.
         let (first, last) = self.0.first_chunk().zip(self.0.last_chunk()).expect("both parts fit");
         (u128::from_be_bytes(*first), u64::from_be_bytes(*last))
     }
 }
 
-/// A key that is being searched for.
+/// A key to search for, along with its padded form so that we compute that only once.
 #[derive(Clone, Copy)]
 struct SearchKey<'a> {
     key: &'a [u8],
@@ -92,7 +102,7 @@ impl Tree {
         }
     }
 
-    /// Sets a key. Passes its previous value to `replaced`, if it had one.
+    /// Inserts or replaces a record. If the key already exists, calls `replaced` with its previous value.
     pub(super) fn insert(&mut self, key: &[u8], value: [&[u8]; 2], replaced: &mut dyn FnMut(&[u8])) {
         let root = Arc::make_mut(&mut self.root);
         root.insert(&SearchKey::new(key), value, replaced);
@@ -112,7 +122,7 @@ impl Tree {
         }
     }
 
-    /// Returns the records from one key on, and before another one.
+    /// Iterates over the records from `from` (inclusive) to `to` (exclusive, or unbounded if `None`).
     pub(super) fn range<'a>(
         &'a self,
         from: &'a [u8],
@@ -158,7 +168,7 @@ impl Node {
         }
     }
 
-    /// Sets a key. The caller splits this node if it is overfull afterwards.
+    /// Inserts or replaces a record in this subtree. The caller must split this node if it becomes overfull.
     fn insert(&mut self, sought: &SearchKey<'_>, value: [&[u8]; 2], replaced: &mut dyn FnMut(&[u8])) {
         match self {
             Node::Leaf(leaf) => match leaf.find(sought.key) {
@@ -199,7 +209,8 @@ impl Node {
         }
     }
 
-    /// Returns the places of the records in a range, or of the children that may have some.
+    /// Returns the indexes of this leaf's records in the range, or of this branch's children that may overlap
+    /// it.
     fn places(&self, from: &[u8], to: Option<&[u8]>) -> Range<usize> {
         match self {
             Node::Leaf(leaf) => {
@@ -216,7 +227,7 @@ impl Node {
     }
 }
 
-/// Returns the place of the child to which a key belongs.
+/// Returns the index of the child whose subtree covers the key.
 fn child_for(children: &[Child], sought: &SearchKey<'_>) -> usize {
     children[1..].partition_point(|child| match &child.separator {
         Separator::Short(separator) => separator.numbers() <= sought.padded,
@@ -224,7 +235,7 @@ fn child_for(children: &[Child], sought: &SearchKey<'_>) -> usize {
     })
 }
 
-/// Halves a child until no part of it is overfull.
+/// Splits the child at `place` in half, recursively, until none of the resulting nodes is overfull.
 fn split(children: &mut Vec<Child>, place: usize) {
     if !children[place].node.is_overfull() {
         return;
@@ -245,7 +256,7 @@ fn split(children: &mut Vec<Child>, place: usize) {
     split(children, place);
 }
 
-/// Merges a child with the next one, if both are small. Returns whether it did.
+/// Merges the child at `place` with the next one if they are small enough. Returns whether they were merged.
 fn merge(children: &mut Vec<Child>, place: usize) -> bool {
     let are_small =
         children.get(place + 1).is_some_and(|later| match (&*children[place].node, &*later.node) {
@@ -259,7 +270,7 @@ fn merge(children: &mut Vec<Child>, place: usize) -> bool {
     match (Arc::make_mut(&mut children[place].node), &*node) {
         (Node::Leaf(earlier), Node::Leaf(later)) => earlier.absorb(later),
         (Node::Branch(earlier), Node::Branch(later)) => {
-            // Searches have ignored the separator of the first child, so it may be out of date.
+            // A first child's separator is ignored by searches and may be stale, so use its parent's.
             earlier.push(Child { separator, node: later[0].node.clone() });
             earlier.extend_from_slice(&later[1..]);
         }
@@ -281,7 +292,7 @@ impl Child {
 impl Separator {
     const NONE: Separator = Separator::Short(Padded([0; SHORT + 1]));
 
-    /// Returns the shortest beginning of `later` that is above `earlier`.
+    /// Returns the shortest prefix of `later` that is greater than `earlier`, which must be the smaller key.
     fn between(earlier: &[u8], later: &[u8]) -> Self {
         let common = iter::zip(earlier, later).take_while(|(a, b)| a == b).count();
         let separator = &later[..=common];
@@ -293,19 +304,19 @@ impl Separator {
     }
 }
 
-/// Builds a tree of full nodes from ascending records, without a search.
+/// Bulk loads a tree from records in ascending key order, filling each node without any searches.
 #[derive(Default)]
 pub(super) struct TreeBuilder {
-    /// The complete leaves.
+    /// The leaves that are already full.
     leaves: Vec<Child>,
-    /// The leaf that is being filled. It has the last record.
+    /// The leaf that is being filled, which contains the most recently added record.
     open: Leaf,
-    /// Separator of the open leaf, unless that is the first one.
+    /// The separator for the `open` leaf, or `None` if it is the first leaf.
     separator: Option<Separator>,
 }
 
 impl TreeBuilder {
-    /// Adds a record. Returns false, and adds nothing, if its key is not above all others.
+    /// Appends a record. Returns `false` and adds nothing unless `key` is greater than all previous keys.
     #[must_use]
     pub(super) fn push(&mut self, key: &[u8], value: [&[u8]; 2]) -> bool {
         if let Some(last) = self.open.len().checked_sub(1).map(|place| self.open.key(place)) {
