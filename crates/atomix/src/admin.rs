@@ -36,7 +36,7 @@ pub use crate::status::{cluster_counters_over, cluster_status_over};
 #[doc(hidden)]
 pub use atomix_client::reported_cluster_name;
 
-/// Maximum wait for the resolver.
+/// How long to wait for a host name to resolve.
 const RESOLVING: Duration = Duration::from_secs(2);
 
 /// Asks the leader to preview or make a membership change, or to transfer leadership.
@@ -139,7 +139,7 @@ fn addresses_of(member: &Member) -> [&str; 2] {
     [member.client_address.as_str(), member.peer_address.as_str()]
 }
 
-/// Returns the names that have a socket address in common with `address`.
+/// Returns the entries of `names` that resolve to at least one of the same socket addresses as `address`.
 async fn aliases_among(names: BTreeSet<String>, address: &str) -> Vec<String> {
     let mut lookups = JoinSet::new();
     for name in names {
@@ -150,7 +150,7 @@ async fn aliases_among(names: BTreeSet<String>, address: &str) -> Vec<String> {
     resolved.filter(|(own, _)| !own.is_disjoint(&sockets)).map(|(_, name)| name).collect()
 }
 
-/// Returns the socket addresses of an address. One whose name does not resolve in time has none.
+/// Resolves `address` to its socket addresses. Returns an empty set if the lookup fails or times out.
 async fn resolve(address: String) -> BTreeSet<SocketAddr> {
     if let Ok(socket) = address.parse() {
         return BTreeSet::from([socket]);

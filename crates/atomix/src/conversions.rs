@@ -1,4 +1,5 @@
-//! Conversions to [`Error`] from the errors that no handle returns directly, so that `?` fits them too.
+//! Conversions to [`Error`] from error types that handles don't return directly, so that `?` works on those
+//! too.
 
 use atomix_protocol::change::{ChangeRefused, TransferRefused};
 use atomix_resource::encoding::EncodingError;
@@ -12,7 +13,8 @@ use atomix_transport::TransportError;
 
 use crate::{Denial, Error};
 
-/// Converts errors for which [`Error`] has no variant. They keep their effect and their text.
+/// Implements `From` for error types that have no matching variant in [`Error`]. The conversion preserves the
+/// effect and the message.
 macro_rules! by_effect {
     ($($error:ty),* $(,)?) => {$(
         impl From<$error> for Error {
@@ -102,7 +104,7 @@ impl From<TransportError> for Error {
             }
             TransportError::CannotListen { address, reason } => Error::CannotListen { address, reason },
             TransportError::BadAddress(reason) => Error::Settings(reason),
-            // A frame may have arrived before the connection broke.
+            // The effect is unknown, because a frame may have been delivered before the connection broke.
             broken => Error::Resource(ResourceError::Unknown(broken.to_string())),
         }
     }

@@ -1,4 +1,4 @@
-//! How a client or a server proves its name: a certificate, a token, or both.
+//! The credentials with which a client or server authenticates: a certificate, an access token, or both.
 
 use std::sync::Arc;
 #[cfg(feature = "tcp")]
@@ -36,7 +36,7 @@ pub struct Credentials {
     inner: Option<CustomTransport>,
 }
 
-/// The parts of a transport whose credentials can be replaced.
+/// Handles to a transport's TLS and token layers, through which a running server can replace its credentials.
 #[derive(Debug, Default)]
 #[cfg_attr(not(unix), allow(dead_code, reason = "only servers renew, and they run on Unix"))]
 pub(crate) struct Renewal {
@@ -45,7 +45,7 @@ pub(crate) struct Renewal {
     pub(crate) token: Option<TokenSlot>,
 }
 
-/// A program's own transport.
+/// A transport that the application provided in place of TCP.
 #[derive(Clone)]
 struct CustomTransport(Arc<dyn Transport>);
 
@@ -110,12 +110,13 @@ impl Credentials {
         Ok(self.renewable()?.0)
     }
 
-    /// Returns the transport, and the means to replace its credentials.
+    /// Builds the transport, and returns it along with the handles for replacing its credentials.
     pub(crate) fn renewable(self) -> Result<(Arc<dyn Transport>, Renewal), Error> {
         let mut renewal = Renewal::default();
         let expected = self.expected_name()?;
         let inner = self.inner;
-        // TLS sends short frames. So a stranger's handshake can't take the memory of a long one.
+        // The TLS layer only sends small frames. Lower the frame limit, so that an unauthenticated peer can't
+        // make us allocate a large frame during the handshake.
         #[cfg(all(feature = "tls", feature = "tcp"))]
         let inner = match inner {
             None if self.tls.is_some() => {
@@ -133,7 +134,8 @@ impl Credentials {
             renewal.tls = Some(tls.clone());
             transport = Arc::new(tls);
         }
-        // The name comes first, so that another cluster never gets the token.
+        // Check the cluster's name before sending the token, so that a different cluster never receives the
+        // token.
         if let Some(expected) = expected {
             transport = expected.guard(transport);
         }
@@ -155,7 +157,8 @@ pub fn new_token() -> Result<AccessToken, Error> {
     Ok(atomix_client::new_token()?)
 }
 
-/// Returns the TCP transport of this process. All clients and servers share it, with its cache of host names.
+/// Returns the process-wide TCP transport. All clients and servers share this transport and its cache of
+/// resolved host names.
 #[cfg(feature = "tcp")]
 pub(crate) fn default_transport() -> Result<Arc<dyn Transport>, Error> {
     static TCP: LazyLock<Arc<atomix_transport_tcp::TcpTransport>> = LazyLock::new(Arc::default);

@@ -1,4 +1,4 @@
-//! Finds the effect of an error whose type was erased.
+//! Finding the `Effect` of a type-erased error.
 
 use std::error::Error as StdError;
 use std::io;
@@ -9,7 +9,8 @@ use crate::{Effect, Error, HasEffect, NotDone, resource};
 
 type AnyError = dyn StdError + 'static;
 
-/// Maximum number of errors that are examined in a chain. A faulty error could be its own source.
+/// The maximum number of errors to examine in a source chain. A limit is needed because a faulty error could
+/// be its own source.
 const MAX_DEPTH: usize = 64;
 
 impl Error {
@@ -39,7 +40,7 @@ impl Error {
 }
 
 fn cause_of(error: &AnyError) -> Option<&AnyError> {
-    // The `source` of an I/O error skips the error that it wraps.
+    // `io::Error::source` skips the wrapped error and returns that error's source, so unwrap it explicitly.
     match error.downcast_ref().and_then(io::Error::get_ref) {
         Some(wrapped) => Some(wrapped),
         None => error.source(),
@@ -47,7 +48,8 @@ fn cause_of(error: &AnyError) -> Option<&AnyError> {
 }
 
 fn own_effect(error: &AnyError) -> Option<Effect> {
-    // These two are also the source of a call that was partly done when the space ran out.
+    // Ignore these two errors, because they are also the `source` of a call that ran out of space partway
+    // through. Finding one therefore doesn't prove that the call had no effect.
     if matches!(error.downcast_ref(), Some(NotDone::Full | NotDone::OverQuota)) {
         return None;
     }
@@ -63,7 +65,7 @@ fn effect_as<E: StdError + HasEffect + 'static>(error: &AnyError) -> Option<Effe
 
 type Downcast = fn(&AnyError) -> Option<Effect>;
 
-/// The error types that calls return, by feature.
+/// A downcast function for each error type that Atomix calls return, grouped by Cargo feature.
 const TYPES: &[&[Downcast]] = &[
     &[
         effect_as::<Error>,

@@ -1,4 +1,4 @@
-//! The error of this crate, and its conversions from those of clients and servers.
+//! The crate's `Error` type, and conversions to it from client, server and storage errors.
 
 use std::fmt;
 #[cfg(unix)]
@@ -330,8 +330,8 @@ impl Error {
         }
     }
 
-    /// Converts an error for which this type has no variant. Its effect decides: only *not done* becomes
-    /// [`Error::Refused`].
+    /// Converts an error that has no matching variant, preserving its effect. A *not done* error becomes
+    /// [`Error::Refused`], and any other error becomes `Error::Resource`.
     pub(crate) fn with_effect_of(error: &(impl HasEffect + fmt::Display)) -> Self {
         match error.effect() {
             Effect::NotDone => Error::Refused(error.to_string()),
@@ -417,7 +417,7 @@ impl Error {
         Error::of_storage(path, Need::WriteDirectory, error)
     }
 
-    /// The same for a directory that is only read.
+    /// Converts an error from a data directory that was opened read-only.
     #[cfg(feature = "file")]
     pub(crate) fn reading(path: &Path, error: StorageError) -> Self {
         Error::of_storage(Some(path), Need::ReadDirectory, error)
@@ -433,7 +433,8 @@ impl Error {
             _ => DirectoryProblem::Unusable,
         };
         let reason = match error {
-            // `DirectoryProblem` already contains the words "in use" or "corrupt".
+            // Avoid repeating "in use" or "corrupt", which the `DirectoryProblem` already adds to the
+            // message.
             StorageError::InUse(_) => "another process has it open".into(),
             StorageError::Corrupt(detail) => detail,
             other => path.map_or_else(|| other.to_string(), |path| files::explained(&other, path, need)),
@@ -448,7 +449,7 @@ impl Error {
         }
     }
 
-    /// Converts the reason why the server did not start.
+    /// Converts an error that prevented the server from starting.
     pub(crate) fn starting(path: Option<&Path>, error: ServerError) -> Self {
         match error {
             ServerError::Storage(error) => Error::opening(path, error),
@@ -457,7 +458,7 @@ impl Error {
         }
     }
 
-    /// Converts the reason why the server stopped by itself.
+    /// Converts an error that made a running server stop.
     pub(crate) fn stopped(path: Option<&Path>, error: ServerError) -> Self {
         use atomix_server::StopReason;
         match error {

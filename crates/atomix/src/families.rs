@@ -1,9 +1,10 @@
-//! Registers the kinds and the error types of each family of resources that this build contains.
+//! Registration of the resource types and error types of each resource family (such as collections) that is
+//! enabled in this build.
 
 #[cfg(unix)]
 use atomix_resource::Registry;
 
-/// Returns a registry with all kinds of resources that this build contains.
+/// Returns a registry with all built-in resource types that are enabled in this build.
 #[cfg(unix)]
 pub(crate) fn families() -> Registry {
     let registry = Registry::new().with::<crate::permissions::Permissions>();
@@ -18,12 +19,13 @@ pub(crate) fn families() -> Registry {
     registry
 }
 
-/// Tells the workers of task queues about the error types that their crate can't name.
+/// Registers the error types that `atomix-collections` can't refer to itself, so that task queue workers can
+/// inspect them when a handler fails.
 #[cfg(feature = "collections")]
 #[expect(unsafe_code, reason = "no bound can say that a type has no lifetime")]
 pub(crate) fn register_errors() {
     use atomix_collections::queue::Failure;
-    // SAFETY: none of these types has a lifetime.
+    // SAFETY: None of these types contains a lifetime.
     unsafe {
         Failure::recognize::<crate::Error>();
         #[cfg(feature = "coordination")]

@@ -1,4 +1,4 @@
-//! Synchronous calls, for programs without async code.
+//! Blocking calls for applications that don't use async code.
 
 use std::future::pending;
 use std::io;
@@ -72,37 +72,41 @@ where
 
 static RUNTIMES: OnceLock<Result<Runtimes, String>> = OnceLock::new();
 
-/// The runtimes of this process for `join`.
+/// The process-wide runtimes that `join` uses.
 struct Runtimes {
     /// Runs the tasks that joined futures spawn.
     program: Runtime,
-    /// Drives sessions. It has one thread, because the flush after a drop counts on the order of its tasks.
+    /// Runs the clients' background tasks. This runtime must have a single thread, because the flush after
+    /// dropping a guard or client relies on tasks running in order.
     clients: Handle,
 }
 
-/// More operations than tokio lets a task do without yielding. Its budget is a byte.
+/// A number of operations that exceeds any task's cooperative budget, which tokio stores in a `u8`.
 const BEYOND_ANY_BUDGET: usize = 256;
 
-/// Returns whether a runtime is polling this thread's code. Tokio tells that only by a panic, or by the
-/// budget of the code: a job of `spawn_blocking` has no limit.
+/// Returns `true` if the caller is being polled by a tokio runtime.
+///
+/// Tokio has no way to query this, other than panicking in `block_on`, so we check the cooperative budget
+/// instead. Async code has a limited budget, whereas a `spawn_blocking` job has an unlimited one.
 fn is_async_code() -> bool {
     if Handle::try_current().is_err() {
         return false;
     }
     let mut cx = Context::from_waker(Waker::noop());
-    // It restores the whole budget when it is dropped.
+    // Dropping `_budget` restores the budget to its original value, so the check doesn't use any of it up.
     let Poll::Ready(_budget) = coop::poll_proceed(&mut cx) else { return true };
     (0..BEYOND_ANY_BUDGET).any(|_| coop::poll_proceed(&mut cx).map(|step| step.made_progress()).is_pending())
 }
 
-/// Returns the runtime for a new client, if the calling code runs in `join`.
+/// Returns the runtime that a new client should run on if the caller is inside `join`, and `None` otherwise.
 pub(crate) fn client_runtime() -> Option<&'static Handle> {
     let Runtimes { program, clients } = RUNTIMES.get()?.as_ref().ok()?;
     let current = Handle::try_current().ok()?.id();
     (current == program.handle().id() || current == clients.id()).then_some(clients)
 }
 
-/// Starts the threads. They also run while no call waits, because sessions must send keep-alives.
+/// Starts both runtimes. Their threads keep running between calls to `join`, because sessions must keep
+/// sending keep-alives.
 fn start() -> io::Result<Runtimes> {
     let runtime = Builder::new_current_thread().enable_all().build()?;
     let clients = runtime.handle().clone();

@@ -29,7 +29,7 @@ pub fn is_lossy(value: &Any) -> bool {
     match value {
         Any::Bytes(_) | Any::F32(_) => true,
         Any::F64(number) => !number.is_finite(),
-        // A nested `None` would become the outer one.
+        // JSON encodes both `Some(None)` and `None` as `null`.
         Any::Some(inner) => **inner == Any::Null || is_lossy(inner),
         Any::List(elements) => elements.iter().any(is_lossy),
         Any::Map(entries) => {
@@ -48,7 +48,7 @@ pub fn too_long_integer(json: &str) -> Option<&str> {
 /// Restores the integers wider than 64 bits in a value that was parsed from `json`. The parser rounds such
 /// integers to floats.
 pub fn restore_integers(value: &mut Any, json: &str) {
-    // The exact search is slow, and each such integer has 19 digits or more.
+    // Skip the slow scan when possible. Every integer wider than 64 bits has at least 19 digits.
     if has_long_number(json) {
         restore(value, &mut numbers(json));
     }
@@ -74,7 +74,7 @@ fn restore<'a>(value: &mut Any, numbers: &mut impl Iterator<Item = &'a str>) {
     }
 }
 
-/// Returns the numbers outside of quotes, in their order.
+/// Returns the number literals in `json` in order, skipping anything inside strings.
 fn numbers(json: &str) -> impl Iterator<Item = &str> {
     let mut is_quoted = false;
     let mut before = ' ';

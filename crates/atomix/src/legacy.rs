@@ -1,14 +1,17 @@
-//! Frozen code that only earlier releases need.
+//! Frozen code that is only needed for compatibility with older releases.
 
 use std::net::SocketAddr;
 
 use atomix_protocol::introduction::Introduction;
 use atomix_protocol::overview::ClientInfo;
 
-/// Removes the process from the report of a gateway of a release up to 0.1.2. Such a gateway reports its own
-/// process for each caller, and an operator who stops that process stops a server.
+/// Removes the process details from a session that was opened by a gateway of version 0.1.2 or older.
 ///
-/// The label tells a gateway's session. Only an earlier gateway reports a version with it.
+/// Those gateways report their own process on behalf of each caller. An operator who stopped that process to
+/// get rid of the caller would stop a server instead.
+///
+/// We recognize a gateway's session by its label. Only the old gateways also report a version with such a
+/// label.
 pub(crate) fn hide_gateway_process(client: &mut ClientInfo) {
     let Some(reported) = &mut client.reported else { return };
     let label = reported.label.as_str();

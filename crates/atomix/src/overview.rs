@@ -98,7 +98,8 @@ impl Atomix {
     pub async fn session_details(&self, session: SessionId) -> Result<Option<SessionDetails>, Error> {
         let mut participants = self.select(Selection::Session(session)).await?;
         participants.sort_by(|a, b| (a.role, &a.path).cmp(&(b.role, &b.path)));
-        // The summary comes last. If the session is still open then, no part of the list is missing.
+        // Fetch the summary last. If the session is still open at that point, it was also open while we read
+        // the participants, so their list is complete.
         let summary = self.sessions_between(session, session).await?.pop();
         Ok(summary.map(|summary| SessionDetails { summary, participants }))
     }
@@ -192,7 +193,8 @@ impl Atomix {
         decode: fn(&Bytes) -> Option<Page<T, P>>,
     ) -> Result<Page<T, P>, Error> {
         let session = self.session().await?;
-        // A server up to 0.1.1 with rules would deny the query, and log that.
+        // Don't send the query to a server of version 0.1.1 or older. If the cluster has ACL rules, that
+        // server would deny the query and log the denial.
         if self.client().await?.server_feature_level() < OPERATORS {
             return Err(TOO_OLD.into());
         }
@@ -229,7 +231,7 @@ pub async fn sizes_after(
     Ok((page.resources, page.has_more))
 }
 
-/// Returns `/`, or a valid path without a slash at its end.
+/// Validates and normalizes a path prefix. The result has no trailing slash, unless it is the root.
 fn folder(under: &str) -> Result<String, ResourceError> {
     match under.strip_suffix('/') {
         Some("") => Ok("/".into()),
@@ -237,7 +239,7 @@ fn folder(under: &str) -> Result<String, ResourceError> {
     }
 }
 
-/// Returns a valid path with a slash at its beginning.
+/// Validates a path, adding the leading slash if it is missing.
 fn full_path(path: &str) -> Result<String, ResourceError> {
     let path = atomix_resource::full_path(path).into_owned();
     if is_valid_path(&path) { Ok(path) } else { Err(ResourceError::BadPath(path)) }

@@ -1,4 +1,4 @@
-//! Requests to members that a program reaches only through another server.
+//! Sending requests to members that the application can only reach through another server.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! The forms in which a program names servers.
+//! The `IntoAddresses` trait, which lets an application pass server addresses in several forms.
 
 use std::net::SocketAddr;
 

@@ -1,4 +1,4 @@
-//! The status of one server.
+//! Functions that fetch the status and counters of a single server.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Settings of a client.
+//! The builder that configures and connects a client.
 
 use std::fmt;
 use std::sync::Arc;
@@ -112,7 +112,8 @@ impl AtomixBuilder {
 
     /// Returns a client that connects when it is first used.
     pub(crate) fn lazy(mut self, servers: Vec<Address>) -> Result<Atomix, Error> {
-        // An import sends all that any server accepts.
+        // Imports may exceed the usual range, because they set the limit to the largest command that any
+        // server can accept.
         if self.options.command_bytes != with_headroom(COMMAND_BYTES_MAX) {
             check_command_bytes(self.options.command_bytes)?;
         }
@@ -311,7 +312,7 @@ impl AtomixBuilder {
     }
 }
 
-/// Checks a setting of the maximum command size.
+/// Checks that a configured maximum command size is within the supported range.
 pub(crate) fn check_command_bytes(bytes: usize) -> Result<(), Error> {
     if (COMMAND_BYTES_MIN..=COMMAND_BYTES_MAX).contains(&bytes) {
         return Ok(());

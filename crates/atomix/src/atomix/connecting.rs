@@ -1,4 +1,4 @@
-//! The beginning and the end of a client.
+//! Methods for connecting and closing a client.
 
 use atomix_client::ClientOptions;
 use atomix_protocol::Address;

@@ -1,4 +1,6 @@
-//! Methods that open the resources of Atomix. Each family has a feature.
+//! Methods that open the built-in resources, and conversions from those resources' errors.
+//!
+//! The resources are grouped into *families*, such as collections, each of which has its own Cargo feature.
 
 #[cfg(feature = "collections")]
 mod collections {

@@ -1,5 +1,8 @@
-//! The first connection of a client. That of a replica waits for the replica's server, because a program that
-//! exits for lack of a cluster takes away a server that the cluster needs.
+//! Opening a client's first session.
+//!
+//! An ordinary client gives up after its connect timeout. A replica's client keeps trying for as long as the
+//! embedded server isn't ready. Otherwise, the application might exit because the cluster isn't up yet, and
+//! take down a server that the cluster needs.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -12,20 +15,21 @@ use tracing::warn;
 use super::{Atomix, Inner};
 use crate::{Error, NotDone, join};
 
-/// Pause between two looks at the server's status, and between two attempts to connect.
+/// The interval between checks of the server's status, and between connection attempts.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// How long a client tries to open its first session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FirstConnection {
-    /// For the connect timeout.
+    /// The client tries until the connect timeout expires.
     Timed,
-    /// Also for as long as the replica's server runs without being ready.
+    /// The client tries for at least the connect timeout, and keeps trying while the replica's server is
+    /// running but not ready.
     WaitsForServer,
 }
 
 impl Atomix {
-    /// Returns the client, and connects it first if necessary.
+    /// Returns the underlying client, connecting it first if necessary.
     pub(crate) async fn client(&self) -> Result<&Client, Error> {
         let Inner { options, client, first_connection, .. } = &*self.inner;
         if let Some(client) = client.get() {
@@ -33,13 +37,15 @@ impl Atomix {
         }
         match &options.own_server {
             Some(server) if *first_connection == FirstConnection::WaitsForServer => {
-                // Without the box, the future of each later call would be larger.
+                // Box this rarely used future so that it doesn't enlarge the future of every call.
                 Box::pin(self.connect_with(server)).await
             }
             _ => self.connect_once().await,
         }
     }
 
+    /// Retries connecting until the client has a session, is rejected or is closed, or until `end_of_wait`
+    /// gives up on the embedded server.
     async fn connect_with(&self, server: &OwnServer) -> Result<&Client, Error> {
         let options = &self.inner.options;
         let mut last_reason = None;
@@ -56,7 +62,8 @@ impl Atomix {
                 sleep(POLL_INTERVAL).await;
             }
         };
-        // Concurrent calls take turns at connecting, so each call watches the server by itself.
+        // Only one of several concurrent calls can attempt to connect at a time. Each call therefore watches
+        // the server itself, so that it can give up without waiting for the others.
         let status = tokio::select! {
             biased;
             () = self.inner.closing.notified() => return Err(NotDone::SessionEnded.into()),
@@ -81,7 +88,8 @@ impl Atomix {
             let mut connecting =
                 Box::pin(Client::connect_reporting(options, transport.clone(), states.clone()));
             std::future::poll_fn(move |cx| {
-                // A client spawns its tasks on the runtime in which it connects.
+                // The client spawns its tasks on whichever runtime is current while it connects. Under
+                // `join`, that has to be the dedicated client runtime.
                 let _entered = runtime.map(tokio::runtime::Handle::enter);
                 connecting.as_mut().poll(cx)
             })
@@ -90,8 +98,11 @@ impl Atomix {
     }
 }
 
-/// Waits until the server has been ready for `timeout`, or has ended, or the program stops. Returns the server's
-/// status. The wait is always longer than `timeout`, because the other members may still serve the client.
+/// Waits until a replica's client should give up on its first session, and returns the server's last status.
+///
+/// The client gives up once the server has been ready for `timeout`. If the server has stopped or the
+/// application is stopping, `timeout` counts from the start of this call instead. The client doesn't give up
+/// immediately in that case, because other members may still be able to serve it.
 async fn end_of_wait(server: &OwnServer, timeout: Duration) -> Status {
     let begun = Instant::now();
     let mut last_unready = begun;
@@ -103,7 +114,8 @@ async fn end_of_wait(server: &OwnServer, timeout: Duration) -> Status {
         }
         let has_ended_permanently = has_ended(&status) || server.is_stopping.load(Ordering::Relaxed);
         let since = if has_ended_permanently { begun } else { last_unready };
-        // The margin lets an attempt report its own failure first, which may be a denial.
+        // Wait slightly longer than `timeout`, so that a connection attempt can first fail with its own, more
+        // specific error, such as a denial.
         if since.elapsed() >= timeout + POLL_INTERVAL {
             return status;
         }

@@ -1,6 +1,6 @@
-//! A client of a cluster, and the way to its resources.
+//! The `Atomix` client. Its methods are spread over the submodules by topic.
 
-// Rustdoc shows the methods in the order of these modules, so the everyday ones come first.
+// Rustdoc lists methods in the order of these modules, so the most commonly used ones come first.
 mod builder;
 mod connecting;
 mod families;
@@ -53,7 +53,8 @@ struct Inner {
     transport: Arc<dyn Transport>,
     routes: GuestRoutes,
     first_connection: FirstConnection,
-    /// Ends the calls that wait for a replica's server when the program closes the client.
+    /// Notified when the application closes the client, to cancel calls that are still waiting for a
+    /// replica's server.
     closing: Notify,
     client: OnceCell<Client>,
     states: watch::Sender<ClientState>,
@@ -87,7 +88,7 @@ impl Atomix {
         self.inner.options.host.clone()
     }
 
-    /// Returns the options and the transport, for requests beside the session.
+    /// Returns the client's options and transport, for making requests outside the session.
     pub(crate) fn options_and_transport(&self) -> (&ClientOptions, Arc<dyn Transport>) {
         (&self.inner.options, self.inner.transport.clone())
     }
@@ -96,8 +97,8 @@ impl Atomix {
         &self.inner.routes
     }
 
-    /// Returns whether the last session has ended for good. A client that has not connected yet returns
-    /// `false`.
+    /// Returns `true` if the client's session has ended and the client won't open another one. Returns
+    /// `false` if the client hasn't connected yet.
     #[cfg(unix)]
     pub(crate) fn has_ended_permanently(&self) -> bool {
         self.inner.client.get().is_some_and(|client| {

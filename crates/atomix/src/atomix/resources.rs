@@ -1,4 +1,4 @@
-//! Calls that open, list and delete resources of any kind.
+//! Methods that open, list and delete resources of any type.
 
 use std::sync::Arc;
 
@@ -68,18 +68,21 @@ impl Atomix {
         self.open(path, &Default::default(), Sharing::Own).await
     }
 
-    /// Opens a resource with `open`. If the session ends meanwhile, retries in the next one.
+    /// Opens a resource by calling `open`. If the session ends during the call, retries in the next session
+    /// until the connect timeout expires.
     pub(crate) async fn open_with<R, F: Future<Output = Result<R, ResourceError>>>(
         &self,
         open: impl Fn(&Arc<dyn Session>) -> F,
     ) -> Result<R, Error> {
-        // The wait for a replica's server must not use up the time for retries.
+        // Connect before starting the timer, so that waiting for a replica's server doesn't use up the time
+        // for retries.
         self.client().await?;
         let begun = Instant::now();
         loop {
             let session = self.session().await?;
             let present = session.client().map(|client| client.current());
-            // Without the box, the caller's future would keep the room of the opening for its whole life.
+            // Box this large future. Otherwise, the caller's future would reserve space for it long after the
+            // resource was opened.
             let opened = Box::pin(open(&session)).await;
             let has_ended = present.is_some_and(|present| present.state().is_final());
             if opened.is_ok() || !has_ended || begun.elapsed() >= self.inner.options.connect_timeout {

@@ -1,4 +1,4 @@
-//! An operator's calls that take grants away and end sessions.
+//! Methods with which an operator revokes locks and ends other clients' sessions.
 
 use atomix_protocol::SessionId;
 use atomix_resource::revocation::{EndingSession, Revocation, Revoked, end_session, revoke};

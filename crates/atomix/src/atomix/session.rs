@@ -1,4 +1,4 @@
-//! The client's own session: its state, and why it has ended.
+//! Methods that report on the client's own session, such as its state and the reason why it ended.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,7 +31,8 @@ impl Atomix {
     #[must_use]
     pub fn session_end(&self) -> Option<SessionEnd> {
         let client = self.inner.client.get()?;
-        // A client can find the other cluster after its session has ended for another reason.
+        // Prefer `ClusterReplaced` if it stopped the client. The client may have discovered the other cluster
+        // while it was recovering from a session that ended for a different reason.
         let is_final = |end: &SessionEnd| {
             *end == SessionEnd::ClusterReplaced && *self.inner.states.borrow() == ClientState::Ended
         };
@@ -70,7 +71,8 @@ impl Atomix {
             |reason| Error::Unreachable { tried: servers.iter().map(ToString::to_string).collect(), reason };
         let Some(client) = session.client() else { return Ok(session) };
         let is_open = || !client.state().is_final();
-        // A client whose calls do not wait for a recovery gives its guards the whole time.
+        // Stop waiting early if lost guards have blocked the recovery for too long, but only with
+        // `wait_for_recovery`. Otherwise, the application has the whole connect timeout to drop its guards.
         let is_decided = || is_open() || client.lets_calls_wait() && client.is_overdue();
         match timeout(*connect_timeout, client.recovered(is_decided)).await {
             Ok(true) if !client.is_overdue() => Ok(session),

@@ -1,4 +1,4 @@
-//! The resources in a backup file, which an export reads one by one.
+//! Locating the resources in a backup file, so that an export can read them one at a time.
 
 use std::fs::File;
 use std::io::{self, BufReader, Seek};

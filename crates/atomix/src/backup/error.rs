@@ -1,4 +1,4 @@
-//! Why a backup can't be verified or restored.
+//! The error type for verifying and restoring backups.
 
 use std::path::Path;
 
@@ -46,7 +46,7 @@ impl BackupError {
         self.effect() == Effect::Unknown
     }
 
-    /// Converts the error for a source that may be a file or a data directory.
+    /// Converts this error to an `Error` about `source`, which can be a backup file or a data directory.
     pub(super) fn at(self, source: &Path) -> Error {
         let problem = match self {
             BackupError::Directory(error) => return error,

@@ -1,10 +1,15 @@
-//! The bytes of a backup.
+//! The backup file format.
 //!
-//! A backup has 16 bytes that name its format, the length of the description (`u32`, little-endian), the
-//! description, its CRC-32C, and a snapshot. The description has the length and the CRC-32C of the snapshot.
+//! A backup consists of these parts, in order:
 //!
-//! In format 2, the description ends with the time of the backup. Versions before 0.1.3 refuse that format, so only
-//! a snapshot that they would refuse anyway gets it.
+//! 1. 16 bytes that identify the format.
+//! 2. The length of the description, as a little-endian `u32`.
+//! 3. The *description*, which is the snapshot's metadata and includes the snapshot's length and CRC-32C.
+//! 4. The CRC-32C of the description.
+//! 5. The snapshot.
+//!
+//! Format 2 appends the time of the backup to the description. Versions before 0.1.3 reject that format, so
+//! we use it only for snapshots that those versions would reject anyway.
 
 use std::io::{self, Read, Write};
 use std::time::{Duration, SystemTime};
@@ -16,15 +21,15 @@ use crc32c::Crc32cWriter;
 use super::BackupError;
 use crate::{ClusterId, Index};
 
-/// The first bytes of a backup.
+/// The magic bytes of format 1.
 const FORMAT: &[u8; 16] = b"atomix backup 1\n";
-/// The first bytes of a backup with a time.
+/// The magic bytes of format 2, which records the time of the backup.
 const DATED_FORMAT: &[u8; 16] = b"atomix backup 2\n";
-/// The first bytes of a backup of any version.
+/// The prefix that the magic bytes of all formats share.
 const ANY_FORMAT: &[u8] = b"atomix backup ";
-/// Maximum size of a description.
+/// The maximum size of a description.
 const DESCRIPTION_BYTES: u32 = 1 << 20;
-/// The first bytes of compressed files, with the programs that unpack them.
+/// The magic bytes of common compression formats, each with the command that decompresses it.
 const COMPRESSED: [(&[u8], &str); 5] = [
     (b"\x1f\x8b", "gzip -dc"),
     (b"\x28\xb5\x2f\xfd", "zstd -dc"),
@@ -103,7 +108,8 @@ impl Header {
     }
 }
 
-/// Returns the bytes before a snapshot that begins with `head`.
+/// Encodes the header that precedes the snapshot. `head` is the start of the snapshot, which determines the
+/// format.
 pub(super) fn header(meta: &SnapshotMeta, head: &[u8], time: SystemTime) -> Vec<u8> {
     let seconds = time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs();
     let (format, description) = if mark::is_in_snapshot(head) {
@@ -116,8 +122,8 @@ pub(super) fn header(meta: &SnapshotMeta, head: &[u8], time: SystemTime) -> Vec<
     [&format[..], &length, &description, &checksum].concat()
 }
 
-/// Reads a backup to its end, and passes its snapshot to `snapshot`. Those bytes count only if the call
-/// succeeds.
+/// Reads and verifies a whole backup, copying its snapshot to `snapshot`. If this function fails, the caller
+/// must discard the copied bytes.
 pub(super) fn read(source: &mut dyn Read, snapshot: &mut dyn Write) -> Result<Header, BackupError> {
     let header = read_header(source)?;
     let meta = &header.meta;
@@ -135,7 +141,7 @@ pub(super) fn read(source: &mut dyn Read, snapshot: &mut dyn Write) -> Result<He
     Ok(header)
 }
 
-/// Reads the bytes before the snapshot.
+/// Reads and verifies the header, leaving `source` at the start of the snapshot.
 fn read_header(source: &mut dyn Read) -> Result<Header, BackupError> {
     let format = up_to(source, FORMAT.len() as u32)?;
     check_format(&format)?;
@@ -176,7 +182,7 @@ fn number(source: &mut dyn Read) -> Result<u32, BackupError> {
     up_to(source, 4)?.try_into().map(u32::from_le_bytes).map_err(|_| cut_in_header())
 }
 
-/// Reads fewer bytes only at the end of the source.
+/// Reads `length` bytes, or fewer if the source ends first.
 fn up_to(source: &mut dyn Read, length: u32) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     source.take(length.into()).read_to_end(&mut bytes)?;

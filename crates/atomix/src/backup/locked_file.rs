@@ -1,12 +1,15 @@
-//! Files that exist only while a process holds them.
+//! Temporary files that are locked while they are in use, so that other processes can recognize abandoned
+//! ones.
 
 use std::fs::{self, File, TryLockError};
 use std::io;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-/// A locked file, which is removed when this value is dropped. The lock ends with the process, so an unlocked
-/// file is the leftover of a process that was killed.
+/// A locked file that is removed when this value is dropped.
+///
+/// The operating system releases the lock when the process exits, so a file that exists but isn't locked was
+/// left behind by a killed process.
 #[derive(Debug)]
 pub(super) struct LockedFile {
     pub(super) file: File,
@@ -14,14 +17,15 @@ pub(super) struct LockedFile {
 }
 
 impl LockedFile {
-    /// Creates a file that only its owner can read. Returns `None` if the name is taken.
+    /// Creates and locks a file that only its owner can access. Returns `None` if the name is already taken,
+    /// or if another process is removing the new file as a leftover.
     pub(super) fn create(path: PathBuf) -> io::Result<Option<LockedFile>> {
         let file = match File::options().read(true).write(true).create_new(true).mode(0o600).open(&path) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => return Ok(None),
             file => file?,
         };
-        // Another process may take the file for a leftover until it is locked. If the file system has no
-        // locks, no process removes leftovers.
+        // Until we lock the file, another process may mistake it for a leftover and remove it. Other locking
+        // errors are harmless, because no process removes leftovers on a file system without locks.
         let is_taken = matches!(file.try_lock(), Err(TryLockError::WouldBlock)) || !is_at(&file, &path);
         if is_taken {
             return Ok(None);
@@ -29,7 +33,7 @@ impl LockedFile {
         Ok(Some(LockedFile { file, path }))
     }
 
-    /// Removes a file unless a process holds it. A leftover that this user can't open stays.
+    /// Removes the file at `path`, unless another process has it locked or we can't open it.
     pub(super) fn remove_leftover(path: &Path) {
         if path.symlink_metadata().is_ok_and(|found| found.is_file())
             && let Ok(file) = File::options().write(true).open(path)
@@ -39,10 +43,10 @@ impl LockedFile {
         }
     }
 
-    /// Removes the file's name, unless the file was renamed.
+    /// Removes the file, unless it was renamed.
     pub(super) fn remove(&self) {
         if is_at(&self.file, &self.path) {
-            // A later backup removes a file that stays.
+            // If this fails, a later backup removes the file as a leftover.
             let _ = fs::remove_file(&self.path);
         }
     }
@@ -54,6 +58,7 @@ impl Drop for LockedFile {
     }
 }
 
+/// Returns `true` if `path` still refers to the open `file`.
 fn is_at(file: &File, path: &Path) -> bool {
     match (file.metadata(), path.symlink_metadata()) {
         (Ok(open), Ok(named)) => (open.dev(), open.ino()) == (named.dev(), named.ino()),

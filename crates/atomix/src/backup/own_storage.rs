@@ -1,4 +1,4 @@
-//! New clusters in another storage than a data directory.
+//! Restoring a cluster into a custom storage instead of a data directory.
 
 use std::io::Read;
 

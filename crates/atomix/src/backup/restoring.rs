@@ -1,4 +1,4 @@
-//! Reads a backup or a data directory: to check it, or to make a new cluster from it.
+//! Verifying backups, and creating a new cluster from a backup or a data directory.
 
 use std::fs::File;
 use std::io::Read;
@@ -182,7 +182,8 @@ pub fn restore_from(
     register: impl FnOnce(Registry) -> Registry,
 ) -> Result<EntryId, BackupError> {
     let data_dir = data_dir.as_ref();
-    // The stream may be slow. Meanwhile no server must form an empty cluster in the directory.
+    // Claim the directory before reading the stream, which may be slow. Otherwise, a server could form an
+    // empty cluster in the directory in the meantime.
     let directory =
         refuse_occupied(data_dir).and_then(|()| create(data_dir)).map_err(BackupError::Directory)?;
     let (remains, _) = read(&mut backup)?;

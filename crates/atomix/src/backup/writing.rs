@@ -1,4 +1,4 @@
-//! Reads the state from a server, and writes it as a backup.
+//! Downloading a snapshot from a server and writing it as a backup.
 
 use std::io::{self, Write};
 use std::path::Path;
@@ -18,18 +18,18 @@ use super::format;
 use super::locked_file::LockedFile;
 use crate::{Address, Atomix, ClusterId, Consistency, Error, Index, ResourceError};
 
-/// Maximum number of parts of a snapshot that wait for the disk.
+/// The maximum number of downloaded snapshot chunks that can be waiting to be written.
 const MAX_QUEUED_CHUNKS: usize = 4;
-/// Timeout of the search for the leader after a backup.
+/// How long to look for the leader when reporting a completed backup.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Why a backup was not written.
+/// The reason why writing a backup failed.
 enum Fault {
-    /// This server did not send its whole state. Another one may.
+    /// The server didn't send a complete snapshot. Another server may still succeed.
     Server(ClientError),
-    /// The file or the stream refused.
+    /// Writing to the file or stream failed.
     Output(io::Error),
-    /// The cluster did not answer the first query.
+    /// The client couldn't get a session, or the initial query to the cluster failed.
     Cluster(Error),
 }
 
@@ -49,8 +49,10 @@ impl Fault {
     }
 }
 
-/// Removes a draft when its future is dropped. A thread that waits for the disk may still have the draft
-/// open.
+/// A guard that removes a draft when the future that writes it is dropped.
+///
+/// Dropping the future's own reference to the draft isn't enough, because a thread that is blocked on the
+/// disk may hold another one.
 struct Discard(Arc<LockedFile>);
 
 impl Drop for Discard {
@@ -153,13 +155,14 @@ impl Atomix {
         let (options, transport) = self.options_and_transport();
         let path = file.to_owned();
         let limit = options.connect_timeout;
-        // The target is read before the query. So a backup that it has now and that reaches further is of
-        // another history.
+        // Read the existing file before querying the cluster. If the backup in that file turns out to be
+        // ahead of ours, it must then come from a different history.
         let target = Arc::new(blocking(move || Target::new(&path, limit)).await?);
         let through = self.acknowledged().await.map_err(Fault::Cluster)?;
         let mut listed = Vec::new();
         for server in &options.with_present_members().servers {
-            // Each connection to a shared address reaches the next server.
+            // If an address refers to several servers, as a host name can, each connection reaches the next
+            // one. Try such an address once for each possible voter.
             let times = if transport.is_shared(server.as_str()).await { limits::VOTERS } else { 1 };
             listed.extend(std::iter::repeat_n(server.clone(), times));
         }
@@ -178,7 +181,8 @@ impl Atomix {
             match copy(backup, server, draft.file.try_clone()?).await {
                 Ok(_) => return Ok((blocking(move || target.publish(&draft)).await?, cluster)),
                 Err(Fault::Server(_)) if servers.len() > 0 => {}
-                // The last server gets a second attempt. If its snapshot was corrupted, it now takes another.
+                // Give the last server a second attempt. If its snapshot was corrupt, it will now take a new
+                // one.
                 Err(fault @ Fault::Server(_)) if first_fault.is_none() => {
                     first_fault = Some(fault);
                     servers = std::slice::from_ref(server).iter();
@@ -205,22 +209,23 @@ impl Atomix {
         }
     }
 
-    /// Returns an index that includes all acknowledged writes. The answer to any linearizable query names
-    /// one.
+    /// Returns a log index that covers every write acknowledged so far. The response to any linearizable
+    /// query carries such an index.
     async fn acknowledged(&self) -> Result<Index, Error> {
         let exists = Envelope::Exists("/".into());
         let query = self.session().await?.query(exists.encode(), Consistency::Linearizable);
         Ok(query.await.map_err(ResourceError::from)?.index)
     }
 
-    /// Asks one server after the other, until one has a snapshot through that index.
+    /// Tries the servers in order, and starts a download from the first one that can send a snapshot that
+    /// includes the index `through`.
     async fn begin<'a>(
         &self,
         servers: &mut std::slice::Iter<'a, Address>,
         through: Index,
     ) -> Result<(&'a Address, Backup), Fault> {
         let (options, transport) = self.options_and_transport();
-        // A stale address may lead to another cluster than the one that has named the index.
+        // A stale address may lead to a different cluster than the one that `through` came from.
         let cluster = self.session().await.map_err(Fault::Cluster)?.cluster().or(options.cluster);
         let is_ours = |meta: &SnapshotMeta| cluster.is_none_or(|ours| ours == meta.configuration.cluster);
         let mut refused = ClientError::Settings("no server address was given".into());
@@ -235,7 +240,8 @@ impl Atomix {
     }
 }
 
-/// Writes a server's snapshot as a backup. Returns the index of its last entry.
+/// Downloads a server's snapshot and writes it to `out` as a backup. Returns the index of the backup's last
+/// log entry.
 async fn copy(
     mut backup: Backup,
     server: &Address,
@@ -250,7 +256,8 @@ async fn copy(
             }
             out.write_all(&part)?;
         }
-        // If the server has failed at once, a reader finds a backup that is cut off.
+        // Write the header even if the server failed before its first chunk, so that readers report a
+        // truncated backup instead of an empty file.
         if let Some((meta, time)) = unwritten {
             out.write_all(&format::header(&meta, &[], time))?;
         }
@@ -265,7 +272,7 @@ async fn copy(
             if size >= backup.meta.size && (size, checksum) != (backup.meta.size, backup.meta.checksum) {
                 return Err(failure_of(server, "the backup's size or checksum was wrong when it arrived"));
             }
-            // The writer stops only after an error, which it returns.
+            // Sending fails only if the writer stopped with an error, which is returned below.
             if parts.send(part).await.is_err() {
                 break;
             }

@@ -1,4 +1,4 @@
-//! The settings of a cluster in this process, and its start.
+//! Configuring and starting an in-process cluster.
 
 use std::fmt;
 use std::panic::AssertUnwindSafe;
@@ -34,7 +34,7 @@ pub struct ClusterBuilder {
     transport: Option<AssertUnwindSafe<Network>>,
 }
 
-/// The closures of [`ClusterBuilder::configure`], in the order of the calls.
+/// The closures that were passed to [`ClusterBuilder::configure`], in call order.
 #[derive(Default)]
 pub(super) struct Configure(Vec<AssertUnwindSafe<Box<Change>>>);
 
@@ -160,7 +160,8 @@ impl ClusterBuilder {
         let stored = self.data_dir.as_deref().map(stored_ports).transpose()?.unwrap_or_default();
         let wanted = self.ports(&stored)?;
         let is_paused = atomix_server::is_clock_paused();
-        // A data directory keeps its ports for later clusters, which may use TCP.
+        // With a data directory, reserve real ports even in virtual time. The ports are stored in the
+        // directory, and a later cluster may use them with TCP.
         let ports = if is_paused && self.data_dir.is_none() {
             in_memory(wanted)
         } else {
@@ -180,11 +181,14 @@ impl ClusterBuilder {
         let mut cluster = Cluster { settings: self, servers, network, host, is_paused };
         match cluster.start().await {
             Ok(()) => Ok(cluster),
-            // A server that has stopped by itself knows the cause.
+            // Prefer the error from the shutdown. If a server stopped on its own, that error has the root
+            // cause.
             Err(error) => cluster.shutdown().await.and(Err(error)),
         }
     }
 
+    /// Returns the port for each server, where zero means any free port. `stored` lists the ports that the
+    /// data directory recorded, if any.
     fn ports(&self, stored: &[u16]) -> Result<Vec<u16>, Error> {
         let ClusterBuilder { servers, port, .. } = *self;
         let problem = match stored {

@@ -1,4 +1,6 @@
-//! Stands between a server and its network, clock and threads, so that a test can isolate, freeze or kill the
+//! Fault injection for an in-process cluster.
+//!
+//! A *gate* wraps a server's transport, clock and threads, so that a test can isolate, freeze or kill the
 //! server.
 
 use std::panic::RefUnwindSafe;
@@ -15,9 +17,10 @@ use atomix_transport::{
 use bytes::Bytes;
 use tokio::sync::watch;
 
-/// Time after which a frozen thread looks whether it may go on.
+/// How often a frozen thread checks whether it can resume.
 const FROZEN_POLL: Duration = Duration::from_millis(10);
-/// Maximum frame size of TCP. A network in memory has no limit, and a test must not pass only there.
+/// The TCP transport's maximum frame size. We apply it to the otherwise unlimited in-memory network too, so
+/// that a test can't pass in memory but fail over TCP.
 const FRAME_BYTES: usize = 4 << 20;
 
 /// The transport that all servers and clients of a cluster share.
@@ -30,7 +33,7 @@ impl fmt::Debug for Network {
     }
 }
 
-/// What a test has done to a server.
+/// The fault, if any, that a test has injected on a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Condition {
     Healthy,
@@ -42,26 +45,26 @@ pub(super) enum Condition {
 #[derive(Clone, Copy, Debug)]
 struct State {
     condition: Condition,
-    /// Reading of the clock when the condition began.
+    /// The time at which the condition started.
     since: LocalTime,
 }
 
-/// The gate of one server, from its start to its end.
+/// The test's handle for controlling a server. Each start of a server gets a new gate.
 #[derive(Debug)]
 pub(super) struct Gate(ServerSide);
 
-/// The server's side of a [`Gate`].
+/// The server's side of a [`Gate`], which acts as the server's transport and host.
 #[derive(Clone, Debug)]
 struct ServerSide {
     network: Network,
     host: Arc<dyn Host>,
     state: watch::Sender<State>,
-    /// The listener and each thread have a receiver. So the channel closes when the address and the storage
-    /// are free.
+    /// The listener and each of the server's threads hold a receiver of this channel. The channel therefore
+    /// closes once the address and the storage have been released.
     users: watch::Sender<()>,
 }
 
-// Its state is replaced as a whole, so a panic can't leave a part of a change.
+// The state is always replaced as a whole, so a panic can't leave it partly updated.
 impl RefUnwindSafe for ServerSide {}
 
 impl Gate {
@@ -84,7 +87,8 @@ impl Gate {
 
     pub(super) fn set(&self, condition: Condition) {
         if condition != self.condition() {
-            // The clock is read under the lock, so no earlier reading of the server is later than `since`.
+            // Read the clock while holding the lock, so that the server can't have seen a time later than
+            // `since`. Otherwise, freezing could make its clock jump backward.
             self.0.state.send_modify(|state| *state = State { condition, since: self.0.host.now() });
         }
     }
@@ -96,7 +100,7 @@ impl Gate {
 }
 
 impl Drop for Gate {
-    /// Otherwise the tasks and threads of a frozen or isolated server would wait forever.
+    /// Kills a frozen or isolated server, whose tasks and threads would otherwise wait forever.
     fn drop(&mut self) {
         if self.condition() != Condition::Healthy {
             self.set(Condition::Killed);
@@ -105,7 +109,7 @@ impl Drop for Gate {
 }
 
 impl Host for ServerSide {
-    /// A frozen server sees its clock stand still, so none of its timeouts passes.
+    /// Returns a constant time while the server is frozen, so that none of its timeouts expire.
     fn now(&self) -> LocalTime {
         let state = self.state.borrow();
         if state.condition == Condition::Frozen { state.since } else { self.host.now() }
@@ -198,8 +202,8 @@ impl Transport for ServerSide {
         self.network.0.suits_any_runtime()
     }
 
-    /// A bus of the server's own client listens for as long as the program keeps it. So [`Gate::released`]
-    /// must not wait for it.
+    /// Returns a transport whose listeners [`Gate::released`] doesn't wait for. A message bus that was opened
+    /// through the server's own client keeps listening for as long as the application holds on to it.
     fn between_clients(&self) -> Option<Arc<dyn Transport>> {
         Some(Arc::new(ServerSide { users: watch::Sender::new(()), ..self.clone() }))
     }
@@ -211,12 +215,12 @@ impl ServerSide {
     }
 }
 
-/// Lets frames pass while the server is healthy.
+/// Lets frames through only while the server is healthy.
 #[derive(Clone)]
 struct FrameFilter(watch::Receiver<State>);
 
 impl FrameFilter {
-    /// Waits until frames may pass. Fails if the server was killed.
+    /// Waits until the server is healthy, so that frames are allowed through. Fails if the server was killed.
     async fn opened(&mut self) -> Result<(), TransportError> {
         let is_decided = |state: &State| matches!(state.condition, Condition::Healthy | Condition::Killed);
         match self.0.wait_for(is_decided).await.map(|state| state.condition) {
@@ -225,7 +229,7 @@ impl FrameFilter {
         }
     }
 
-    /// Waits until frames must not pass.
+    /// Waits until the server is no longer healthy, so that frames must be blocked.
     async fn closed(&mut self) {
         if self.0.wait_for(|state| state.condition != Condition::Healthy).await.is_err() {
             std::future::pending().await
@@ -241,11 +245,11 @@ impl FrameFilter {
     }
 }
 
-/// A thread, a listener or a half of a connection, behind the gate.
+/// A thread, a listener or one half of a connection that is controlled by the gate.
 struct BehindGate<T: ?Sized> {
     inner: Box<T>,
     frame_filter: FrameFilter,
-    /// Dropped after `inner`.
+    /// Keeps `Gate::released` waiting. This field must come after `inner`, so that `inner` is dropped first.
     _user: Option<watch::Receiver<()>>,
 }
 

@@ -1,4 +1,4 @@
-//! A whole cluster in this process, for trying things out and for tests of applications.
+//! A complete cluster inside the current process, for experiments and application tests.
 
 mod builder;
 mod gate;
@@ -19,11 +19,11 @@ use crate::{
     Address, Atomix, AtomixBuilder, Error, Host, NotDone, Replica, ResourceError, Status, Transport,
 };
 
-/// Maximum wait for a leader.
+/// How long to wait for a leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(30);
-/// Time between two looks for a leader.
+/// The interval between checks for a leader.
 const POLL: Duration = Duration::from_millis(10);
-/// Time between two heartbeats of a single server in virtual time.
+/// The heartbeat interval of a single-server cluster that runs in virtual time.
 const SINGLE_HEARTBEAT: Duration = Duration::from_millis(500);
 
 /// A complete cluster that runs inside the current process, for tests and experiments.
@@ -68,7 +68,7 @@ struct Server {
     running: Option<Instance>,
 }
 
-/// A server from one start to its end.
+/// A running server. Each restart creates a new `Instance`.
 #[derive(Debug)]
 struct Instance {
     replica: Replica,
@@ -77,7 +77,7 @@ struct Instance {
 
 impl Instance {
     async fn shutdown(self) -> Result<(), Error> {
-        // A frozen server could not finish its writes.
+        // Unfreeze the server first, because it couldn't finish its writes otherwise.
         if self.gate.condition() == Condition::Frozen {
             self.gate.set(Condition::Healthy);
         }
@@ -100,10 +100,10 @@ impl Cluster {
             self.restart(server).await?;
         }
         self.leader().await?;
-        // A new cluster opens resources only after all servers have reported their kinds. A test may stop a
-        // server at once.
+        // A new cluster can't open resources until all servers have reported their resource types. Wait for
+        // that by opening a resource, because the test may stop a server as soon as we return.
         let probe = async {
-            // The server's own credentials are accepted, whatever its settings are.
+            // Connect with the server's own credentials, which are accepted however the test configured it.
             let (builder, servers) = self.replica(0).expect("all servers have started").client_builder();
             let client =
                 builder.connect_timeout(atomix_protocol::limits::CONNECT_TIMEOUT).connect(servers).await?;
@@ -111,7 +111,7 @@ impl Cluster {
             opened.and(client.close().await)
         };
         match probe.await {
-            // The data directory contains rules, so the cluster is not new.
+            // A denial means that the data directory already has ACL rules, so the cluster isn't new.
             Err(Error::Denied(_) | Error::Resource(ResourceError::NotDone(NotDone::Forbidden))) => Ok(()),
             probed => probed,
         }
@@ -196,7 +196,7 @@ impl Cluster {
             let mut statuses = replica.statuses();
             drop(replica);
             gate.released().await;
-            // The channel closes after the last status.
+            // The status channel closes once the server has published its final status.
             while statuses.changed().await.is_ok() {}
         }
         Ok(())
@@ -229,8 +229,8 @@ impl Cluster {
         let builder =
             Replica::builder(addresses[server].clone()).registry(|_| self.settings.registry.clone());
         let builder = if self.is_paused && addresses.len() == 1 {
-            // No follower needs the heartbeats of a single server, and they would be most of the work in a
-            // simulated hour.
+            // A single server has no followers that need its heartbeats. At the default rate, heartbeats
+            // would be most of the work of simulating an hour.
             builder.heartbeat(SINGLE_HEARTBEAT).election_timeout(3 * SINGLE_HEARTBEAT, 6 * SINGLE_HEARTBEAT)
         } else {
             builder

@@ -1,4 +1,4 @@
-//! The host of a cluster on tokio's paused clock.
+//! The `Host` for a cluster that runs on tokio's paused clock.
 
 use std::io;
 use std::sync::Arc;
@@ -11,8 +11,10 @@ use tokio::sync::{Notify, watch};
 use tokio::task::yield_now;
 use tokio::time::{Instant, timeout};
 
-/// Reads the clock of a tokio runtime, and runs blocking work as its tasks. With threads, the runtime would
-/// be idle during a write, and its clock would jump to the next timeout.
+/// A host that reads the time from a tokio runtime, and runs blocking work as tasks on that runtime.
+///
+/// If the work ran on real threads, the runtime would be idle during a disk write, and its paused clock would
+/// jump ahead to the next timeout.
 #[derive(Debug)]
 pub(super) struct PausedHost {
     runtime: Handle,
@@ -27,7 +29,7 @@ impl PausedHost {
 
 impl Host for PausedHost {
     fn now(&self) -> LocalTime {
-        // A program may check a guard on any thread.
+        // Enter the runtime to read its clock, because the application may check a guard from any thread.
         let _runtime = self.runtime.enter();
         LocalTime::ZERO + self.boot.elapsed()
     }
@@ -41,7 +43,7 @@ impl Host for PausedHost {
     }
 
     fn program(&self) -> u64 {
-        // All servers run in this process.
+        // Any constant works as the program ID, because all servers run in this process.
         1
     }
 

@@ -1,4 +1,4 @@
-//! The ports of a cluster's servers, and the file that keeps them.
+//! Choosing and reserving the ports of an in-process cluster, and recording them in its data directory.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
@@ -11,33 +11,35 @@ use crate::{DirectoryProblem, Error};
 
 /// The file in the data directory that lists the ports of the servers.
 const PORTS: &str = "ports";
-/// Port of the first server on a network in memory.
+/// The default port of the first server on an in-memory network.
 const FIRST_IN_MEMORY: u16 = 8701;
 
 /// The address of a server.
 #[derive(Debug)]
 pub(super) struct Port {
     pub(super) address: SocketAddr,
-    /// A socket that is bound and does not listen. Linux gives its port to no other socket that asks for a
-    /// free one.
+    /// A socket that is bound to the port but doesn't listen. While this socket exists, Linux won't assign
+    /// the port to another socket that asks for any free port.
     _reservation: Option<TcpSocket>,
 }
 
-/// Returns addresses for a network in memory, where all ports are free. Zero stands for any port.
+/// Returns addresses for an in-memory network, where ports don't need to be reserved. Each zero in `ports` is
+/// replaced with a default port.
 pub(super) fn in_memory(ports: Vec<u16>) -> Vec<Port> {
     let chosen =
         ports.into_iter().zip(FIRST_IN_MEMORY..).map(|(port, free)| if port == 0 { free } else { port });
     chosen.map(|port| Port { address: (Ipv4Addr::LOCALHOST, port).into(), _reservation: None }).collect()
 }
 
-/// Reserves a port. Zero stands for a free one.
+/// Reserves `port` on the loopback interface, or any free port if `port` is zero.
 pub(super) fn reserve(port: u16) -> Result<Port, Error> {
     let wanted = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
     let reserved = TcpSocket::new_v4().and_then(|socket| {
         socket.set_reuseaddr(true)?;
         socket.bind(wanted)?;
         let address = socket.local_addr()?;
-        // Other systems would not let the server listen beside this socket.
+        // On other operating systems, keeping this socket would prevent the server from listening on the
+        // port.
         let _reservation = cfg!(target_os = "linux").then_some(socket);
         Ok(Port { address, _reservation })
     });
@@ -55,7 +57,8 @@ pub(super) fn stored_ports(directory: &Path) -> Result<Vec<u16>, Error> {
 pub(super) fn store_ports(directory: &Path, ports: &[Port]) -> io::Result<()> {
     let ports: String = ports.iter().map(|port| format!("{}\n", port.address.port())).collect();
     fs::create_dir_all(directory)?;
-    // A crash must not leave a part of the list: the next start would take it for a smaller cluster.
+    // Replace the file atomically. If a crash left a partial list, the next start would mistake it for a
+    // smaller cluster.
     let path = files::follow_links(&directory.join(PORTS))?;
     let draft = path.with_added_extension("new");
     fs::write(&draft, ports)?;

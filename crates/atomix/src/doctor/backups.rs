@@ -1,4 +1,4 @@
-//! The finding that backups have stopped.
+//! Checks the age of the latest backup.
 
 use std::time::Duration;
 
@@ -6,9 +6,10 @@ use super::evidence::Evidence;
 use super::words::time;
 use super::{Finding, Severity, Subject, Thresholds};
 
-/// Finds nothing in a cluster that has never had a backup, because its data may need none.
+/// Returns a finding if the latest backup is too old. A cluster that was never backed up gets no finding,
+/// because its data may not need backups.
 pub(super) fn examine(evidence: &Evidence, thresholds: &Thresholds) -> Option<Finding> {
-    // A member that is behind may not know of the last backup.
+    // Use the lowest age, because a lagging member may not know about the latest backup.
     let seconds = evidence.members().filter_map(|(server, _)| server.gauge("backup_age_seconds")).min()?;
     let age = Some(Duration::from_secs(seconds)).filter(|age| *age >= thresholds.backup)?;
     let problem = format!("the last complete backup was made {} ago", time(age));

@@ -1,4 +1,4 @@
-//! Findings about calls of resources that are slow or hang.
+//! Findings about slow or hung calls into a resource's code.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -12,7 +12,7 @@ use super::resources::add_first;
 use super::words::time;
 use super::{Finding, Severity, Subject};
 
-/// How long a slow call stays a finding.
+/// How long the doctor keeps reporting a slow call after the call returned.
 const FINDING_LIFETIME: Duration = Duration::from_secs(3_600);
 
 pub(super) fn examine(evidence: &Evidence, findings: &mut Vec<Finding>) {
@@ -21,7 +21,9 @@ pub(super) fn examine(evidence: &Evidence, findings: &mut Vec<Finding>) {
         let own = server.setup.iter().flat_map(|setup| &setup.slow_calls);
         calls.extend(own.filter(|call| call.age < Some(FINDING_LIFETIME)).map(|call| (status, call)));
     }
-    // Each server reports the same command. While it runs, only the leader knows its client.
+    // Every server reports the same slow command, so sort the most useful report first and drop the
+    // duplicates. Prefer reports that identify the client, which only the leader knows while the command is
+    // running.
     calls.sort_by_key(|(status, call)| {
         (!hangs(status, call), call.age.is_some(), call.client.is_empty(), Reverse(call.duration))
     });

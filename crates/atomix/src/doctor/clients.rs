@@ -1,4 +1,4 @@
-//! Findings about clients: those that send much, those that keep failing, and those that wait for long.
+//! Findings about clients that send many requests, keep failing, or have been waiting for a long time.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -13,7 +13,7 @@ use super::{Finding, ServerReport, Severity, Subject, Thresholds};
 use crate::Limit;
 use crate::overview::{Participant, Role, SessionSummary};
 
-/// The kinds whose grants `atomix revoke` takes away.
+/// The resource types for which the doctor suggests `atomix revoke` when a holder is stuck.
 const REVOCABLE: [&str; 2] = ["lock", "semaphore"];
 
 pub(super) fn examine(evidence: &Evidence, thresholds: &Thresholds, findings: &mut Vec<Finding>) {
@@ -105,9 +105,10 @@ fn rate_of_client(BusyClient { client, requests_per_second, .. }: &BusyClient) -
     format!("client {client} sends {requests_per_second} requests per second across all its sessions")
 }
 
-/// Returns a finding if a server refuses requests for a limit right now.
+/// Returns a finding if a server is currently rejecting requests because of `limit`, which shows as an
+/// increase in its counter between the two readings.
 fn refusals(evidence: &Evidence, limit: Limit) -> Option<Finding> {
-    // The quota is no limit of one client, and has its own finding.
+    // Quotas aren't per-client limits, and have their own findings.
     if limit.is_quota() {
         return None;
     }
@@ -119,7 +120,7 @@ fn refusals(evidence: &Evidence, limit: Limit) -> Option<Finding> {
     let address = &evidence.members().map(|(server, _)| server).find(refuses)?.address;
     let mut problem = format!("{address} is rejecting requests that exceed the limit `{limit}`");
     let is_about_load = matches!(limit, Limit::LogRate | Limit::BytesInFlight);
-    // Servers before 0.1.3 know only the rates of open sessions.
+    // Fall back to the busiest session, because servers before 0.1.3 don't report per-client rates.
     let busiest =
         evidence.load().clients.first().map(rate_of_client).or_else(|| evidence.sessions.first().map(rate));
     if let Some(busiest) = busiest.filter(|_| is_about_load) {
@@ -132,7 +133,10 @@ fn refusals(evidence: &Evidence, limit: Limit) -> Option<Finding> {
     Some(Finding::new(Severity::Warning, Subject::BusyClient, &problem, &remedy))
 }
 
-/// Returns whether a participant waits for something that should come. A standby and an idle worker do not.
+/// Returns `true` if the participant is waiting for something that is expected to happen soon.
+///
+/// This excludes election candidates, standby shard processes and idle workers, for which long waits are
+/// normal. It also excludes entries that only report a failure.
 fn is_waiting(participant: &&Participant) -> bool {
     let is_standby = participant.kind == "election"
         || (participant.kind == "shards" && participant.detail.starts_with("the name"));
@@ -143,7 +147,7 @@ fn is_waiting(participant: &&Participant) -> bool {
         && !participant.detail.starts_with(FAILING)
 }
 
-/// Returns the longest waiter of each resource, the longest first.
+/// Returns the longest-waiting participant of each resource, sorted with the longest wait first.
 pub(super) fn longest_waits(evidence: &Evidence) -> Vec<&Participant> {
     let resources = evidence.participants.chunk_by(|one, next| one.path == next.path);
     let longest = resources
@@ -165,7 +169,7 @@ fn long_wait(evidence: &Evidence, waiter: &Participant) -> Finding {
              that is stuck"
         )
     } else if waiter.kind == "shards" {
-        // The holders of other shards are not the cause.
+        // Don't blame a holder here, because the holders of other shards aren't the cause of the wait.
         format!(
             "run `atomix shards status {path}`, and look for a member that is stuck or a name that two \
              processes are using"
@@ -174,7 +178,8 @@ fn long_wait(evidence: &Evidence, waiter: &Participant) -> Finding {
         let id = holder.client.session;
         problem +=
             &format!("; session {id} of {} has held it for {}", holder.client, time(holder.duration.time));
-        // With the token, a command that comes late can't hit a later grant.
+        // Include the fencing token if there is one, so that running the command late can't revoke a newer
+        // holder's lock or permit.
         match (REVOCABLE.contains(&&*holder.kind), holder.token) {
             (true, Some(token)) => format!("if the holder hangs, run `atomix revoke {path} --token {token}`"),
             (true, None) => format!("if the holder hangs, run `atomix revoke {path} --session {id}`"),

@@ -1,4 +1,4 @@
-//! Findings about members whose copies of a resource differ.
+//! Findings about resources whose copies have diverged between members.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use super::resources::add_first;
 use super::words::time;
 use super::{Finding, Severity, Subject};
 
-/// How long a difference stays a finding after its repair.
+/// How long the doctor keeps reporting a divergence that is no longer current.
 const FINDING_LIFETIME: Duration = Duration::from_secs(24 * 3_600);
 
 const REPAIR: &str = "don't empty a server's data directory before you know which copy is right, and don't \
@@ -23,7 +23,7 @@ const REPAIR: &str = "don't empty a server's data directory before you know whic
     and only while all others are ready; (5) run `atomix doctor` again";
 
 pub(super) fn examine(evidence: &Evidence, findings: &mut Vec<Finding>) {
-    // Each server reports what it has found as a leader.
+    // Collect from all members, because each server only reports what it found while it was the leader.
     let mut differences = Vec::new();
     for setup in evidence.members().filter_map(|(server, _)| server.setup.as_ref()) {
         for difference in setup.differences.iter().filter(|it| it.is_current || it.age < FINDING_LIFETIME) {
@@ -31,7 +31,8 @@ pub(super) fn examine(evidence: &Evidence, findings: &mut Vec<Finding>) {
         }
     }
     differences.sort_by_key(|(difference, _)| (!difference.is_current, difference.age));
-    // A server before 0.1.4 names no sides, but each odd member by itself.
+    // Report each resource once. Servers before 0.1.4 don't say which members agree with each other (the
+    // *sides*), so in that case report each differing member separately.
     let mut named = BTreeSet::new();
     differences.retain(|&(it, sides)| named.insert((&it.path, sides.is_none().then_some(it.member))));
     add_first(

@@ -7,13 +7,16 @@ use super::words::{size, time};
 use super::{Finding, ServerReport, Severity, Subject};
 use crate::Status;
 
-/// Typical time of a sync that is worth a mention. A burst of large writes may take so long on a good disk.
+/// The typical sync latency at which the doctor gives advice. This isn't a warning yet, because even a good
+/// disk can take this long during a burst of large writes.
 const NOTABLE_SYNC: Duration = Duration::from_millis(100);
-/// Typical time of a sync from which on a disk is slow. The server's log has the same.
+/// The typical sync latency at which the doctor warns that a disk is slow. The server uses the same threshold
+/// for the warning in its log.
 const SLOW_SYNC: Duration = Duration::from_millis(200);
-/// A disk fills if the server may use less than this share of the volume before it refuses writes…
+/// A disk is reported as filling up when the space left until the server rejects writes is less than both
+/// `1 / LOW_SHARE` of the volume and `LOW_BYTES`.
 const LOW_SHARE: u64 = 10;
-/// …and less than this. A tenth of a large volume lasts for long.
+/// Caps the free space threshold from `LOW_SHARE`, because a tenth of a large volume lasts a long time.
 const LOW_BYTES: u64 = 2 << 30;
 
 pub(super) fn examine(evidence: &Evidence, findings: &mut Vec<Finding>) {
@@ -43,7 +46,8 @@ fn corruption(server: &ServerReport, status: &Status) -> Option<Finding> {
     Some(Finding::new(Severity::Warning, Subject::DamagedDisk, &problem, remedy))
 }
 
-/// A repair takes a moment, so an operator seldom sees it. The disk may lose data again.
+/// Reports corruption that the server has already repaired. Repairs are so quick that an operator would
+/// rarely see one in progress, but the disk may lose data again.
 fn repaired_corruption(server: &ServerReport, status: &Status) -> Option<Finding> {
     let first =
         status.damage.first().filter(|_| status.abstains_until.is_none() && !status.has_damaged_files())?;

@@ -1,21 +1,21 @@
-//! The finding about frequent elections.
+//! Checks for frequent elections, and identifies their most likely cause.
 
 use super::evidence::Evidence;
 use super::{Finding, Severity, Subject};
 
-/// Elections within ten minutes from which on they are a finding. The loss of each of three servers has
-/// fewer.
+/// The number of elections within ten minutes at which the doctor reports a finding. The threshold is high
+/// enough that losing each of three servers once doesn't reach it.
 const FREQUENT: u64 = 4;
 
 /// A cause of elections.
 struct Cause {
-    /// End of the name of its gauge.
+    /// The suffix of the `recent_elections_*` gauge that counts this cause.
     name: &'static str,
     description: &'static str,
     remedy: &'static str,
 }
 
-/// What followers assume if the leader has told them nothing.
+/// The default cause, which followers assume when the leader didn't give them a reason.
 const UNRESPONSIVE_LEADER: Cause = Cause {
     name: "leader_silent",
     description: "the leader stopped or was unreachable",
@@ -23,7 +23,7 @@ const UNRESPONSIVE_LEADER: Cause = Cause {
         of CPU, raise `election-timeout`",
 };
 
-/// The causes that a server has noticed by itself.
+/// The more specific causes, which a server can detect directly.
 const NOTICED: [Cause; 6] = [
     Cause {
         name: "no_winner",
@@ -61,11 +61,11 @@ const NOTICED: [Cause; 6] = [
 ];
 
 pub(super) fn examine(evidence: &Evidence) -> Option<Finding> {
-    // A restarted server has forgotten the elections before, so the highest count is the best.
+    // Use the highest count, because a server forgets earlier elections when it restarts.
     let highest = |gauge: &str| evidence.members().filter_map(|(server, _)| server.gauge(gauge)).max();
     let recent = highest("recent_elections").filter(|recent| *recent >= FREQUENT)?;
     let times = |cause: &Cause| highest(&format!("recent_elections_{}", cause.name)).unwrap_or(0);
-    // Of equally frequent causes, the later one in the list is nearer to the root.
+    // In a tie, `max_by_key` picks the cause that comes later in the list, which is closer to the root cause.
     let noticed = NOTICED.iter().max_by_key(|cause| times(cause));
     let cause = noticed
         .filter(|cause| times(cause) > 0 && times(cause) >= times(&UNRESPONSIVE_LEADER))

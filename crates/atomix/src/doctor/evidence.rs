@@ -1,4 +1,5 @@
-//! Asks the servers. The other modules only judge what this one has gathered.
+//! Collects the *evidence* for an examination by querying the servers. The modules that produce findings only
+//! evaluate this evidence, and send no requests.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -16,24 +17,25 @@ use crate::guests::GuestRoutes;
 use crate::overview::{Participant, SessionSummary};
 use crate::{Address, Atomix, Error, MemberKind, ResourceSize, SessionId, Status};
 
-/// Minimum time between two readings of a server's counters. Their difference shows present refusals.
+/// The minimum time between the two readings of a server's counters. Comparing the readings shows whether the
+/// server is currently rejecting requests.
 const SAMPLE: Duration = Duration::from_millis(300);
-/// Pause between two looks for a leader.
+/// The interval between checks for a leader during an election.
 const ELECTION_PAUSE: Duration = Duration::from_millis(100);
-/// The parts of the examination that need a server's gauges.
+/// The checks to report as not examined when a server's gauges are unavailable.
 const BY_GAUGES: &str = "disks, elections, certificates";
-/// The parts that need a server's setup.
+/// The checks to report as not examined when a server's `Setup` is unavailable.
 const BY_SETUP: &str = "versions, settings";
 
-/// All that the servers have answered.
+/// Everything that the doctor collected from the servers.
 #[derive(Default)]
 pub(super) struct Evidence {
     pub(super) servers: Vec<ServerReport>,
-    /// The counters of the members, a moment after those in `servers`.
+    /// A second reading of each member's counters, taken shortly after the one in `servers`.
     pub(super) later_gauges: BTreeMap<Address, BTreeMap<String, u64>>,
-    /// The resources, the largest first.
+    /// The sizes of all resources, largest first.
     pub(super) sizes: Vec<ResourceSize>,
-    /// The sessions of other clients, the busiest first.
+    /// The open sessions, busiest first. A session that the doctor opened for itself is omitted.
     pub(super) sessions: Vec<SessionSummary>,
     pub(super) participants: Vec<Participant>,
     pub(super) troubles: Vec<Trouble>,
@@ -56,7 +58,8 @@ impl Evidence {
         Ok(evidence)
     }
 
-    /// Returns `false` if the doctor has no shared client, or if that client doesn't reach the leader in time.
+    /// Queries the leader through the shared client. Returns `false` if the doctor has no shared client, or
+    /// if that client doesn't reach the leader in time.
     async fn ask_shared_client(&mut self, doctor: &Doctor) -> bool {
         let Some(client) = &doctor.shared_client else { return false };
         matches!(tokio::time::timeout(doctor.timeout, self.ask_session(client)).await, Ok(Ok(_)))
@@ -64,7 +67,8 @@ impl Evidence {
 
     async fn ask_own_client(&mut self, doctor: &Doctor) {
         let Some(leader) = self.leader() else { return };
-        // Servers that hang, or that belong to another cluster, must not cost the session time.
+        // Connect only to the members that responded, starting with the leader, so that we don't waste time
+        // on servers that are hung or belong to another cluster.
         let followers = self.members().filter(|(server, _)| server.address != leader.address);
         let answering = [leader].into_iter().chain(followers.map(|(server, _)| server));
         let mut options = doctor.options.clone();
@@ -78,17 +82,18 @@ impl Evidence {
             Ok(own) => self.sessions.retain(|other| other.client.session != own),
             Err(error) => self.gaps.note("resources, clients", error.into()),
         }
-        // If this fails, the session ends by its timeout.
+        // If closing fails, the session will expire on its own.
         let _ = tokio::time::timeout(doctor.timeout, atomix.close()).await;
     }
 
-    /// Returns the members that have answered, with their statuses.
+    /// Returns the members that responded, along with their statuses.
     pub(super) fn members(&self) -> impl Iterator<Item = (&ServerReport, &Status)> {
         let members = self.servers.iter().filter(|server| server.member.is_some());
         members.filter_map(|server| Some((server, server.status.as_ref().ok()?)))
     }
 
-    /// Adds up the requests at all members, since followers answer reads too.
+    /// Returns the request rates summed over all members. The leader's rates alone wouldn't include the reads
+    /// that followers serve.
     pub(super) fn load(&self) -> Load {
         let mut sum = Load::default();
         for Load { clients, resources } in
@@ -100,7 +105,7 @@ impl Evidence {
         sum
     }
 
-    /// Returns the voters, whether or not they have answered.
+    /// Returns all voters, including those that didn't respond.
     pub(super) fn voters(&self) -> impl Iterator<Item = &ServerReport> {
         let is_voter = |server: &&ServerReport| {
             server.member.as_ref().is_some_and(|member| member.kind == MemberKind::Voter)
@@ -108,7 +113,8 @@ impl Evidence {
         self.servers.iter().filter(is_voter)
     }
 
-    /// Returns the leader. A deposed one may not know it yet, so the highest term decides.
+    /// Returns the leader. If several members claim to be the leader, returns the one with the highest term,
+    /// because the others don't know yet that they were deposed.
     pub(super) fn leader(&self) -> Option<&ServerReport> {
         let leaders = self.members().filter(|(_, status)| status.role == "leader");
         leaders.max_by_key(|(_, status)| status.term).map(|(server, _)| server)
@@ -119,7 +125,8 @@ impl Evidence {
         servers::newest(self.members().map(|(_, status)| status))
     }
 
-    /// Asks for the statuses. While enough voters answer to elect a leader, it waits for that.
+    /// Collects the servers' statuses. If there is no leader but enough voters are responding to elect one,
+    /// retries until the election completes or the timeout expires.
     async fn after_election(doctor: &Doctor) -> Result<Self, Error> {
         let begun = Instant::now();
         loop {
@@ -133,7 +140,7 @@ impl Evidence {
         }
     }
 
-    /// Asks each member that has answered for its gauges and its setup.
+    /// Fetches the gauges and `Setup` of each member that responded.
     async fn ask_for_details(&mut self, doctor: &Doctor) {
         let mut requests = JoinSet::new();
         for (place, server) in self.servers.iter().enumerate() {
@@ -177,7 +184,7 @@ impl Evidence {
         self.later_gauges = requests.join_all().await.into_iter().collect();
     }
 
-    /// Asks the leader about resources and clients. Returns the ID of the session that asked.
+    /// Queries the leader about resources and clients, and returns the ID of the session that it used.
     async fn ask_session(&mut self, atomix: &Atomix) -> Result<SessionId, Error> {
         let session = atomix.session().await?;
         let (sizes, sessions, participants, troubles) =

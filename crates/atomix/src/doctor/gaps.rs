@@ -1,9 +1,9 @@
-//! Findings about what could not be examined.
+//! Findings about the checks that the doctor couldn't perform.
 
 use super::{Finding, Severity, Subject};
 use crate::{Error, NotDone, ResourceError};
 
-/// The parts of an examination that have failed, by cause.
+/// The checks that couldn't be performed, grouped by cause.
 #[derive(Default)]
 pub(super) struct Gaps(Vec<(Cause, Vec<&'static str>)>);
 
@@ -34,7 +34,8 @@ impl Gaps {
         }
     }
 
-    /// Returns the list in an answer, or notes why there is none.
+    /// Returns the list in `answer`. If the request failed, records `part` as not examined and returns an
+    /// empty list.
     pub(super) fn or_note<T>(&mut self, part: &'static str, answer: Result<Vec<T>, Error>) -> Vec<T> {
         answer.map_err(|error| self.note(part, error.into())).unwrap_or_default()
     }

@@ -1,4 +1,5 @@
-//! Findings about the members: which answer, which keep up, and how many may fail.
+//! Findings about cluster members that are unreachable or lagging, and about how many failures the cluster
+//! can tolerate.
 
 use std::collections::BTreeSet;
 
@@ -27,7 +28,8 @@ pub(super) fn examine(evidence: &Evidence, findings: &mut Vec<Finding>) {
     findings.extend(zones(evidence));
 }
 
-/// Returns the leader's view of a member whose role it chooses.
+/// Returns the leader's view of a member, or `None` unless the leader chooses that member's role
+/// automatically.
 fn outlook<'a>(evidence: &'a Evidence, server: &ServerReport) -> Option<&'a Outlook> {
     let id = server.member.as_ref()?.id;
     let mut outlooks = evidence.leader()?.setup.as_ref()?.outlooks.iter();
@@ -45,7 +47,8 @@ fn next_change(evidence: &Evidence, server: &ServerReport) -> Option<Finding> {
     ))
 }
 
-/// Reports a zone without which the voters have no majority, if the members have several zones.
+/// Reports a zone whose failure would leave the voters without a majority. A cluster in a single zone gets no
+/// finding.
 fn zones(evidence: &Evidence) -> Option<Finding> {
     let zone_of =
         |server| outlook(evidence, server).map(|it| it.zone.as_str()).filter(|zone| !zone.is_empty());
@@ -65,7 +68,8 @@ fn zones(evidence: &Evidence) -> Option<Finding> {
     ))
 }
 
-/// Returns the number of voters that may fail now. `None` if too few are ready.
+/// Returns how many more voters can fail without losing the quorum, or `None` if there are already too few
+/// ready voters.
 pub(super) fn survives(evidence: &Evidence) -> Option<usize> {
     let quorum = evidence.voters().count() / 2 + 1;
     evidence.voters().filter(|voter| is_ready(voter)).count().checked_sub(quorum)
@@ -101,7 +105,7 @@ fn no_leader(evidence: &Evidence) -> Finding {
     Finding::new(Severity::Critical, Subject::NoLeader, &problem, remedy)
 }
 
-/// Returns the number of voters that have left without a successor, if the leader reports any.
+/// Returns the number of voters that left without being replaced, or `None` if the leader reports none.
 fn vacant_votes(evidence: &Evidence) -> Option<u64> {
     evidence.leader()?.gauge("voters_vacant").filter(|vacant| *vacant > 0)
 }
@@ -126,7 +130,8 @@ fn tolerance(evidence: &Evidence) -> Option<Finding> {
     let unready = evidence.voters().filter(|voter| !is_ready(voter));
     let unready: Vec<&str> = unready.map(|voter| voter.address.as_str()).collect();
     if unready.is_empty() {
-        // One server is a deliberate choice. A second one adds a way to fail, and no safety.
+        // Warn about two voters, because the second one adds a point of failure without adding fault
+        // tolerance. A single voter is assumed to be deliberate.
         let problem = "the cluster has 2 voters, and stops if either fails";
         let remedy = "start a third server with the same seeds, or with `atomix serve --join` if the cluster \
             has fixed roles";
@@ -165,7 +170,8 @@ fn unreachable(evidence: &Evidence, server: &ServerReport, reason: &str) -> Find
     }
     if let Some(outlook) = outlook(evidence, server) {
         let (severity, remedy) = if !is_voter(server) {
-            // After a deployment, the former instances stay in the list for a while.
+            // This is only advice, because old instances normally remain in the member list for a while after
+            // a deployment.
             (Severity::Advice, "start it again, or wait until the leader removes it")
         } else if outlook.next.is_empty() {
             (
@@ -192,7 +198,7 @@ fn unreachable(evidence: &Evidence, server: &ServerReport, reason: &str) -> Find
              and start another server with `--join`"
         )
     } else {
-        // Without a leader, no member can be removed.
+        // Don't suggest removing the member, because that requires a leader.
         "start it, or check the network".into()
     };
     Finding::new(Severity::Warning, Subject::Unreachable, &problem, &remedy)
@@ -225,10 +231,10 @@ fn held_vote(evidence: &Evidence, id: ServerId, silence: &str) -> Finding {
     Finding::new(Severity::Warning, Subject::Unreachable, &problem, &remedy)
 }
 
-/// Reports what a server says of itself.
+/// Adds the findings that are based on a server's own status and notice.
 fn notices(evidence: &Evidence, server: &ServerReport, status: &Status, findings: &mut Vec<Finding>) {
     let address = &server.address;
-    // The warning about TLS comes last.
+    // If the notice includes the TLS warning, that warning is always at the end.
     let (notice, warning) = status.notice.split_once("warning: ").unwrap_or((&status.notice, ""));
     let notice = notice.trim_end_matches("; ");
     if let Some((problem, remedy)) = warning.rsplit_once(": ") {
@@ -245,7 +251,8 @@ fn notices(evidence: &Evidence, server: &ServerReport, status: &Status, findings
     };
     let leader = evidence.leader().and_then(|leader| leader.status.as_ref().ok());
     let follows_log = member.kind != MemberKind::Reserve && status.role != "failed";
-    // A finding of its own names the resource, unless the doctor lacks the right for that.
+    // The `calls` module reports a hung resource in more detail. That requires the server's `Setup`, which is
+    // missing if the doctor doesn't have permission to read it.
     if status.resource_hangs() && server.setup.is_some() {
         return;
     }
@@ -269,7 +276,7 @@ fn notices(evidence: &Evidence, server: &ServerReport, status: &Status, findings
     }
 }
 
-/// Returns the finding about a server that answers, but is no member.
+/// Returns the finding for a server that responds but isn't a cluster member.
 fn non_member(evidence: &Evidence, server: &ServerReport, status: &Status, notice: &str) -> Finding {
     let ours = evidence.newest().and_then(|newest| newest.cluster);
     let is_copy = evidence.members().any(|(_, member)| member.incarnation == status.incarnation);

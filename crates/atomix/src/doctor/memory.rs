@@ -5,12 +5,12 @@ use super::resources::add_first;
 use super::words::size;
 use super::{Finding, Severity, Subject};
 
-/// Memory that a server needs, in multiples of its state. It has two states while it installs a snapshot, and
-/// the third part is for the log, requests and the allocator.
+/// The memory that a server needs, as a multiple of its state's size. A server holds two copies of the state
+/// while it installs a snapshot, and the remainder covers the log, requests and allocator overhead.
 const STATES: u64 = 3;
 
 pub(super) fn examine(evidence: &Evidence, findings: &mut Vec<Finding>) {
-    // Only the leader's quotas count, but for all servers.
+    // Only the leader's quotas are enforced, so compare every server's memory limit with those.
     let Some(leader) = evidence.leader() else { return };
     let gauge = |name| leader.gauge(name).filter(|bytes| *bytes > 0);
     let state = gauge("state_memory_bytes");

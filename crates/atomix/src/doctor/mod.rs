@@ -50,7 +50,7 @@ pub use self::memory::memory_shortage;
 pub use self::report::{Finding, Report, ServerReport, Severity, Subject};
 use crate::{Atomix, Error, IntoAddresses, with_relays};
 
-/// Length of the report's lists of resources, sessions and waits.
+/// The number of entries in each of the report's rankings, such as the largest resources.
 const TOP: usize = 3;
 
 /// Examines a cluster and reports its problems.
@@ -73,7 +73,7 @@ impl std::fmt::Debug for Doctor {
     }
 }
 
-/// The values from which on something is a finding, where they depend on the programs.
+/// The configurable thresholds for findings. Suitable values depend on the application.
 #[derive(Clone, Copy, Debug)]
 struct Thresholds {
     resource_bytes: u64,
@@ -95,7 +95,8 @@ impl Atomix {
 }
 
 impl Doctor {
-    /// Returns a doctor for the cluster of a client, which reports the same process as that client.
+    /// Creates a doctor for the same cluster as `client`. The doctor's session reports the same process as
+    /// that client does.
     pub(crate) fn like(client: &ClientOptions, transport: Arc<dyn Transport>) -> Self {
         let client = client.with_present_members();
         let mut doctor = Doctor::new(transport, client.servers.clone());
@@ -212,7 +213,7 @@ impl Doctor {
         shards::examine(&mut evidence, &mut findings);
         clients::examine(&evidence, &self.thresholds, &mut findings);
         findings.extend(evidence.gaps.findings());
-        // The sort is stable, so causes stay beside their effects.
+        // The sort is stable, so related findings of the same severity remain next to each other.
         findings.sort_by_key(|finding| Reverse(finding.severity));
         let load = evidence.load();
         Ok(Report {

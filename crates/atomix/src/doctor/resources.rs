@@ -1,19 +1,22 @@
-//! Findings about the replicated state.
+//! Findings about quotas, stopped or large resources, and dead tasks.
 
 use super::evidence::Evidence;
 use super::words::{argument, count, size};
 use super::{Finding, Severity, Subject, Thresholds};
 
-/// Share of the quota, in percent, from which on it is a finding.
+/// The percentage of a quota at which the doctor starts to report its usage.
 const NEAR_QUOTA: u64 = 80;
-/// A quota below this many bytes is a finding even for an empty state, because it may refuse the first write.
+/// A quota below this many bytes is reported even if the state is empty, because it may reject the very first
+/// write.
 const TINY_QUOTA: u64 = 16 << 10;
-/// Each quota: its setting, its gauge, the gauge that it bounds, and that amount in words.
+/// For each quota: the name of its setting, the gauge for the quota, the gauge for the usage, and the phrase
+/// that describes the usage in a finding.
 const QUOTAS: [[&str; 4]; 2] = [
     ["max-state-bytes", "state_quota_bytes", "state_bytes", "the size of the state is"],
     ["max-state-memory", "state_memory_quota_bytes", "state_memory_bytes", "the memory used by the state is"],
 ];
-/// Maximum number of findings of one kind. One cause often hits many resources, and would bury the other findings.
+/// The maximum number of findings of one kind. A single cause often affects many resources, and reporting all
+/// of them would bury the other findings.
 const MAX_FINDINGS: usize = 5;
 
 pub(super) fn examine(evidence: &Evidence, thresholds: &Thresholds, findings: &mut Vec<Finding>) {
@@ -54,7 +57,8 @@ pub(super) fn examine(evidence: &Evidence, thresholds: &Thresholds, findings: &m
     add_first(large, findings);
 }
 
-/// Adds the first findings of one kind. The last of them counts the rest.
+/// Adds up to `MAX_FINDINGS` findings from `all`. If there are more, the last one that is added says how many
+/// were omitted.
 pub(super) fn add_first(mut all: impl Iterator<Item = Finding>, findings: &mut Vec<Finding>) {
     findings.extend(all.by_ref().take(MAX_FINDINGS));
     let rest = all.count();
@@ -65,7 +69,8 @@ pub(super) fn add_first(mut all: impl Iterator<Item = Finding>, findings: &mut V
     }
 }
 
-/// Only the leader's quota counts.
+/// Checks the usage of one of the `QUOTAS`. Only the leader is checked, because only the leader's quota is
+/// enforced.
 fn quota(evidence: &Evidence, [setting, max, used, words]: &[&str; 4]) -> Option<Finding> {
     let leader = evidence.leader()?;
     let quota = leader.gauge(max).filter(|quota| *quota > 0)?;
@@ -92,7 +97,8 @@ fn quota(evidence: &Evidence, [setting, max, used, words]: &[&str; 4]) -> Option
     Some(Finding::new(severity, Subject::Quota, &problem, &remedy))
 }
 
-/// Each gateway applies its own quota, so the fullest one counts.
+/// Checks the etcd gateway's quota. Each gateway enforces its own, so this reports the one that is closest to
+/// being full.
 fn etcd_quota(evidence: &Evidence) -> Option<Finding> {
     let usages = evidence.members().filter_map(|(server, _)| {
         let quota = server.gauge("etcd_quota_bytes").filter(|quota| *quota > 0)?;

@@ -1,4 +1,4 @@
-//! Finds the servers of a cluster, and asks each for its status.
+//! Discovers the servers of a cluster and fetches the status of each one.
 
 use std::collections::BTreeMap;
 
@@ -8,10 +8,11 @@ use tokio::task::JoinSet;
 use super::{Doctor, ServerReport};
 use crate::{Address, Error, Member, Status};
 
-/// The status of a server, under the address at which it was asked.
+/// An address that the doctor queried, and the resulting status or error.
 type Answer = (Address, Result<Status, ClientError>);
 
-/// Returns each member once, and then the listed servers that are no members.
+/// Returns one report for each cluster member, followed by reports for the listed servers that aren't
+/// members.
 pub(super) async fn find(doctor: &Doctor) -> Result<Vec<ServerReport>, Error> {
     let listed = atomix_client::read_addresses(&*doctor.transport, &doctor.options.servers)?;
     let mut answers = ask(doctor, listed).await;
@@ -21,7 +22,8 @@ pub(super) async fn find(doctor: &Doctor) -> Result<Vec<ServerReport>, Error> {
     let cluster = known.cluster;
     let is_ours = |status: &&Status| status.cluster == cluster;
     let mut members = known.members.clone();
-    // A listed server may be behind. Then a further round finds the members that have joined since.
+    // A listed server may have an outdated member list, so repeat the search to find members that joined more
+    // recently.
     for _ in 0..3 {
         let unasked = members.iter().filter(|member| answer_of(member, &answers).is_none());
         let unasked = unasked.map(|member| member.client_address.clone()).collect();
@@ -33,11 +35,12 @@ pub(super) async fn find(doctor: &Doctor) -> Result<Vec<ServerReport>, Error> {
 
 /// Returns the status with the newest configuration.
 pub(super) fn newest<'a>(statuses: impl Iterator<Item = &'a Status>) -> Option<&'a Status> {
-    // A removed server keeps its last configuration, and a deposed leader may have one that was undone.
+    // Prefer servers that know a leader, and then higher terms. A removed server keeps its last
+    // configuration, and a deposed leader may have one that was rolled back.
     statuses.max_by_key(|status| (status.leader.is_some(), status.term, status.configuration_index))
 }
 
-/// Merges the answers that one server has given under several names.
+/// Builds one report per server, even if a server responded at several addresses.
 fn deduplicate(members: Vec<Member>, answers: &[Answer]) -> Vec<ServerReport> {
     let mut servers = Vec::new();
     for member in members {
@@ -54,7 +57,8 @@ fn deduplicate(members: Vec<Member>, answers: &[Answer]) -> Vec<ServerReport> {
             Ok(status) => {
                 servers.iter().flat_map(|server| &server.status).any(|other| is_same(status, other))
             }
-            // Without an answer, another name of a silent member looks like the address of no member.
+            // While a member is unresponsive, we can't tell whether an address that failed is an alias of
+            // that member or belongs to no member, so don't report it separately.
             Err(_) if has_silent_member => true,
             Err(_) => servers.iter().any(|server| {
                 let advertised = server.member.as_ref().map(|member| &member.client_address);
@@ -68,7 +72,8 @@ fn deduplicate(members: Vec<Member>, answers: &[Answer]) -> Vec<ServerReport> {
     servers
 }
 
-/// A copy of a data directory has the same incarnation, but is another server.
+/// Returns `true` if both statuses come from the same server. Comparing incarnations isn't enough, because a
+/// server that runs on a copy of a data directory has the same incarnation as the original.
 fn is_same(one: &Status, other: &Status) -> bool {
     one.incarnation == other.incarnation && one.address == other.address
 }
@@ -77,19 +82,21 @@ fn answered(answers: &[Answer]) -> impl Iterator<Item = &Status> {
     answers.iter().filter_map(|(_, status)| status.as_ref().ok())
 }
 
-/// Returns a member's answer. `None` if its own address was not asked yet.
+/// Returns the response that best represents `member`, or `None` if the member's own address hasn't been
+/// queried yet.
 fn answer_of<'a>(member: &Member, answers: &'a [Answer]) -> Option<&'a Answer> {
     let is_own = |answer: &&Answer| answer.1.as_ref().is_ok_and(|own| own.incarnation == member.incarnation);
     let is_at_address = |answer: &&Answer| answer.0 == member.client_address;
     let direct = answers.iter().find(is_at_address)?;
-    // Another address may be that of a load balancer, so it serves only if the member's own one does not.
+    // Any other address may belong to a load balancer, so use one only if the member didn't respond at its
+    // own address.
     if is_own(&direct) { Some(direct) } else { answers.iter().find(is_own).or(Some(direct)) }
 }
 
 fn report((address, status): &Answer) -> ServerReport {
     let status = match status {
         Ok(status) => Ok(status.clone()),
-        // The report has the address already.
+        // Keep only the reason, because the report already includes the address.
         Err(ClientError::Unreachable { reason, .. }) => Err(reason.clone()),
         Err(error) => Err(error.to_string()),
     };
@@ -103,7 +110,7 @@ fn report((address, status): &Answer) -> ServerReport {
     }
 }
 
-/// Asks all servers at once. Returns the answers in the order of the addresses.
+/// Requests the status of all servers concurrently, and returns the results in the order of `addresses`.
 async fn ask(doctor: &Doctor, addresses: Vec<Address>) -> Vec<Answer> {
     let mut requests = JoinSet::new();
     for (place, address) in addresses.into_iter().enumerate() {
@@ -116,7 +123,8 @@ async fn ask(doctor: &Doctor, addresses: Vec<Address>) -> Vec<Answer> {
     BTreeMap::from_iter(requests.join_all().await).into_values().collect()
 }
 
-/// Returns the error for answers without any status. A denial says more than a lost connection.
+/// Chooses the error to return when no server provided a usable status. A denial is preferred, because it is
+/// more informative than a connection failure.
 fn no_status_error(answers: Vec<Answer>) -> Error {
     let tried = answers.iter().map(|(address, _)| address.clone()).collect();
     let errors = answers.into_iter().filter_map(|(_, status)| status.err());

@@ -7,16 +7,16 @@ use super::evidence::Evidence;
 use super::words::time;
 use super::{Finding, ServerReport, Setup, Severity, Subject, Thresholds};
 
-/// The end of a certificate is critical in this last part of the time in which it is a finding.
+/// An expiring certificate becomes critical in the last `1 / CRITICAL_DIVISOR` of the warning period.
 const CRITICAL_DIVISOR: u32 = 7;
-/// Age from which on a hold counts as forgotten.
+/// The age at which the doctor assumes that an upgrade hold was forgotten, and warns about it.
 const STALE_HOLD_AGE: Duration = Duration::from_secs(7 * 86_400);
 
 pub(super) fn examine(evidence: &Evidence, thresholds: &Thresholds, findings: &mut Vec<Finding>) {
     findings.extend(versions(evidence));
     findings.extend(hold(evidence));
     for name in keys(evidence, |setup| &setup.settings) {
-        // A reserve, or a server of another version, may not tell the setting.
+        // A reserve member or a server with a different version may not report this setting.
         if let Some(values) =
             differences(evidence, |server| server.setup.as_ref()?.settings.get(name).cloned())
         {
@@ -26,7 +26,8 @@ pub(super) fn examine(evidence: &Evidence, thresholds: &Thresholds, findings: &m
             findings.push(Finding::new(Severity::Warning, Subject::MixedSettings, &problem, remedy));
         }
     }
-    // The servers often share the certificate that ends: that of their CA.
+    // Group the servers by expiry time, because the expiring certificate is often one that they share, such
+    // as their CA's.
     let mut ends: BTreeMap<u64, Vec<&str>> = BTreeMap::new();
     for (server, _) in evidence.members() {
         if let Some(end) = server.gauge("certificate_expiry_seconds") {
@@ -45,9 +46,10 @@ fn versions(evidence: &Evidence) -> Option<Finding> {
     let problem = if let Some(releases) = differences(evidence, release) {
         format!("the servers run different versions: {releases}")
     } else {
-        // Programs with the same version of Atomix can differ in their own resources.
+        // Applications that use the same version of Atomix can still differ in their custom resources.
         let mut kinds = Vec::from_iter(keys(evidence, |setup| &setup.levels));
-        // A pseudo kind, whose name is in brackets, tells an operator less.
+        // Prefer real resource types. The other entries, whose names are in parentheses, mean less to an
+        // operator.
         kinds.sort_by_key(|kind| kind.starts_with('('));
         kinds.into_iter().find_map(|kind| {
             let level = |server: &ServerReport| {
@@ -81,7 +83,7 @@ fn hold_of_age(age: Duration) -> Finding {
     Finding::new(severity, Subject::HeldUpgrade, &problem, remedy)
 }
 
-/// Returns the keys that a table of any member's setup has.
+/// Returns the keys of one of the maps in `Setup`, combined over all members.
 fn keys<'a, T: 'a>(
     evidence: &'a Evidence,
     table: fn(&Setup) -> &BTreeMap<String, T>,
@@ -90,7 +92,7 @@ fn keys<'a, T: 'a>(
     setups.flat_map(|setup| table(setup).keys()).collect()
 }
 
-/// Lists each value with the members that have it. `None` if those that tell a value agree.
+/// Describes which members report which `value`. Returns `None` if all members that report a value agree.
 fn differences(evidence: &Evidence, value: impl Fn(&ServerReport) -> Option<String>) -> Option<String> {
     let mut servers: BTreeMap<String, Vec<&str>> = BTreeMap::new();
     for (server, _) in evidence.members() {

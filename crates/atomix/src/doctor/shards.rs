@@ -1,4 +1,4 @@
-//! Findings about shards that stay without a working owner.
+//! Findings about shards that have no working owner, and about crash loops.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,8 @@ use super::words::{argument, count, time};
 use super::{Finding, Severity, Subject};
 use crate::overview::Participant;
 
-/// Returns the finding for an entry that is about idle shards or a crash loop, and not about its own session.
+/// Returns a finding if `entry` reports idle shards or a crash loop. Such an entry describes the resource,
+/// and not the session that it is listed under.
 fn idle_shards(entry: &Participant) -> Option<Finding> {
     let trouble = entry.detail.strip_prefix(FAILING).filter(|_| entry.kind == "shards")?;
     let path = argument(&entry.path);
@@ -33,16 +34,18 @@ fn idle_shards(entry: &Participant) -> Option<Finding> {
     Some(Finding::new(Severity::Warning, Subject::IdleShards, &problem, &remedy))
 }
 
-/// Takes its entries out of the evidence, so that no later finding blames the sessions under which they are listed.
+/// Adds the findings about shards, and removes the entries behind them from `evidence`. Otherwise, later
+/// checks would blame the sessions that those entries are listed under.
 pub(super) fn examine(evidence: &mut Evidence, findings: &mut Vec<Finding>) {
     without_members(evidence, findings);
     add_first(evidence.participants.iter().filter_map(idle_shards), findings);
     evidence.participants.retain(|entry| idle_shards(entry).is_none());
 }
 
-/// Names the shards without any process. That is only advice, because their service may be stopped on purpose.
+/// Reports shards resources that have no running member. This is only advice, because the service may have
+/// been stopped on purpose.
 fn without_members(evidence: &Evidence, findings: &mut Vec<Finding>) {
-    // The list of participants may be missing.
+    // If any check failed, the list of participants may be missing, and all shards would look unused.
     if evidence.gaps.findings().next().is_some() {
         return;
     }

@@ -1,10 +1,10 @@
-//! Amounts and paths in the texts of findings.
+//! Formatting of sizes, durations, counts and paths for the messages of findings.
 
 use std::time::Duration;
 
 use atomix_protocol::text::shell_word;
 
-/// Returns a size such as `1.5 GiB`.
+/// Formats a size, such as `1.5 GiB`.
 pub(super) fn size(bytes: u64) -> String {
     let units = [("GiB", 1_u64 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)];
     match units.into_iter().find(|(_, unit)| bytes >= *unit) {
@@ -13,7 +13,7 @@ pub(super) fn size(bytes: u64) -> String {
     }
 }
 
-/// Returns a time in its largest unit, rounded down.
+/// Formats a duration in the largest unit that fits into it at least twice, rounding down.
 pub(super) fn time(time: Duration) -> String {
     match time.as_secs() {
         0..2 => format!("{} ms", time.as_millis()),
@@ -24,15 +24,16 @@ pub(super) fn time(time: Duration) -> String {
     }
 }
 
-/// Returns a number with its noun, whose plural ends with `s`.
+/// Formats a number followed by `noun`, adding an `s` for the plural.
 pub(super) fn count(number: u64, noun: &str) -> String {
     format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }
 
-/// Returns a path as one word of a command. Operators paste remedies into a shell.
+/// Quotes a path as a single shell argument, because operators paste the suggested commands into a shell.
 pub(super) fn argument(path: &str) -> String {
     if path.contains(char::is_control) {
-        // A finding has no control characters, so the shell must read them from escapes.
+        // Findings can't contain control characters, so use `$'..'` quoting, in which the shell decodes
+        // escape sequences.
         return format!("$'{}'", path.as_bytes().escape_ascii());
     }
     shell_word(path)

@@ -1,4 +1,7 @@
-//! A program's transport, without the token and the certificate that it may contain.
+//! The transport for guests of a gateway that wasn't configured with TLS files.
+//!
+//! It wraps the gateway's own transport, and ensures that neither the gateway's token nor its certificate is
+//! used on a guest's behalf.
 
 use std::sync::Arc;
 
@@ -8,7 +11,7 @@ use atomix_transport::{Connection, Listener, Transport, TransportError};
 pub(super) struct AnonymousTransport(Arc<dyn Transport>);
 
 impl AnonymousTransport {
-    /// A transport shows no token to other clients, so that form of it has none.
+    /// Wraps the client-to-client variant of `transport`, because that variant never sends an access token.
     pub(super) fn of(transport: Arc<dyn Transport>) -> Self {
         AnonymousTransport(transport.between_clients().unwrap_or(transport))
     }
@@ -16,7 +19,8 @@ impl AnonymousTransport {
 
 #[async_trait]
 impl Transport for AnonymousTransport {
-    /// Refuses a connection that is authenticated, because the server may know it by the gateway's name.
+    /// Connects to `address`, but fails if the connection is authenticated. The underlying transport may have
+    /// presented the gateway's certificate, which would give the guest the gateway's permissions.
     async fn connect(&self, address: &str) -> Result<Connection, TransportError> {
         let connection = self.0.connect(address).await?;
         if connection.peer.is_none() {

@@ -1,4 +1,8 @@
-//! Connections into the server of this process, under a name that the gateway has verified.
+//! In-memory connections from a gateway to the server in the same process, for guests that have a
+//! certificate.
+//!
+//! The gateway verifies the guest's certificate, and then passes the server a connection that is marked as
+//! authenticated with the certificate's name.
 
 use async_trait::async_trait;
 use atomix_transport::{Connection, Listener, MemoryNetwork, Transport, TransportError};
@@ -8,10 +12,10 @@ use tokio::sync::mpsc;
 pub(super) use self::listening::with_acceptor;
 use crate::Address;
 
-/// The address that operators see for such a connection.
+/// The remote address that operators see for a guest's in-memory connection.
 const REMOTE: &str = "gateway";
 
-/// Hands connections to the listener of a server.
+/// Passes in-memory connections to the embedded server's listener.
 #[derive(Clone)]
 #[cfg_attr(
     not(all(unix, feature = "tls")),
@@ -19,8 +23,10 @@ const REMOTE: &str = "gateway";
 )]
 pub(crate) struct LocalAcceptor(mpsc::Sender<Connection>);
 
-/// The transport of a guest with a certificate. It reaches only the own server, so its client asks that one
-/// for a relay.
+/// The transport for a guest whose certificate the gateway verified.
+///
+/// This transport can only connect to the embedded server, so the guest's client reaches other servers by
+/// asking that server to relay.
 pub(super) struct AuthenticatedTransport {
     pub(super) name: String,
     pub(super) server: Address,
@@ -68,10 +74,11 @@ mod listening {
 
     use super::*;
 
-    /// Connections that may wait for the server.
+    /// The maximum number of guest connections that can be waiting for the server to accept them.
     const BACKLOG: usize = 128;
 
-    /// Returns a transport whose first listener also takes the connections of the door.
+    /// Wraps a transport so that its first listener also accepts the connections that are sent through the
+    /// returned `LocalAcceptor`.
     pub(in crate::guests) fn with_acceptor(inner: Arc<dyn Transport>) -> (Arc<dyn Transport>, LocalAcceptor) {
         let (sender, guests) = mpsc::channel(BACKLOG);
         (Arc::new(WithLocalAcceptor { inner, guests: Mutex::new(Some(guests)) }), LocalAcceptor(sender))
@@ -124,7 +131,8 @@ mod listening {
 
     #[async_trait]
     impl Listener for LocalListener {
-        /// The listener of TLS reads from a channel, so it loses no connection when a guest comes first.
+        /// Accepts the next guest or network connection. Canceling the inner `accept` doesn't lose a
+        /// connection, because the TLS listener only reads from a channel.
         async fn accept(&mut self) -> Result<Connection, TransportError> {
             tokio::select! {
                 biased;

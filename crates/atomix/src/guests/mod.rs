@@ -73,14 +73,15 @@ impl Guest {
     }
 }
 
-/// The routes to the cluster that a client offers to guests, beside its own transport.
+/// What a client needs, in addition to its own transport, to connect guests to the cluster.
 #[derive(Clone, Default)]
 pub(crate) struct GuestRoutes {
     #[cfg(feature = "tls")]
     tls: Option<crate::tls::TlsTransport>,
-    /// The server in this process, with its address. Only a member may vouch for a certificate.
+    /// The address and acceptor of the embedded server, if there is one and it uses TLS. Only a cluster
+    /// member can vouch for a guest's certificate.
     pub(crate) local_acceptor: Option<(Address, LocalAcceptor)>,
-    /// The cluster's name, which guests expect as the gateway does.
+    /// The cluster name that the gateway requires of the servers, which applies to its guests too.
     name: Option<ExpectedName>,
 }
 
@@ -95,7 +96,7 @@ impl GuestRoutes {
         }
     }
 
-    /// Adds the check of the cluster's name to a client's transport.
+    /// Wraps a client's transport so that it checks the cluster's name, if a name is required.
     pub(crate) fn guard(&self, transport: Arc<dyn Transport>) -> Arc<dyn Transport> {
         match &self.name {
             Some(name) => name.guard(transport),
@@ -103,7 +104,8 @@ impl GuestRoutes {
         }
     }
 
-    /// Returns the transport for a server. With TLS, its listener also takes the connections of a door.
+    /// Prepares the transport that an embedded server listens on. With TLS, the server then also accepts
+    /// guest connections from the returned acceptor.
     #[cfg(unix)]
     pub(crate) fn with_acceptor(
         &self,
@@ -124,9 +126,9 @@ impl GuestRoutes {
 /// never uses that client's certificate or access token.
 #[derive(Clone)]
 pub struct Reception {
-    /// Settings that all guests begin with.
+    /// The initial settings for every guest's client.
     options: ClientOptions,
-    /// A transport that proves no name.
+    /// A transport that presents neither the gateway's certificate nor its token.
     bare: Arc<dyn Transport>,
     routes: GuestRoutes,
 }
@@ -225,7 +227,8 @@ impl Reception {
 impl From<&Atomix> for Reception {
     fn from(atomix: &Atomix) -> Self {
         let (own, transport) = atomix.options_and_transport();
-        // The own client id would let a guest's session replace the gateway's.
+        // Start from fresh options instead of cloning the gateway's. If a guest inherited the gateway's
+        // client ID, its session would replace the gateway's session.
         let mut options = ClientOptions::new(own.servers.clone());
         options.cluster = own.cluster;
         options.own_server.clone_from(&own.own_server);

@@ -1,4 +1,5 @@
-//! The callers of a gateway. All requests with one token or certificate share one entry, and so its sessions.
+//! A cache of a gateway's callers. All requests with the same token or certificate share one entry, and
+//! therefore share its sessions.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -11,9 +12,10 @@ use tokio::time::{Instant, timeout};
 
 use super::Guest;
 
-/// Maximum number of new guests whose admission runs at one time. Each may need a connection to each server.
+/// The maximum number of new guests that can be admitted concurrently. Each admission may open a connection
+/// to every server.
 const MAX_ADMISSIONS: usize = 8;
-/// Time without a request after which a guest's entry is dropped.
+/// How long a guest can go without a request before its entry is dropped.
 const IDLE: Duration = Duration::from_secs(60);
 
 /// The reason why a pool couldn't provide a client for a request.
@@ -33,7 +35,7 @@ pub enum PoolError {
 pub struct Pool<T> {
     maximum: usize,
     wait_timeout: Duration,
-    /// By identity, with the time of the last request.
+    /// Each guest's entry and the time of its last request, keyed by `Guest::identity`.
     entries: Mutex<HashMap<String, (Arc<T>, Instant)>>,
     admissions: Semaphore,
 }

@@ -1,4 +1,4 @@
-//! The settings of a replica.
+//! The builder that configures and starts a replica. Less common settings are in the `tuning` module.
 
 use std::fmt;
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-//! The start of a replica: its storage, its server and its client.
+//! Starting a replica, which opens its storage, starts its server and creates its client.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -70,7 +70,8 @@ impl ReplicaBuilder {
             is_stopping: Arc::default(),
         };
         let mut client_options = self.client;
-        // The listed servers may include those of another cluster, so the clients learn all others from this one.
+        // Give the client only this server's address, and let it learn the other members from there. The
+        // configured addresses might include servers of another cluster.
         client_options.servers = vec![server.address().clone()];
         client_options.own_server = Some(own_server);
         routes.local_acceptor = acceptor.map(|acceptor| (server.address().clone(), acceptor));
@@ -112,7 +113,8 @@ async fn open_directory(path: PathBuf, segment_bytes: Option<u64>) -> Result<Box
             options.segment_bytes = bytes;
         }
         let storage = FileStorage::open(Box::new(FolderDisk::open(&folder)?), options);
-        // The storage opens some files only later, and would then report a failed disk.
+        // Warn about inaccessible files now. The storage opens some files only when it needs them, and would
+        // then report the problem as a disk failure.
         if storage.is_ok()
             && let Some((file, cause)) = obstacle(&folder, Need::WriteDirectory)
             && atomix_storage_file::is_reserved(&file)

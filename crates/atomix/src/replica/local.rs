@@ -1,4 +1,4 @@
-//! Reads of a replica's own copy of a resource.
+//! Reading resources directly from a replica's local copy of the state.
 
 use std::fmt;
 

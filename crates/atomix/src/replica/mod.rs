@@ -1,4 +1,4 @@
-//! A server in this process, with its client.
+//! The `Replica` type, which combines an embedded server with its own client.
 
 mod builder;
 mod launch;
@@ -30,10 +30,10 @@ use crate::credentials::Renewal;
 use crate::guests::GuestRoutes;
 use crate::{AccessToken, Atomix, AtomixBuilder, Error, Limit};
 
-/// Maximum wait of [`Replica::shutdown`] for the end of the session. A cluster without a majority can't end
-/// it. The session then ends by its timeout.
+/// How long [`Replica::shutdown`] waits for the cluster to close the client's session. A cluster without a
+/// quorum can't close it, in which case the session is left to expire.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
-/// Time after which [`Replica::ready`] logs what is missing.
+/// How long [`Replica::ready`] waits before it logs why the replica isn't ready.
 const NOT_READY_LOG_DELAY: Duration = Duration::from_secs(3);
 
 /// An Atomix server that is embedded in your application, together with its own client.
@@ -118,13 +118,14 @@ impl Replica {
 
     async fn served(&self) -> Result<(), Error> {
         loop {
-            // A client that has ended keeps the server from being ready, so it is replaced first.
+            // Get the client first, which replaces it if it has ended. The server doesn't report that it is
+            // ready while its client has ended.
             let atomix = self.atomix();
             self.server.ready().await.map_err(|error| Error::stopped(self.data_dir.as_deref(), error))?;
             tokio::select! {
                 error = self.failed() => return Err(error),
                 session = atomix.session() => match session {
-                    // The known leader has gone. Wait for the next one.
+                    // The leader that the server knew of is gone, so wait for the next one.
                     Err(Error::Unreachable { .. }) => {}
                     session => return session.map(|_| ()),
                 },
@@ -132,7 +133,7 @@ impl Replica {
         }
     }
 
-    /// Logs what is missing, and again whenever that changes.
+    /// Periodically checks why the replica isn't ready, and logs the reason whenever it changes.
     async fn log_what_is_missing(&self) -> Infallible {
         let mut said = String::new();
         loop {
@@ -206,7 +207,7 @@ impl Replica {
     /// # Errors
     /// If the server had already stopped on its own, returns the reason.
     pub async fn shutdown(self) -> Result<(), Error> {
-        // Without an answer, the cluster ends the session by its timeout.
+        // If the cluster doesn't respond in time, the session is left to expire.
         let _ = timeout(CLOSE_TIMEOUT, self.atomix().close()).await;
         let Replica { server, data_dir, .. } = self;
         server.shutdown().await.map_err(|error| Error::stopped(data_dir.as_deref(), error))
@@ -383,9 +384,9 @@ impl fmt::Debug for Replica {
     }
 }
 
-/// Describes what the server waits for.
+/// Describes why the replica isn't ready yet.
 fn what_is_missing(status: &Status) -> &str {
-    // A warning alone keeps no server from being ready.
+    // Ignore a notice that is only a warning, because warnings don't affect readiness.
     let names_cause = !status.notice.is_empty() && !status.notice.starts_with("warning: ");
     if names_cause {
         &status.notice
@@ -396,12 +397,14 @@ fn what_is_missing(status: &Status) -> &str {
     }
 }
 
-/// Returns a replica's own client. The first of its servers is that replica.
+/// Creates a replica's own client. The first address in `options.servers` must be that of the replica's
+/// server.
 fn lazy_client(options: &ClientOptions, transport: Arc<dyn Transport>, routes: GuestRoutes) -> Atomix {
     let mut options = options.clone();
     if options.read_from.is_none() {
         options.read_from = options.servers.first().cloned();
-        // Here a weaker read could be stale, or wait for a heartbeat, and the program has not asked for that.
+        // Send only linearizable reads to the local server. A weaker read could return stale data there or
+        // have to wait for a heartbeat, and the application didn't opt in to that.
         options.reads_only_linearizably_there = true;
     }
     Atomix::lazy(options, transport, routes, FirstConnection::WaitsForServer)

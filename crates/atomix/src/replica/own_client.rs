@@ -1,4 +1,4 @@
-//! The client of a replica, and what its end means for readiness.
+//! A replica's own client, which is replaced when it ends and whose state affects the server's readiness.
 
 use atomix_protocol::status::Status;
 use atomix_server::Remark;
@@ -8,10 +8,10 @@ use tokio::sync::watch;
 
 use crate::Atomix;
 
-/// The states of the present client.
+/// A channel that tracks the state of one client.
 type States = watch::Receiver<ClientState>;
 
-/// The present client of a replica.
+/// Holds a replica's current client.
 pub(super) struct OwnClient {
     atomix: Mutex<Atomix>,
     states: watch::Sender<States>,
@@ -22,7 +22,8 @@ impl OwnClient {
         OwnClient { states: watch::Sender::new(atomix.states()), atomix: Mutex::new(atomix) }
     }
 
-    /// Returns the client. If it has ended for good, `successor` makes the next one from it.
+    /// Returns the current client. If that client has ended permanently, first replaces it with the result of
+    /// `successor`.
     pub(super) fn get(&self, successor: impl FnOnce(&Atomix) -> Atomix) -> Atomix {
         let mut atomix = self.atomix.lock();
         if atomix.has_ended_permanently() {
@@ -32,7 +33,8 @@ impl OwnClient {
         atomix.clone()
     }
 
-    /// From now on, the server is not ready while the program's handles can't work again by themselves.
+    /// Spawns a task that marks the server as not ready whenever the client can't recover without the
+    /// application's help. This is the case if the client has ended, or if lost guards block its recovery.
     pub(super) fn report_to(&self, remark: Remark) {
         let mut clients = self.states.subscribe();
         tokio::spawn(async move {

@@ -1,4 +1,4 @@
-//! The settings of a replica that few programs change: timeouts, sizes, and a custom disk, network or clock.
+//! Replica settings that few applications need: timeouts, sizes, and a custom storage, transport or clock.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -184,13 +184,14 @@ impl ReplicaBuilder {
         self.server_host(host)
     }
 
-    /// Sets the host of the server alone, and not that of the replica's own client.
+    /// Sets the host for the server only, without affecting the replica's own client.
     pub(crate) fn server_host(mut self, host: Arc<dyn Host>) -> Self {
         self.server.host = host;
         self
     }
 
-    /// Returns the name of a setting that a [`Cluster`](crate::Cluster) must make itself, if that is set.
+    /// If a setting that is reserved for [`Cluster`](crate::Cluster) has been set, returns the name of that
+    /// setting.
     pub(crate) fn setting_of_cluster(&self) -> Option<&'static str> {
         let transport = self.credentials.has_custom_transport().then_some("transport");
         transport.or(self.data_dir.as_ref().map(|_| "data_dir"))

@@ -1,7 +1,8 @@
-//! Replaces a backup file, while other processes may do the same.
+//! Replacing a backup file safely, even if other processes are writing backups to the same path.
 //!
-//! Each run writes a draft of its own beside the file. It syncs the draft and reads it back. Then it compares
-//! the draft with the file and renames it, both under a lock.
+//! Each *run* (one attempt to save a backup) writes its own temporary file, called a *draft*, in the target's
+//! directory. The run syncs the draft and reads it back to verify it. Then, while holding a lock file, it
+//! compares the draft with the existing backup and renames the draft into place.
 
 use std::fs::{self, File};
 use std::hash::{BuildHasher, RandomState};
@@ -16,9 +17,9 @@ use super::locked_file::LockedFile;
 use super::{BackupError, Header};
 use crate::Index;
 
-/// Start of the names of drafts and locks.
+/// The file name prefix of drafts and lock files.
 const PREFIX: &str = ".atomix-backup-";
-/// Pause before the next attempt to create a draft or a lock.
+/// How long to wait before trying again to create a draft or a lock file.
 const PAUSE: Duration = Duration::from_millis(10);
 
 /// Describes the backup file that [`Atomix::save_backup`](crate::Atomix::save_backup) wrote, including any
@@ -72,16 +73,17 @@ impl Saved {
 /// The file that a backup replaces.
 #[derive(Debug)]
 pub(super) struct Target {
-    /// Absolute, and no symbolic link.
+    /// The absolute path of the file, after following symbolic links.
     path: PathBuf,
-    /// Description of the backup that was in the file when this run began.
+    /// The header of the backup that the file contained when this run started, if any.
     before: Option<Header>,
-    /// Maximum wait for another run.
+    /// How long to wait for another run to release the lock file.
     limit: Duration,
 }
 
 impl Target {
-    /// Checks that a backup may replace the file, and removes what killed runs have left beside it.
+    /// Checks that a backup can be written to `path`, and removes any drafts and lock files that killed runs
+    /// left in its directory.
     pub(super) fn new(path: &Path, limit: Duration) -> io::Result<Target> {
         if path.as_os_str().as_bytes().ends_with(b"/") || path.is_dir() {
             return Err(io::Error::other(
@@ -113,7 +115,8 @@ impl Target {
         self.hold(|| format!("{PREFIX}{:016x}.partial", RandomState::new().hash_one(std::process::id())))
     }
 
-    /// Verifies a draft, and gives it the name of the file unless a later backup has that name by now.
+    /// Verifies a draft and renames it to the target, unless a concurrent run already put a newer backup
+    /// there.
     pub(super) fn publish(&self, draft: &LockedFile) -> io::Result<Saved> {
         let lost_access = inherit(&draft.file, &self.path)?;
         draft.file.sync_all()?;
@@ -130,6 +133,10 @@ impl Target {
         Ok(Saved { lost_access: lost_access.filter(|_| !saved.is_overtaken), ..saved })
     }
 
+    /// Renames the draft to the target. The caller must hold the lock file.
+    ///
+    /// An intact backup that the draft doesn't supersede isn't overwritten. That backup remains in place if a
+    /// concurrent run wrote it and it is newer or comes from another cluster. Otherwise, it is set aside.
     fn replace(&self, draft: &LockedFile, ours: &Header) -> io::Result<Saved> {
         let mut saved =
             Saved { index: ours.index(), is_overtaken: false, set_aside: None, lost_access: None };
@@ -151,24 +158,27 @@ impl Target {
         Ok(saved)
     }
 
-    /// Gives the file a second name, durably.
+    /// Durably preserves the existing backup under another name, and returns its new path.
     fn set_aside(&self, theirs: &Header, ours: &Header) -> io::Result<PathBuf> {
         let aside = self.path.with_added_extension(if ours.may_continue(theirs) {
-            // Each deployment may replace all members, so only the latest of these backups stays.
+            // Every deployment may replace all members. Use a fixed name, so that these backups overwrite
+            // each other instead of filling the disk.
             "other-members".into()
         } else {
-            // With the checksum in it, the name can't be that of a different backup.
+            // Including the checksum keeps the name from colliding with that of a different backup.
             format!("entry-{}-{:08x}", theirs.index(), theirs.meta.checksum)
         });
-        // A link replaces no file. Unlike a rename, it leaves a backup under the usual name if the run ends here.
+        // Prefer a hard link to a rename, so that the target still holds a backup if the run is killed at
+        // this point. Creating a link fails if the name exists, so remove any old file first.
         let _ = fs::remove_file(&aside);
-        // Some file systems have no hard links.
+        // Fall back to a rename on file systems that don't support hard links.
         fs::hard_link(&self.path, &aside).or_else(|_| fs::rename(&self.path, &aside))?;
         File::open(self.directory())?.sync_all()?;
         Ok(aside)
     }
 
-    /// Creates a file beside the target. Waits while another run holds a file of that name.
+    /// Creates and locks a file in the target's directory, retrying for up to `limit` while another run holds
+    /// a file with that name.
     fn hold(&self, name: impl Fn() -> String) -> io::Result<LockedFile> {
         let begin = Instant::now();
         loop {
@@ -193,13 +203,13 @@ impl Target {
     }
 }
 
-/// Returns whether a name is that of a draft or a lock.
+/// Returns `true` if `name` is the name of a draft or a lock file.
 fn is_temporary(name: &str) -> bool {
     let parts = name.strip_prefix(PREFIX).and_then(|rest| rest.split_once('.'));
     matches!(parts, Some((number, "partial" | "lock")) if number.len() == 16 && u64::from_str_radix(number, 16).is_ok())
 }
 
-/// Returns the description of the backup at a path. `None` if there is no backup, or this user can't read it.
+/// Returns the header of the backup at `path`, or `None` if the file isn't a backup or can't be read.
 fn description(path: &Path) -> Option<Header> {
     Header::read(File::open(path).ok()?).ok()
 }
