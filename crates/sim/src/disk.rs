@@ -1,4 +1,4 @@
-//! A disk in memory that loses or tears unsynced writes when the power fails.
+//! A simulated in-memory disk that can lose or tear unsynced writes when the power fails.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
@@ -12,7 +12,8 @@ use rand::RngExt;
 use crate::shared::Random;
 
 const SECTOR: usize = 512;
-/// Maximum number of unsynced writes of a file. Older ones become durable, as an operating system writes back in time.
+/// The maximum number of unsynced writes per file. Older writes become durable, which mimics the operating
+/// system's background write-back.
 const WRITE_BACK: usize = 16;
 
 /// A change that the disk is about to make.
@@ -28,7 +29,8 @@ thread_local! {
     static OBSERVER: Cell<Option<Observer>> = const { Cell::new(None) };
 }
 
-/// Runs a job, and calls `observer` before each of its changes. So a crash can fall between two of them.
+/// Runs `job`, calling `observer` before each change that the job makes to a disk. This lets the scheduler
+/// inject a crash between two changes.
 pub(crate) fn observed<T>(observer: impl FnMut(Change) + 'static, job: impl FnOnce() -> T) -> T {
     OBSERVER.set(Some(Box::new(observer)));
     let result = job();
@@ -43,21 +45,22 @@ fn before(change: Change) {
     }
 }
 
-/// One machine's disk. Clones share it.
+/// One machine's disk. Clones refer to the same disk.
 #[derive(Clone, Default)]
 pub(crate) struct SimDisk(Arc<Mutex<Image>>);
 
+/// The contents of the directory, which map each file name to a key in `Image::files`.
 type Names = BTreeMap<String, u64>;
 
 #[derive(Clone, Default)]
 struct Image {
     names: Names,
-    /// The names before each change since the last sync of the directory. A power cut may return to any of
-    /// them.
+    /// The directory's contents before each change since it was last synced. A power cut can revert the
+    /// directory to any of these.
     earlier_names: Vec<Names>,
     files: BTreeMap<u64, File>,
     last_file: u64,
-    /// Limits for the size of all files, one for each fault that fills the disk.
+    /// Limits on the total size of all files, one for each active `FullDisk` fault.
     quotas: Vec<usize>,
 }
 
@@ -65,7 +68,7 @@ struct Image {
 struct File {
     data: Vec<u8>,
     durable: Vec<u8>,
-    /// Offsets and bytes of the writes that `durable` lacks.
+    /// The offset and data of each write that hasn't been applied to `durable` yet, oldest first.
     unsynced: VecDeque<(usize, Vec<u8>)>,
 }
 
@@ -82,15 +85,15 @@ impl File {
         self.write_back(WRITE_BACK);
     }
 
-    /// Makes all writes durable, except the last `kept`.
+    /// Makes all writes durable except for the newest `kept`.
     fn write_back(&mut self, kept: usize) {
         for (offset, bytes) in self.unsynced.drain(..self.unsynced.len().saturating_sub(kept)) {
             put(&mut self.durable, offset, &bytes);
         }
     }
 
-    /// Keeps each unsynced write with this probability. Half of the others are torn: some of their sectors
-    /// survive.
+    /// Simulates a power cut, in which each unsynced write survives with probability `keep`. Half of the
+    /// remaining writes are torn, meaning that a random subset of their sectors survives.
     fn lose_power(&mut self, keep: f64, random: &mut Random) {
         for (offset, bytes) in self.unsynced.drain(..) {
             if random.random_bool(keep) {
@@ -108,14 +111,14 @@ impl File {
 }
 
 impl SimDisk {
-    /// Returns another disk with the same content.
+    /// Returns an independent copy of this disk.
     pub(crate) fn copy(&self) -> SimDisk {
         SimDisk(Arc::new(Mutex::new(self.0.lock().clone())))
     }
 
     pub(crate) fn lose_power(&self, random: &mut Random) {
         let image = &mut *self.0.lock();
-        // Some power cuts come before all write-backs, and some after them.
+        // Vary how much survives, so that some power cuts lose all unsynced writes and others lose none.
         let keep = [0.0, 0.0, 0.5, 1.0][random.random_range(0..4)];
         for file in image.files.values_mut() {
             file.lose_power(keep, random);
@@ -126,7 +129,8 @@ impl SimDisk {
         image.settle_names();
     }
 
-    /// Leaves space for this many further bytes. Returns the quota, which [`SimDisk::remove_quota`] removes.
+    /// Limits the disk so that only `room` more bytes fit. Returns the quota to pass to
+    /// [`SimDisk::remove_quota`].
     pub(crate) fn fill(&self, room: usize) -> usize {
         let mut image = self.0.lock();
         let quota = image.used() + room;

@@ -1,5 +1,6 @@
-//! Writes the `tracing` events of all processes to the timeline, and learns leaders and sessions from those
-//! of Atomix.
+//! A `tracing` subscriber that records the events of all simulated processes in the timeline.
+//!
+//! The simulator also tracks the leader, the voters and the open sessions by watching Atomix's own events.
 
 use std::fmt::{self, Write};
 
@@ -13,7 +14,7 @@ use crate::Source;
 use crate::heap;
 use crate::shared::{ProcessId, State, state};
 
-/// The crates of Atomix that log.
+/// The Atomix crates that emit `tracing` events.
 const LIBRARY: [&str; 7] = [
     "atomix",
     "atomix_client",
@@ -23,10 +24,11 @@ const LIBRARY: [&str; 7] = [
     "atomix_transport",
     "atomix_transport_tls",
 ];
-/// The target that reports new sessions, at the level `DEBUG`.
+/// The `tracing` target that reports new sessions. It logs at the `DEBUG` level, so it is exempt from the
+/// level filter.
 const OPENS_SESSIONS: &str = "atomix_client::attempt";
 
-/// Returns a subscriber that records the program's events up to this level.
+/// Returns a subscriber that records the program's events up to `level`, and Atomix's events up to `INFO`.
 pub(crate) fn dispatch(level: Level) -> Dispatch {
     Dispatch::new(Registry::default().with(Timeline { level }))
 }
@@ -50,7 +52,7 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Timeline {
     }
 
     fn on_event(&self, event: &Event<'_>, context: Context<'_, S>) {
-        // Formatting runs code of the program, so it comes before the lock.
+        // Format the event before locking the state, because formatting can run the program's code.
         let mut fields = Fields::default();
         event.record(&mut fields);
         let spans = context.event_scope(event).into_iter().flat_map(|scope| scope.from_root());
@@ -98,7 +100,7 @@ struct Fields {
 
 impl Visit for Fields {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
-        // Writing to a string fails only if the value's own `Debug` does.
+        // Writing to a string can only fail if the value's `Debug` implementation returns an error.
         let _ = match field.name() {
             "message" => write!(self.message, "{value:?}"),
             name => write!(self.others, " {name}={value:?}"),
@@ -125,8 +127,8 @@ impl Visit for Fields {
 }
 
 impl State {
-    /// Follows the cluster through its log lines. They also come from servers that a program embeds, which
-    /// the simulator can't ask.
+    /// Updates the simulator's view of the cluster from one of Atomix's log events. We rely on log events
+    /// because the simulator has no handle to the servers that a program embeds.
     fn learn(&mut self, pid: ProcessId, fields: &Fields) {
         let machine = pid.machine;
         if self.neighbours.contains(&machine) {

@@ -1,19 +1,22 @@
-//! Counts the heap of each simulated machine.
+//! A global allocator that measures the heap usage of each simulated machine.
+//!
+//! Every allocation has an extra word at its end that records its *owner*, which is the machine that made it.
+//! Freeing the allocation reduces the owner's count, no matter which machine frees it.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-/// Maximum number of machines with a count.
+/// The maximum number of machines whose heap usage is measured.
 const MACHINES: usize = 1_024;
-/// Owner of blocks that no count includes.
+/// The owner of allocations that don't count toward any machine.
 const NO_MACHINE: usize = usize::MAX;
 
 static BYTES: [AtomicUsize; MACHINES] = [const { AtomicUsize::new(0) }; MACHINES];
 static IS_INSTALLED: AtomicBool = AtomicBool::new(false);
 
 thread_local! {
-    /// The machine whose code this thread runs.
+    /// The machine whose code is currently running on this thread.
     static OWNER: Cell<usize> = const { Cell::new(NO_MACHINE) };
 }
 
@@ -42,12 +45,12 @@ thread_local! {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct CountedHeap;
 
-/// Counts the next blocks of this thread for a machine, or for none.
+/// Attributes this thread's future allocations to `machine`, or to no machine if it is `None`.
 pub(crate) fn set_owner(machine: Option<usize>) {
     OWNER.set(machine.unwrap_or(NO_MACHINE));
 }
 
-/// Runs code of the simulator on a machine's thread, so that its blocks don't count for the machine.
+/// Runs `code` without attributing its allocations to the current machine.
 pub(crate) fn uncounted<T>(code: impl FnOnce() -> T) -> T {
     let owner = OWNER.replace(NO_MACHINE);
     let result = code();
@@ -65,13 +68,13 @@ pub(crate) fn bytes_of(machine: usize) -> usize {
     BYTES[machine].load(Ordering::Relaxed)
 }
 
-/// Returns the layout of a block with its owner behind it.
+/// Extends `layout` with a trailing word in which to store the allocation's owner.
 fn with_owner(layout: Layout) -> Option<Layout> {
     Layout::from_size_align(layout.size().checked_add(size_of::<usize>())?, layout.align()).ok()
 }
 
-// SAFETY: Each block is one of `System`, with the same alignment and with room for one more word. Only that
-// word is accessed here.
+// SAFETY: Every block comes from `System`, with the requested alignment and one extra word at the end. This
+// allocator only ever accesses that word.
 #[expect(unsafe_code, reason = "an allocator")]
 unsafe impl GlobalAlloc for CountedHeap {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
@@ -93,12 +96,12 @@ unsafe impl GlobalAlloc for CountedHeap {
 
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
         let Some(whole) = with_owner(layout) else { return };
-        // SAFETY: `alloc` has returned this block for the same layout, and has written the word.
+        // SAFETY: `alloc` returned this block for the same layout, and wrote the owner at this offset.
         let owner = unsafe { block.add(layout.size()).cast::<usize>().read_unaligned() };
         if let Some(bytes) = BYTES.get(owner) {
             bytes.fetch_sub(layout.size(), Ordering::Relaxed);
         }
-        // SAFETY: `System` has allocated the block with the layout `whole`.
+        // SAFETY: The block was allocated by `System` with the layout `whole`.
         unsafe { System.dealloc(block, whole) };
     }
 }

@@ -1,4 +1,5 @@
-//! The record of a run: its timeline, its marks and its digest.
+//! The record of a run, which consists of its timeline, the marks that it reached, and a digest for comparing
+//! runs.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,15 +11,15 @@ use crate::{Line, Source};
 pub(crate) struct Journal {
     pub(crate) timeline: Vec<Line>,
     pub(crate) marks: BTreeMap<String, u64>,
-    /// Hash of all packets, disk jobs and lines so far, with their times.
+    /// A hash of all packets, disk jobs and timeline lines so far, including their times.
     pub(crate) digest: u64,
-    /// Number of faults that the seed has drawn so far, including those that shrinking leaves out.
+    /// The number of random faults that the seed has chosen so far, including those that shrinking omits.
     pub(crate) drawn: u32,
-    /// Whether a fault has begun.
+    /// Whether any fault has been injected yet.
     pub(crate) has_faults: bool,
-    /// Names of the spans that the running code has entered, the innermost last.
+    /// The names of the `tracing` spans that the running code is inside, with the innermost last.
     pub(crate) spans: Vec<&'static str>,
-    /// Parts of the messages of panics that don't fail the run.
+    /// A panic doesn't fail the run if its message contains one of these strings.
     pub(crate) tolerated: Vec<String>,
 }
 

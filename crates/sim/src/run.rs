@@ -56,7 +56,7 @@ pub struct Line {
     pub source: Source,
     /// A description of the event.
     pub text: String,
-    /// Digest of the run up to this line.
+    /// The run's digest up to and including this line.
     pub(crate) digest: u64,
 }
 

@@ -1,7 +1,7 @@
-//! What the scheduler shares with the simulated processes.
+//! The state that the scheduler shares with the simulated processes.
 //!
-//! A run has a process of the operating system to itself, so its state is one static. Code of a program never
-//! runs under its lock.
+//! Each run has its own operating system process, so the state is a single static. A program's code must
+//! never run while the state is locked.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -22,14 +22,14 @@ use crate::runtime::Parts;
 use crate::world::AfterStop;
 
 pub(crate) type Random = Xoshiro256PlusPlus;
-/// Microseconds since the run began.
+/// A time or duration in microseconds. Points in time are measured from the start of the run.
 pub(crate) type Time = u64;
-/// Microseconds by which a wall clock is ahead. Negative if it is behind.
+/// How far a wall clock is ahead, in microseconds. The value is negative if the clock is behind.
 pub(crate) type Offset = i64;
 
 pub(crate) const MILLISECOND: Time = 1_000;
 pub(crate) const SECOND: Time = 1_000_000;
-/// A time that no run reaches. Sums of a few such times don't overflow.
+/// A time that no run reaches. It is small enough that adding a few such times can't overflow.
 pub(crate) const NEVER: Time = Time::MAX / 16;
 
 static STATE: LazyLock<Mutex<State>> = LazyLock::new(Mutex::default);
@@ -38,7 +38,8 @@ pub(crate) fn state() -> MutexGuard<'static, State> {
     STATE.lock()
 }
 
-/// Returns the state unless it stays locked. A thread that panics may hold the lock itself.
+/// Locks the state, or returns `None` if the lock isn't released after many attempts. A panicking thread may
+/// be holding the lock itself, so blocking could deadlock.
 pub(crate) fn state_after_panic() -> Option<MutexGuard<'static, State>> {
     (0..100).find_map(|_| {
         let state = STATE.try_lock();
@@ -53,8 +54,10 @@ pub(crate) fn micros(time: Duration) -> Time {
     Time::try_from(time.as_micros()).map_or(NEVER, |time| time.min(NEVER))
 }
 
-/// Returns the random stream with this name. Each has its own, so a shrunk or changed run keeps most of its
-/// draws.
+/// Returns the random number generator for the given seed and name.
+///
+/// Each purpose has its own stream, so that shrinking a run or changing its program leaves most of the other
+/// random choices unchanged.
 pub(crate) fn stream(seed: u64, name: &str) -> Random {
     let first: u64 = Random::seed_from_u64(seed).random();
     Random::seed_from_u64(first ^ u64::from(crc32c::crc32c(name.as_bytes())))
@@ -64,13 +67,13 @@ pub(crate) fn stream(seed: u64, name: &str) -> Random {
 pub(crate) struct State {
     pub(crate) seed: u64,
     pub(crate) now: Time,
-    /// Ordered by time, and then by the order in which they were planned.
+    /// The pending events, ordered by time and then by the order in which they were scheduled.
     pub(crate) events: BTreeMap<(Time, u64), Event>,
     pub(crate) planned: u64,
-    /// Number of events and ticks so far. It shows that the run makes progress.
+    /// The number of scheduler steps so far, which the watchdog uses to detect a stalled run.
     pub(crate) steps: u64,
     pub(crate) machines: Vec<Machine>,
-    /// The process whose code runs.
+    /// The process whose code is currently running.
     pub(crate) current: Option<ProcessId>,
     pub(crate) network: Network,
     pub(crate) threads: Vec<Thread>,
@@ -78,17 +81,17 @@ pub(crate) struct State {
     pub(crate) servers: Vec<usize>,
     /// The machines whose servers form a second cluster.
     pub(crate) neighbours: Vec<usize>,
-    /// The neighbours that may dial every machine.
+    /// The neighbors that are allowed to connect to any machine.
     pub(crate) clones: Vec<usize>,
-    /// The machines that the seeds name beside `servers`.
+    /// The machines that the seed address resolves to in addition to `servers`.
     pub(crate) stale_seeds: Vec<usize>,
     /// The highest term that had a leader.
     pub(crate) term: u64,
-    /// The machine that leads in `term`, until it ends or steps down.
+    /// The machine that is the leader of `term`, or `None` if that leader exited or stepped down.
     pub(crate) leader: Option<usize>,
-    /// The process of each session that has not expired.
+    /// The process that opened each session, keyed by session ID. Sessions are removed when they expire.
     pub(crate) sessions: BTreeMap<u64, ProcessId>,
-    /// When an instance has last lost its data.
+    /// The most recent time at which an instance lost its data.
     pub(crate) last_loss: Time,
     pub(crate) pending_pauses: Vec<PendingPause>,
     pub(crate) journal: Journal,
@@ -96,14 +99,14 @@ pub(crate) struct State {
 
 pub(crate) enum Event {
     Packet(Packet),
-    /// The next step of blocking work is due.
+    /// The thread with this index is due to run its next step.
     Thread(usize),
-    /// A task of this machine was woken.
+    /// A task on the machine with this index was woken, so its process needs to run.
     Wake(usize),
     World(Box<dyn FnOnce(&mut World) + Send>),
 }
 
-/// One process of a machine, from its start to its end.
+/// Identifies one process on a machine. Each restart gets a new ID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ProcessId {
     pub(crate) machine: usize,
@@ -112,55 +115,57 @@ pub(crate) struct ProcessId {
 
 pub(crate) struct Machine {
     pub(crate) name: String,
-    /// Number of processes that have ended.
+    /// The number of processes that have exited on this machine, which is also the number of the current
+    /// process.
     pub(crate) process_number: u32,
     pub(crate) has_power: bool,
     pub(crate) paused_until: Option<Time>,
     pub(crate) stalls: Stalls,
     pub(crate) clock: Clock,
-    /// Total time that the clock has missed.
+    /// The total time that the clock has missed while the virtual machine was paused.
     pub(crate) missed: watch::Sender<Duration>,
     pub(crate) disk: SimDisk,
     pub(crate) slow_disk_until: Time,
     pub(crate) slow_resources_until: Time,
     pub(crate) drift_until: Time,
     pub(crate) pending_crash: Option<PendingCrash>,
-    /// Id of the machine's server in the cluster, once it has one.
+    /// The ID of the machine's server in the cluster, once it has one.
     pub(crate) server: Option<u64>,
-    /// The servers that its server has last taken for voters.
+    /// The IDs of the voters, as last reported by this machine's server.
     pub(crate) voters: Vec<u64>,
-    /// Whether the present process is asked to stop.
+    /// Whether the current process has been asked to stop.
     pub(crate) stop: watch::Sender<bool>,
-    /// Set from that request until the process has ended.
+    /// What to do once the process exits. This is set only while a request to stop is pending.
     pub(crate) after_stop: Option<AfterStop>,
-    /// Time at which the program starts again, while it is down.
+    /// The time at which the program will restart, if it is down and a restart is scheduled.
     pub(crate) restart: Option<Time>,
-    /// Draws for the devices: delays, and what a power cut leaves.
+    /// The random stream for simulated hardware, such as latencies and which writes survive a power cut.
     pub(crate) devices: Random,
-    /// Draws for the library: ids and keys.
+    /// The random stream for Atomix itself, such as IDs and keys.
     pub(crate) host: Random,
-    /// Draws for the program.
+    /// The random stream for `Process::random`.
     pub(crate) program: Random,
 }
 
-/// The times until which a part of a process stands still.
+/// The times until which a process's tasks and main future are stalled.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Stalls {
     pub(crate) tasks_until: Time,
     pub(crate) main_until: Time,
 }
 
-/// Blocking work of a process.
+/// A simulated thread, whose blocking work the scheduler runs one step at a time.
 pub(crate) struct Thread {
     pub(crate) pid: ProcessId,
-    /// Whether its steps take the time of the disk.
+    /// Whether each step is delayed by the disk's latency.
     pub(crate) uses_disk: bool,
-    /// `None` during a step, and after the last one.
+    /// The thread's work, or `None` while a step is running and after the last step.
     pub(crate) work: Option<Box<dyn Blocking>>,
     pub(crate) due: Option<Time>,
 }
 
-/// A boot clock. It shows `shown` until `since`, and then runs at its rate.
+/// A machine's monotonic clock. The clock reads `shown` until the time `since`, and advances at `rate` after
+/// that.
 #[derive(Clone, Copy)]
 pub(crate) struct Clock {
     since: Time,
@@ -173,7 +178,7 @@ impl Clock {
         self.shown + (now.saturating_sub(self.since) as f64 * self.rate) as Time
     }
 
-    /// Lets the clock stand still from `now` until `since`, and then run at this rate.
+    /// Stops the clock from `now` until `since`, after which it runs at `rate`.
     pub(crate) fn change(&mut self, now: Time, since: Time, rate: f64) {
         *self = Clock { since: self.since.max(since), shown: self.read(now), rate };
     }
@@ -221,8 +226,10 @@ impl State {
         self.pid(pid.machine) == pid
     }
 
-    /// Whether the running code belongs to a process that has ended. A real process runs no destructors then,
-    /// so they must not count.
+    /// Returns `true` if the running code belongs to a process that was already killed.
+    ///
+    /// The simulator has to run such a process's destructors. A real killed process wouldn't run them, so
+    /// their effects must be ignored.
     pub(crate) fn runs_dead_code(&self) -> bool {
         self.current.is_some_and(|pid| !self.is_alive(pid))
     }
@@ -232,25 +239,26 @@ impl State {
         self.events.insert((at, self.planned), event);
     }
 
-    /// Plans an action of the scheduler.
+    /// Schedules `act` to run with access to the `World` at the given time.
     pub(crate) fn at(&mut self, time: Time, act: impl FnOnce(&mut World) + Send + 'static) {
         self.plan(time, Event::World(Box::new(act)));
     }
 
-    /// Plans that a machine's program starts again, unless a later time is planned.
+    /// Schedules a restart of a machine's program. If a later restart is already scheduled, that one takes
+    /// precedence.
     pub(crate) fn plan_restart(&mut self, machine: usize, at: Time) {
         let restart = &mut self.machines[machine].restart;
         *restart = Some(at).max(*restart);
         self.at(at, move |world| world.restart(machine));
     }
 
-    /// Returns the time at which something that a machine's process sends now leaves. A pause at a call holds
-    /// back all that follows.
+    /// Returns the time at which data that a machine's process sends now will leave the machine. If the
+    /// process was just paused at a call, everything that it sends is delayed until the pause ends.
     pub(crate) fn departure(&self, machine: usize) -> Time {
         self.machines[machine].paused_until.unwrap_or(self.now).max(self.now)
     }
 
-    /// Returns the sessions that a machine's present process has opened, and that have not expired.
+    /// Returns the unexpired sessions that a machine's current process opened.
     pub(crate) fn sessions_of(&self, machine: usize) -> Vec<u64> {
         let pid = self.pid(machine);
         self.sessions.iter().filter(|(_, owner)| **owner == pid).map(|(session, _)| *session).collect()
@@ -260,7 +268,7 @@ impl State {
         sessions.iter().any(|session| !self.sessions.contains_key(session))
     }
 
-    /// Plans the next step of a thread, unless an earlier one is planned.
+    /// Schedules a thread's next step, unless an earlier step is already scheduled.
     pub(crate) fn plan_thread(&mut self, thread: usize, at: Time) {
         if self.threads[thread].due.is_none_or(|due| at < due) {
             self.threads[thread].due = Some(at);
@@ -274,7 +282,8 @@ impl State {
         Parts { tasks: tasks_until <= self.now, main: main_until <= self.now }
     }
 
-    /// Plans the next step of a thread after the time that its disk needs.
+    /// Schedules a thread's next step. If the thread uses the disk, the step is delayed by a random disk
+    /// latency.
     pub(crate) fn wake_thread(&mut self, thread: usize) {
         let pid = self.threads[thread].pid;
         if self.is_alive(pid) && !self.threads[thread].uses_disk {
@@ -287,7 +296,9 @@ impl State {
         }
     }
 
-    /// Ends a process for all others. Its code can then reach neither the network nor the disk, not even in
+    /// Marks a machine's process as exited, and closes its sockets.
+    ///
+    /// From then on, the process's code can't affect the network or the machine's disk, even from
     /// destructors.
     pub(crate) fn end_process(&mut self, machine: usize, loses_power: bool) {
         let pid = self.pid(machine);

@@ -1,4 +1,4 @@
-//! A real client for tests without faults.
+//! Shortcuts that provide a real client or cluster in virtual time, without a full simulation.
 
 use atomix::{Atomix, Cluster, ClusterBuilder};
 use tokio::runtime::{Handle, RuntimeFlavor};
@@ -56,7 +56,8 @@ pub fn cluster(servers: usize) -> ClusterBuilder {
         "virtual time needs a single-threaded runtime; use plain `#[tokio::test]`, or use \
          `atomix::Cluster::dev` to run in real time"
     );
-    // Tokio does not tell whether its clock is paused, and panics if it is paused twice.
+    // Tokio has no way to query whether its clock is paused, and panics if it is paused twice. Check whether
+    // the clock advances in real time instead.
     let before = Instant::now();
     std::thread::sleep(std::time::Duration::from_micros(10));
     if Instant::now() != before {

@@ -1,4 +1,4 @@
-//! What each fault does to its machine, and how it ends.
+//! Applying each fault to its machine, and undoing it when the fault ends.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,43 +12,44 @@ use crate::network::ALL;
 use crate::shared::{MILLISECOND, NEVER, SECOND, State, Time, state};
 use crate::{Source, World};
 
-/// Maximum rate by which a clock may run fast or slow while guards keep their promise.
+/// The maximum clock drift that guards tolerate, as a fraction of real time.
 const CLOCK_DRIFT: f64 = 0.05;
-/// Maximum time for which a crash waits for a write to interrupt.
+/// How long a pending crash waits for a disk write to interrupt. After that, the machine crashes anyway.
 const WRITE_TIMEOUT: Time = 300 * MILLISECOND;
-/// Time between two looks whether a session has expired.
+/// The interval between checks for whether a session has expired.
 const SESSION_POLL: Time = 50 * MILLISECOND;
-/// The machine that asks leaders to hand over.
+/// The name of the machine from which the simulator requests leadership transfers.
 const OPERATOR: &str = "sim-operator";
 
-/// One fault of one machine.
+/// A fault to inject on a specific machine.
 #[derive(Clone, Copy)]
 pub(super) struct Injection {
     pub(super) fault: Fault,
     pub(super) machine: usize,
     pub(super) until: Time,
-    /// Random bits for the fault's own choices.
+    /// Random bits that determine the fault's details, such as the direction of a partition.
     pub(super) detail: u64,
-    /// For a drawn fault, the time at which all drawn faults must be over.
+    /// For a random fault, the time by which all random faults must be over. `None` if the test injected the
+    /// fault explicitly.
     pub(super) random_faults_end: Option<Time>,
 }
 
-/// A crash that waits for the next write of its machine.
+/// A crash that is waiting to interrupt one of its machine's disk writes.
 #[derive(Clone, Copy)]
 pub(crate) struct PendingCrash {
     loses_power: bool,
-    /// Time at which the machine starts again.
+    /// The time at which the machine restarts.
     until: Time,
 }
 
-/// A pause that waits for a call.
+/// A `PauseAtCall` fault that is waiting for a matching call.
 pub(crate) struct PendingPause {
-    /// The caller, or the machine that it calls. `None` stands for any machine.
+    /// The machine that must make or receive the call, or `None` to match any call.
     machine: Option<usize>,
-    /// Number of calls that pass first.
+    /// The number of matching calls to let through before pausing.
     calls_to_skip: u64,
     time: Time,
-    /// Time at which the pause must be over.
+    /// The time by which the pause must be over.
     latest: Time,
 }
 
@@ -87,7 +88,8 @@ impl World {
                 let mut state = state();
                 let time = until - state.now;
                 state.pending_pauses.push(match random_faults_end {
-                    // The holder of a lock makes the calls, and the seed can't know which machine that is.
+                    // Match calls from any machine. Typically only a lock's holder makes calls, and a
+                    // randomly chosen machine may not be the holder.
                     Some(latest) => PendingPause { machine: None, calls_to_skip: detail % 4, time, latest },
                     None => PendingPause { machine: Some(machine), calls_to_skip: 0, time, latest: NEVER },
                 });
@@ -130,14 +132,15 @@ impl World {
         }
     }
 
-    /// Ends a process: at once, or during one of its next writes.
+    /// Crashes a machine's process. If `waits_for_write` is set and the machine runs a server, the crash is
+    /// delayed so that it can interrupt a disk write.
     fn crash(&mut self, machine: usize, loses_power: bool, until: Time, waits_for_write: bool) {
         let mut locked = state();
         if self.slots[machine].running.is_none() && locked.machines[machine].restart.is_none() {
-            // The program has ended for good.
+            // The program has exited permanently, so there is nothing to crash.
             return;
         }
-        // Of two crashes, the worse and the longer one counts.
+        // If a crash is already pending, merge the two by keeping any power loss and the later restart time.
         let pending_crash =
             locked.machines[machine].pending_crash.get_or_insert(PendingCrash { loses_power, until });
         pending_crash.loses_power |= loses_power;
@@ -167,10 +170,11 @@ impl World {
         let host = format!("{}:", state().machines[machine].name);
         self.visit(OPERATOR, async move |process| {
             let action = ManageAction::Transfer(successor);
-            // This machine comes first, because a silent one would use up the whole time.
+            // Try this machine first, because an unresponsive server could use up the whole timeout.
             let mut servers = process.servers();
             servers.sort_by_key(|address| !address.starts_with(&host));
-            // Other faults may keep the leader away, and a single server has no successor.
+            // Ignore failures. Other faults may make the leader unreachable, and a single server has no
+            // successor.
             let _ = manage_over(process.transport(), servers, action, limit).await;
             Ok(())
         });
@@ -182,8 +186,8 @@ impl State {
         self.say(Some(machine), Source::Fault, format!("{what} for {}", seconds(until - self.now)));
     }
 
-    /// Carries out the crash that waits for this machine. `before` is the change of the disk that it
-    /// prevents.
+    /// Carries out the machine's pending crash, if any. `before` is the disk change that the crash
+    /// interrupts.
     pub(crate) fn carry_out_crash(&mut self, machine: usize, before: Option<Change>) {
         let Some(PendingCrash { loses_power, until }) = self.machines[machine].pending_crash else { return };
         let what = if loses_power { "loses power" } else { "crashes" };
@@ -213,17 +217,17 @@ impl State {
         let clock = &mut self.machines[machine].clock;
         clock.change(now, until, clock.rate);
         let missed = self.machines[machine].missed.clone();
-        // The wall clock is corrected a moment later.
+        // Report the lost time a second after the machine resumes, as if its wall clock had been corrected.
         self.at(until + SECOND, move |_| {
             missed.send_modify(|missed| *missed += Duration::from_micros(until - now))
         });
     }
 
-    /// Starts the pause that waits for this call, if any. Returns the time at which the call leaves its
-    /// machine.
+    /// Starts a pending pause if one matches this call, and returns the time at which the call leaves the
+    /// caller's machine.
     ///
-    /// The scheduler can't stop a task in the middle of a poll. For the machine that is called, a request
-    /// that leaves late is the same.
+    /// The scheduler can't stop a task in the middle of a poll, so it delays the outgoing request instead. To
+    /// the machine that receives the call, the two are indistinguishable.
     pub(crate) fn before_call(&mut self, caller: usize, called: usize) -> Time {
         let now = self.now;
         self.pending_pauses.retain(|pending| now < pending.latest);
@@ -262,10 +266,11 @@ impl State {
         self.at(until, move |_| state().machines[machine].disk.remove_quota(quota));
     }
 
-    /// Isolates a machine, or cuts it off from the machines and in the directions that the fault's detail
-    /// chooses.
+    /// Injects an `Isolate` or `Partition` fault. For a partition, `detail` determines which machines and
+    /// which directions are cut.
     fn cut_off(&mut self, Injection { fault, machine, until, detail, random_faults_end }: Injection) {
-        // Connections may time out meanwhile. Only then does a server miss entries, and need a snapshot.
+        // Break the connections in half of the random faults, as if they had timed out. Otherwise, packets
+        // would only be delayed, so a server would never miss entries and need a snapshot.
         let breaks = random_faults_end.is_some() && detail >> 63 == 1;
         if fault == Fault::Isolate {
             return self.separate(machine, &[ALL], (true, true), until, breaks);
@@ -278,8 +283,8 @@ impl State {
         self.separate(machine, if some.is_empty() { &all } else { &some }, directions, until, breaks);
     }
 
-    /// Cuts the ways out of a machine to the others, the ways in from them, or both. If `breaks` holds, their
-    /// connections are lost.
+    /// Blocks packets from `machine` to `others` (`out`), from `others` to `machine` (`into`), or both. If
+    /// `breaks` is set, the affected connections are reset when the partition ends.
     pub(super) fn separate(
         &mut self,
         machine: usize,
@@ -318,8 +323,10 @@ impl State {
         self.heal(ways);
     }
 
-    /// Nothing but its timeout ends a session against the client's will. Otherwise the cluster would break
-    /// the promise of its guards.
+    /// Cuts a machine off from the servers until one of its sessions expires or `until` is reached.
+    ///
+    /// We have to wait for the session to time out, because ending it any sooner without the client's consent
+    /// would break the guarantees of its guards.
     fn end_session(&mut self, machine: usize, until: Time) {
         self.say(
             Some(machine),

@@ -8,7 +8,8 @@ use crate::{Source, World};
 impl World {
     pub(super) fn change_instances(&mut self, injection: Injection) {
         let Injection { fault, machine, until, detail, random_faults_end } = injection;
-        // A script gets what it asks for. A drawn fault must leave a cluster that can recover.
+        // An explicitly injected fault always takes effect, but a random fault must leave the cluster able to
+        // recover.
         let may_lose = move || random_faults_end.is_none() || state().survives_a_loss();
         let name = state().machines[machine].name.clone();
         match fault {
@@ -24,7 +25,8 @@ impl World {
             Fault::ScaleOut => {
                 let names: Vec<String> = (0..=detail % 3).map(|_| self.add_instance()).collect();
                 state().at(until, move |world| {
-                    // If the hand-overs fail, the loss of several voters would be the end of the cluster.
+                    // Don't stop several voters at the same time, because the cluster couldn't recover if
+                    // their handoffs failed.
                     let is_safe =
                         random_faults_end.is_none() || (may_lose() && state().voters_among(&names) <= 1);
                     for name in names.iter().filter(|_| is_safe) {

@@ -1,4 +1,4 @@
-//! The kinds of faults, and their choice by the seed.
+//! The types of faults, and how the seed chooses random faults.
 
 mod effects;
 mod instances;
@@ -15,11 +15,12 @@ use crate::World;
 use crate::shared::{MILLISECOND, SECOND, micros, state};
 use crate::world::Kind;
 
-/// Maximum time between two drawn faults.
+/// The maximum time between the starts of two random faults.
 const GAP: u64 = 5 * SECOND;
-/// Limits of the duration of a drawn fault. The longest is more than two default session timeouts.
+/// The upper bounds for a random fault's duration, of which the seed chooses one per fault. The longest is
+/// more than twice the default session timeout.
 const MAX_DURATIONS: [u64; 4] = [100 * MILLISECOND, 2 * SECOND, 12 * SECOND, 12 * SECOND];
-/// Maximum time for which a drawn fault waits for the end of a session.
+/// How long a random `EndSession` fault waits for a session to expire.
 const EXPIRY: u64 = 12 * SECOND;
 
 /// A failure or disruption that the simulator can inject on a machine.
@@ -184,7 +185,8 @@ impl World {
             !possible.is_empty(),
             "none of the faults {kinds:?} applies to any machine; start the cluster and the programs first"
         );
-        // A run with few kinds reaches states that a mix of all kinds would hide.
+        // Use only a random subset of the fault types, because a run with few types reaches states that a mix
+        // of all types would hide.
         let share = self.faults.random_range(0.15..0.7);
         let some: Vec<Fault> = possible.iter().copied().filter(|_| self.faults.random_bool(share)).collect();
         let kinds = if some.is_empty() { possible } else { some };
@@ -209,8 +211,10 @@ impl World {
         }
     }
 
-    /// Draws a fault that ends until `end`. The number of draws does not depend on the state, so shrinking
-    /// keeps the later faults.
+    /// Chooses a random fault that is over by `end`.
+    ///
+    /// This method draws the same random values regardless of the cluster's state, even if it doesn't need
+    /// all of them. Omitting a fault during shrinking therefore doesn't shift the draws for later faults.
     fn draw(&mut self, kinds: &[Fault], end: u64) -> Option<Injection> {
         let fault = *kinds.choose(&mut self.faults)?;
         let victims = self.victims(fault);
@@ -224,12 +228,13 @@ impl World {
         let machine = leader.filter(|leader| prefers_leader && victims.contains(leader)).unwrap_or(victim);
         let longest = *MAX_DURATIONS.choose(random)?;
         let time = random.random_range(longest / 10..longest);
-        // A session may never expire, if the cut takes the majority away.
+        // `EndSession` needs a time limit too, because no session can expire if the cut leaves the cluster
+        // without a quorum.
         let until = end.min(now + if fault == Fault::EndSession { EXPIRY } else { time });
         Some(Injection { fault, machine, until, detail: random.random(), random_faults_end: Some(end) })
     }
 
-    /// Returns the machines that a drawn fault can hit.
+    /// Returns the machines on which the seed can inject `fault`.
     fn victims(&self, fault: Fault) -> Vec<usize> {
         let servers = state().servers.clone();
         let can_hit = |machine: &usize| match (self.slots[*machine].kind, fault) {

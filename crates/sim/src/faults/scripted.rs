@@ -1,4 +1,4 @@
-//! Faults that a test causes by hand.
+//! Methods with which a test injects specific faults explicitly.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use crate::World;
 use crate::shared::{micros, state};
 use crate::world::Kind;
 
-/// Maximum wait for the cluster in the methods that let time pass.
+/// How long, in virtual time, this module's methods wait for the cluster before they panic.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(600);
 
 impl World {
@@ -127,7 +127,7 @@ impl World {
         assert!(state().servers.len() > 1, "a leader change needs a cluster with more than one server");
         let old = self.leader();
         let machine = self.machine(&old);
-        // A leader refuses until it has heard from the other servers.
+        // Retry, because a leader rejects the transfer until it has heard from the other servers.
         for _ in 0..WAIT_TIMEOUT.as_secs() {
             self.inject(&old, Fault::ChangeLeader, Duration::ZERO);
             self.run_while(Duration::from_secs(1), |_| state().leader == Some(machine));

@@ -1,8 +1,11 @@
-//! The network between the machines. As with TCP, a connection neither loses nor reorders bytes unless it
-//! breaks. A partition delays them.
+//! The simulated network between the machines.
 //!
-//! An address is the name of a machine, a colon and a port. The kernel of a paused process still accepts
-//! connections and bytes.
+//! As with TCP, a connection neither loses nor reorders bytes unless it breaks, and a partition only delays
+//! them. A paused process's kernel still accepts connections and data. Addresses have the form
+//! `machine:port`.
+//!
+//! A *way* is a pair of machines `(from, to)` that stands for one direction between them. Partitions work by
+//! *cutting* ways.
 
 mod socket;
 mod stream;
@@ -18,18 +21,21 @@ pub use self::stream::{Listener, Stream};
 pub(crate) use self::transport::{Frames, SEEDS};
 use crate::shared::{Event, MILLISECOND, State, Time};
 
-/// Stands for every other machine in a cut, also for one that is added later.
+/// A wildcard for either side of a `(from, to)` direction. It matches every other machine, including machines
+/// that are added later.
 pub(crate) const ALL: usize = usize::MAX;
 
 #[derive(Default)]
 pub(crate) struct Network {
-    /// The other end of socket `n` is `n ^ 1`. The even one has connected.
+    /// All sockets, stored in pairs so that the peer of socket `n` is `n ^ 1`. The even-numbered socket is
+    /// the one that initiated the connection.
     sockets: Vec<Socket>,
     /// The listeners, by machine and port.
     listeners: BTreeMap<(usize, u16), Backlog>,
-    /// One element for each fault that cuts the way from the first machine to the second.
+    /// The `(from, to)` directions that are currently cut. A direction appears once for each fault that cuts
+    /// it.
     cuts: Vec<(usize, usize)>,
-    /// Packets that wait for the end of a fault, with their place in the order of events.
+    /// Packets that are held back by a fault, each with its original sequence number in the event queue.
     held: Vec<(u64, Packet)>,
 }
 
@@ -40,26 +46,27 @@ pub(crate) struct Packet {
 }
 
 pub(crate) enum Body {
-    /// A segment for this socket.
+    /// A segment, along with the index of the socket that receives it.
     Segment(usize, Segment),
-    /// A request to a service, or its answer.
+    /// A request to a `Service`, or its response.
     ServiceMessage(Box<dyn FnOnce() + Send>),
 }
 
-/// Whether the way from one machine to another is among these.
+/// Returns `true` if `ways` includes the direction from `from` to `to`, either explicitly or through `ALL`.
 fn contains(ways: &[(usize, usize)], from: usize, to: usize) -> bool {
     ways.iter().any(|way| *way == (from, to) || from != to && [(from, ALL), (ALL, to)].contains(way))
 }
 
 impl State {
-    /// Draws the time that the next packet of a machine needs.
+    /// Returns a random latency for the next packet that the machine `from` sends.
     pub(crate) fn latency(&mut self, from: usize) -> Time {
         let random = &mut self.machines[from].devices;
         let longest = if random.random_ratio(1, 50) { 30 * MILLISECOND } else { MILLISECOND };
         random.random_range(50..longest)
     }
 
-    /// Returns the packet if it can arrive now. Otherwise keeps it.
+    /// Returns the packet if it can be delivered now. If its direction is cut or the receiver has no power,
+    /// holds the packet back and returns `None`.
     pub(crate) fn pass(&mut self, order: u64, packet: Packet) -> Option<Packet> {
         if self.machines[packet.to].has_power && !contains(&self.network.cuts, packet.from, packet.to) {
             return Some(packet);
@@ -68,19 +75,19 @@ impl State {
         None
     }
 
-    /// Lets the held packets retry.
+    /// Puts all held packets back in the event queue, so that their delivery is attempted again.
     pub(crate) fn release(&mut self) {
         for (order, packet) in mem::take(&mut self.network.held) {
             self.events.insert((self.now, order), Event::Packet(packet));
         }
     }
 
-    /// Cuts each way from the first machine to the second.
+    /// Blocks packets in each of the given `(from, to)` directions.
     pub(crate) fn cut(&mut self, ways: &[(usize, usize)]) {
         self.network.cuts.extend(ways);
     }
 
-    /// Undoes [`State::cut`]. A way stays cut while another fault cuts it.
+    /// Undoes [`State::cut`]. A direction remains blocked if another fault also cut it.
     pub(crate) fn heal(&mut self, ways: &[(usize, usize)]) {
         for way in ways {
             let cuts = &mut self.network.cuts;

@@ -1,4 +1,6 @@
-//! Sockets and listeners, as the kernel of a machine keeps them. Frames and streams of bytes both use them.
+//! The simulated kernel's sockets and listeners, on which both the Atomix transport and `Stream` are built.
+//!
+//! A socket carries its data in chunks called *pieces*, and preserves the boundaries between them.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -10,29 +12,29 @@ use bytes::Bytes;
 use super::{Body, Packet, contains};
 use crate::shared::{Event, ProcessId, SECOND, State, Time, state};
 
-/// Bytes that a socket may send before the other end reads them.
+/// The number of unread bytes at which a socket's sender has to wait for the receiver.
 pub(super) const WINDOW: usize = 256 << 10;
-/// Bytes that the network carries in a microsecond: one gigabit per second.
+/// The network's bandwidth in bytes per microsecond, which equals one gigabit per second.
 const BANDWIDTH: usize = 125;
-/// Time after which TCP's keep-alive probes an idle connection.
+/// The time after which TCP keep-alive probes an idle connection.
 const KEEP_ALIVE: Time = 30 * SECOND;
-/// First of the ports that a listener gets for port zero.
+/// The lowest port that is assigned to a listener that binds to port zero.
 const FIRST_FREE_PORT: u16 = 49_152;
 
 pub(super) struct Socket {
     pid: ProcessId,
     phase: Phase,
-    /// Pieces that have arrived, and that the process has not read.
+    /// The chunks of data that have arrived but that the process hasn't read yet.
     inbox: VecDeque<Bytes>,
-    /// Whether the other end sends no more.
+    /// Whether the peer has finished sending.
     has_end: bool,
-    /// Whether this end sends no more.
+    /// Whether this end has finished sending.
     is_shut: bool,
-    /// Bytes that this end has sent, and that the other process has not read.
+    /// The number of bytes that this end has sent and the peer's process hasn't read yet.
     unread: usize,
     reader: Option<Waker>,
     writer: Option<Waker>,
-    /// Arrival of the last segment that this end has sent.
+    /// The arrival time of the last segment that this end sent. Later segments never arrive before it.
     last: Time,
 }
 
@@ -40,9 +42,9 @@ pub(super) struct Socket {
 enum Phase {
     Connecting,
     Open,
-    /// The connection is broken, and the process gets errors.
+    /// The connection is broken, so the process gets errors when it uses the socket.
     Reset,
-    /// No process has the socket. The kernel answers with a reset.
+    /// No process owns the socket. The kernel responds to incoming data with a reset.
     Closed,
 }
 
@@ -54,7 +56,7 @@ pub(crate) enum Segment {
     Reset,
 }
 
-/// The connections that wait for a listener.
+/// The connections that are waiting for a listener to accept them.
 pub(super) struct Backlog {
     pid: ProcessId,
     sockets: VecDeque<usize>,
@@ -85,7 +87,7 @@ impl Socket {
 }
 
 impl State {
-    /// Sends a segment, which leaves the machine at this time.
+    /// Sends a segment that leaves the machine at the time `leaves`.
     fn send_at(&mut self, leaves: Time, socket: usize, segment: Segment) {
         let [from, to] = [socket, socket ^ 1].map(|end| self.network.sockets[end].pid.machine);
         let bytes =
@@ -135,7 +137,7 @@ impl State {
         self.send(socket, Segment::Accept);
     }
 
-    /// Releases a socket. If bytes were not read, the other end gets a reset, as with TCP.
+    /// Closes a socket. As with TCP, the peer gets a reset if this socket still had unread data.
     fn close(&mut self, socket: usize) {
         let end = &mut self.network.sockets[socket];
         let phase = std::mem::replace(&mut end.phase, Phase::Closed);
@@ -147,13 +149,13 @@ impl State {
         if self.machines[machine].has_power {
             self.send(socket, if had_read_all { Segment::End } else { Segment::Reset });
         } else {
-            // A machine without power tells nothing. The other end learns of the loss when it sends again, or
-            // by a probe.
+            // A machine without power can't notify the peer. The peer only finds out when it sends more data,
+            // or from a keep-alive probe.
             self.at(self.now + KEEP_ALIVE, move |_| state().send(socket, Segment::Reset));
         }
     }
 
-    /// Releases the sockets and the listeners of a process that has ended.
+    /// Closes all sockets and listeners of a process that has exited.
     pub(crate) fn close_sockets(&mut self, pid: ProcessId) {
         self.network.listeners.retain(|_, backlog| backlog.pid != pid);
         for socket in 0..self.network.sockets.len() {
@@ -163,7 +165,7 @@ impl State {
         }
     }
 
-    /// Breaks all connections that use one of these ways. Bytes on their way are lost.
+    /// Resets every connection that uses one of the given `(from, to)` directions. Data in flight is lost.
     pub(crate) fn reset_connections(&mut self, ways: &[(usize, usize)]) {
         for pair in self.network.sockets.as_chunks_mut::<2>().0 {
             let [first, second] = pair.each_ref().map(|end| end.pid.machine);
@@ -175,7 +177,7 @@ impl State {
         }
     }
 
-    /// Returns the machine and the port of an address. The usual names of loopback stand for the caller's
+    /// Resolves an address to a machine and a port. Loopback and wildcard addresses refer to the caller's own
     /// machine.
     fn resolve(&self, pid: ProcessId, address: &str) -> io::Result<(usize, u16)> {
         let invalid = |problem: String| io::Error::new(ErrorKind::InvalidInput, problem);
@@ -190,7 +192,7 @@ impl State {
     }
 }
 
-/// A process's handle of a socket. Dropping it releases the socket.
+/// A process's handle to one end of a connection. Dropping the handle closes the socket.
 #[derive(Debug)]
 pub(super) struct End(usize);
 
@@ -230,9 +232,11 @@ impl End {
         state.machines[state.network.sockets[self.0 ^ 1].pid.machine].name.clone()
     }
 
-    /// Waits while the window is full, and sends the pieces that `take` returns for its free bytes.
+    /// Waits until the send window has free space, and then sends the data that `take` returns. `take`
+    /// receives the number of free bytes.
     ///
-    /// If `is_effect` holds, a [pause at a call](crate::Fault::PauseAtCall) can fall before the pieces leave.
+    /// If `is_effect` is set, the write counts as a side effect, which a [pause at a
+    /// call](crate::Fault::PauseAtCall) can delay.
     pub(super) fn poll_send(
         &self,
         context: &Context<'_>,
@@ -251,7 +255,8 @@ impl End {
         }
         let pieces = take(WINDOW - socket.unread);
         let [from, to] = [self.0, self.0 ^ 1].map(|end| state.network.sockets[end].pid.machine);
-        // Only the end that has connected makes calls. The other end answers them.
+        // Only writes by the end that initiated the connection count as calls. The other end's writes are
+        // responses.
         let leaves = if is_effect && self.0.is_multiple_of(2) {
             state.before_call(from, to)
         } else {
@@ -261,8 +266,8 @@ impl End {
         Poll::Ready(Ok(()))
     }
 
-    /// Waits for pieces, and lets `take` remove some. It returns their length in bytes. The result is `false`
-    /// after the last piece.
+    /// Waits for data, and then calls `take`, which removes data from the inbox and returns the number of
+    /// bytes that it removed. Returns `false` at the end of the stream.
     pub(super) fn poll_receive(
         &self,
         context: &Context<'_>,
@@ -293,7 +298,7 @@ impl End {
         Poll::Ready(Ok(true))
     }
 
-    /// Tells the other end that nothing more comes.
+    /// Tells the peer that this end has finished sending.
     pub(super) fn shut_down(&self) {
         let mut state = state();
         let socket = &mut state.network.sockets[self.0];
@@ -310,7 +315,7 @@ impl Drop for End {
     }
 }
 
-/// A process's handle of a port. Dropping it releases the port.
+/// A process's handle to a listening port. Dropping the handle releases the port.
 #[derive(Debug)]
 pub(super) struct Port {
     pid: ProcessId,
@@ -343,7 +348,8 @@ impl Port {
     pub(super) async fn accept(&mut self) -> End {
         poll_fn(|context| {
             let mut state = state();
-            // After the end of the process, the port has no backlog.
+            // Once the process has exited, its backlog is gone, and any backlog on this port belongs to a
+            // newer process.
             let backlog = state.network.listeners.get_mut(&(self.pid.machine, self.number));
             let Some(backlog) = backlog.filter(|backlog| backlog.pid == self.pid) else {
                 return Poll::Pending;

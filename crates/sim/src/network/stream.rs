@@ -1,4 +1,4 @@
-//! Streams of bytes, for a program's own protocols.
+//! Simulated TCP streams and listeners, which programs can use for their own protocols.
 
 use std::io;
 use std::pin::Pin;
@@ -114,7 +114,7 @@ impl AsyncRead for Stream {
 
 impl AsyncWrite for Stream {
     fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        // The reader would take an empty piece for the end of the stream.
+        // Don't send an empty chunk, because the reader would mistake it for the end of the stream.
         if bytes.is_empty() {
             return Poll::Ready(Ok(0));
         }

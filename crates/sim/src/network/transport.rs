@@ -1,4 +1,5 @@
-//! The transport of Atomix's clients and servers: one frame is one piece of a socket.
+//! The simulated `Transport` for Atomix clients and servers. Each frame is sent as one chunk of data on a
+//! simulated socket.
 
 use std::future::poll_fn;
 use std::io;
@@ -12,10 +13,11 @@ use rand::RngExt;
 use super::socket::{End, Port};
 use crate::shared::{ProcessId, state};
 
-/// Maximum frame size, as over TCP.
+/// The maximum frame size, which is the same as for the TCP transport.
 const FRAME_BYTES: usize = 4 << 20;
 
-/// The name that stands for all servers. No machine can have it.
+/// A special address that resolves to all servers. It can't conflict with a machine's address, because `*`
+/// isn't allowed in machine names.
 pub(crate) const SEEDS: &str = "*servers:8701";
 
 pub(crate) struct Frames(pub(crate) ProcessId);
@@ -107,7 +109,8 @@ impl FrameSender for SendHalf {
     }
 }
 
-/// Removes the frames that begin within the room. So the last one may reach beyond it.
+/// Removes and returns the frames that start within the first `room` bytes. The last of them may extend
+/// beyond `room`.
 fn take_beginning_within(room: usize, frames: &mut Vec<Bytes>) -> Vec<Bytes> {
     let starts = frames.iter().scan(0, |end, frame| Some(std::mem::replace(end, *end + frame.len())));
     let count = starts.take_while(|start| *start < room).count();
@@ -128,8 +131,8 @@ impl FrameReceiver for ReceiveHalf {
         let receive = poll_fn(|context| {
             self.0.poll_receive(context, |inbox| {
                 let bytes = inbox.iter().map(Bytes::len).sum();
-                // A copy, as from a real socket. Otherwise the receiver would keep blocks of the sender's
-                // heap.
+                // Copy the data, as a real socket does. Otherwise, the receiver would hold on to allocations
+                // that count toward the sender's heap usage.
                 frames.extend(inbox.drain(..).map(|frame| Bytes::copy_from_slice(&frame)));
                 bytes
             })

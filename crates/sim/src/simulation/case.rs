@@ -1,20 +1,21 @@
-//! A seed with a choice of its faults, and the variables of the environment that name seeds.
+//! The `Case` type, which identifies a run, and the environment variables that select which cases to run.
 
 use std::ops::Range;
 use std::{env, fmt};
 
 use serde::{Deserialize, Serialize};
 
-/// The variable that replays one case.
+/// The environment variable that replays a single case.
 pub(super) const SEED: &str = "ATOMIX_SEED";
-/// The variable that replaces the seeds of all simulations.
+/// The environment variable that overrides the seeds of all simulations.
 const SEEDS: &str = "ATOMIX_SEEDS";
 
-/// A seed, and which of its drawn faults happen. Its text is `17`, `17/2,5` or `17/none`.
+/// A seed, together with the subset of its random faults to inject. A case is written as `17` (all faults),
+/// `17/2,5` or `17/none`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Case {
     pub(crate) seed: u64,
-    /// Numbers of the faults that happen, from 1. `None` stands for all.
+    /// The numbers of the faults to inject, counting from 1, or `None` to inject all of them.
     pub(super) faults: Option<Vec<u32>>,
 }
 
@@ -40,8 +41,8 @@ impl fmt::Display for Case {
     }
 }
 
-/// Returns the case that the environment asks this simulation to replay. `ordinal` counts the simulations of
-/// a test function from 1.
+/// Returns the case that `ATOMIX_SEED` selects for this simulation, if any. `ordinal` is the simulation's
+/// position in its test function, counting from 1.
 pub(super) fn replayed(ordinal: usize) -> Result<Option<Case>, String> {
     let Some(text) = variable(SEED) else { return Ok(None) };
     let (meant, case) = parse_case(&text).ok_or_else(|| {
@@ -50,7 +51,7 @@ pub(super) fn replayed(ordinal: usize) -> Result<Option<Case>, String> {
     Ok(meant.is_none_or(|meant| meant == ordinal).then_some(case))
 }
 
-/// Returns the seeds that the environment asks for.
+/// Returns the range of seeds in `ATOMIX_SEEDS`, if that variable specifies one.
 pub(super) fn seeds() -> Result<Option<Range<u64>>, String> {
     let parse = |text: String| {
         parse_seeds(&text).ok_or_else(|| {
@@ -60,13 +61,14 @@ pub(super) fn seeds() -> Result<Option<Range<u64>>, String> {
     variable(SEEDS).filter(|text| !names_addresses(text)).map(parse).transpose()
 }
 
-/// Returns whether a value of `ATOMIX_SEEDS` is meant for servers, which read their peers' addresses from it.
-/// `1000:2000` is a mistyped range.
+/// Returns `true` if a value of `ATOMIX_SEEDS` looks like a list of addresses, because servers read their
+/// seed addresses from the same variable. A value such as `1000:2000` counts as a mistyped range instead.
 fn names_addresses(text: &str) -> bool {
     !text.contains("..") && text.split_once(':').is_some_and(|(host, _)| number::<u64>(host).is_none())
 }
 
-/// An empty variable counts as absent, because scripts set unused ones so.
+/// Reads an environment variable. An empty value counts as unset, because scripts often set unused variables
+/// to the empty string.
 fn variable(name: &str) -> Option<String> {
     Some(env::var_os(name)?.to_string_lossy().trim().to_owned()).filter(|text| !text.is_empty())
 }
@@ -75,7 +77,7 @@ fn number<T: std::str::FromStr>(text: &str) -> Option<T> {
     text.trim().replace('_', "").parse().ok()
 }
 
-/// Reads a case, which may begin with the ordinal of its simulation and a colon.
+/// Parses a case, optionally prefixed with the ordinal of its simulation and a colon, as in `2:17/none`.
 fn parse_case(text: &str) -> Option<(Option<usize>, Case)> {
     let (ordinal, case) = match text.split_once(':') {
         Some((ordinal, case)) => (Some(number(ordinal).filter(|ordinal| *ordinal > 0)?), case),

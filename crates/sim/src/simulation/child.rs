@@ -1,9 +1,11 @@
-//! Runs each case in a new process of the test's executable.
+//! Runs each case in a new child process of the test executable.
 //!
-//! Tokio seeds `select!` and `watch` from a counter of the whole process, and only `--cfg tokio_unstable` can
-//! change that. So a run replays only in a process of its own. That child calls the test function again. It
-//! gets the outcomes of the function's earlier simulations from its parent, runs one case of the next one,
-//! and exits.
+//! Tokio seeds `select!` and `watch` from a process-wide counter, which can't be overridden without
+//! `--cfg tokio_unstable`. A run is therefore only reproducible if it has its own process.
+//!
+//! The child calls the test function again from the top. If the function contains earlier simulations, the
+//! child skips them and uses the outcomes that its parent sent. It then runs one case of the current
+//! simulation and exits.
 
 use std::cell::RefCell;
 use std::io::{self, Read, Write};
@@ -18,18 +20,18 @@ use serde::{Deserialize, Serialize};
 use super::{Case, Settings, case, ending};
 use crate::{Failure, Run, Summary, World};
 
-/// The variable that tells a process that it is a child.
+/// The environment variable that tells a process that it is a child.
 const CHILD: &str = "ATOMIX_SIM_CHILD";
-/// Separates what a child's program prints from its result.
+/// The marker in a child's standard output that separates the program's own output from the encoded result.
 const RESULT: &[u8] = b"\n\0atomix-sim result\0";
-/// Maximum bytes of a child's output in a report.
+/// The maximum number of bytes of a child's output to include in a report.
 const PRINTED_BYTES: usize = 4 << 10;
 
 pub(super) const OTHER_SIMULATIONS: &str = "the test function started different simulations when it was \
                                             rerun for a seed; it must start the same simulations in the \
                                             same order every time";
 
-/// What a simulation has returned to its test function.
+/// The result that a simulation returned to its test function.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) enum Outcome {
     Passed(Summary),
@@ -37,11 +39,11 @@ pub(super) enum Outcome {
     Ran(Vec<Run>),
 }
 
-/// What a parent tells its child.
+/// The arguments that a parent sends to its child over standard input.
 #[derive(Serialize, Deserialize)]
 struct ChildArgs {
     earlier: Vec<Outcome>,
-    /// Place of the call that has started the simulation.
+    /// The source location of the call that started the simulation.
     place: String,
     case: Case,
     /// Whether a panic also prints its usual message and backtrace.
@@ -61,12 +63,14 @@ static CHILD_ARGS: LazyLock<Option<ChildArgs>> = LazyLock::new(|| {
 });
 
 thread_local! {
-    /// The outcomes of the simulations that this test function has run.
+    /// The outcomes of the simulations that the current test function has run so far.
     static EARLIER: RefCell<Vec<Outcome>> = const { RefCell::new(Vec::new()) };
 }
 
-/// Returns the outcome of a simulation. A parent gets it from `search`. A child that has reached its
-/// simulation does not return.
+/// Runs a simulation and returns its outcome.
+///
+/// In the parent, this function calls `search`. In a child, it returns the recorded outcome of an earlier
+/// simulation, or runs the child's case and exits the process.
 #[track_caller]
 pub(super) fn outcome(
     settings: &Settings,
@@ -91,35 +95,36 @@ pub(super) fn outcome(
     outcome
 }
 
-/// Whether this process runs one seed for its parent.
+/// Returns `true` if this process is a child that runs a single case for its parent.
 pub(super) fn is_child() -> bool {
     CHILD_ARGS.is_some()
 }
 
 fn report(run: &Run) {
     let result = postcard::to_allocvec(run).expect("a run is plain data");
-    // A task that blocks may hold the lock of `stdout`, so the result has a handle of its own.
+    // Write through a duplicate of the file descriptor, because a blocked task may be holding the lock on
+    // `stdout`.
     let stdout = std::os::fd::AsFd::as_fd(&io::stdout()).try_clone_to_owned().map(std::fs::File::from);
-    // Without a result, the parent reports what this process has printed.
+    // If the write fails, the parent finds no result and reports this process's output instead.
     let _ = stdout.and_then(|mut stdout| stdout.write_all(&[RESULT, &result].concat()));
 }
 
-/// Starts the children of one simulation.
+/// Starts the child processes for one simulation.
 pub(super) struct Runner {
-    /// Name of the test, if a test harness runs it.
+    /// The name of the test, or `None` if the simulation isn't running under a test harness.
     test: Option<String>,
     earlier: Vec<Outcome>,
     place: String,
 }
 
-/// The result of a child, and what its program has printed.
+/// The result of a child process, along with everything that it printed.
 pub(super) struct ChildOutput {
     pub(super) run: Run,
     pub(super) printed: String,
 }
 
 impl Runner {
-    /// Returns the number of this simulation in its test function, from 1.
+    /// Returns this simulation's position in its test function, counting from 1.
     pub(super) fn ordinal(&self) -> usize {
         self.earlier.len() + 1
     }
@@ -136,7 +141,8 @@ impl Runner {
         format!("{}={value} cargo test{package} -- --exact {test} --nocapture{ignored}", case::SEED)
     }
 
-    /// Runs a case. Fails if the child does not reach the simulation.
+    /// Runs a case in a child process. Returns an error if the child can't be started or never reaches the
+    /// simulation.
     pub(super) fn run(&self, case: &Case, is_replay: bool) -> Result<ChildOutput, String> {
         let output = self
             .output(case, is_replay)
@@ -145,7 +151,7 @@ impl Runner {
         let (stdout, result) = output.stdout.split_at(at.unwrap_or(output.stdout.len()));
         let printed = [stdout, &output.stderr].map(String::from_utf8_lossy).concat();
         if let Some(Ok((run, _))) = result.get(RESULT.len()..).map(postcard::take_from_bytes) {
-            // A child that has failed under the lock of its state can't read its seed.
+            // Fill in the seed, because a child that panicked while its state was locked couldn't read it.
             return Ok(ChildOutput { run: Run { seed: case.seed, ..run }, printed });
         }
         let last = &printed[printed.ceil_char_boundary(printed.len().saturating_sub(PRINTED_BYTES))..];
@@ -169,7 +175,8 @@ impl Runner {
 
     fn output(&self, case: &Case, is_replay: bool) -> io::Result<std::process::Output> {
         let executable = env::current_exe()?;
-        // A build may replace the file during a long simulation. On Linux, this link keeps the one that runs.
+        // A rebuild may replace the executable during a long simulation. On Linux, this link still refers to
+        // the running version.
         let running = std::path::PathBuf::from(format!("/proc/{}/exe", std::process::id()));
         let mut command = Command::new(if executable.exists() { &executable } else { &running });
         command.arg0(&executable);
@@ -183,7 +190,8 @@ impl Runner {
         let mut child = command.spawn()?;
         let stdin = child.stdin.take();
         thread::scope(|scope| {
-            // The child may print much before it reads. If it never reads, its output tells why.
+            // Write from another thread to avoid a deadlock, because the child may print a lot before it
+            // reads its input. If it never reads the input, its output will explain why.
             scope.spawn(move || stdin.map(|mut stdin| stdin.write_all(&child_args)));
             child.wait_with_output()
         })

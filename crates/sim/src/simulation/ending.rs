@@ -1,8 +1,10 @@
-//! One run, inside its child process. It ends with its scenario, or by a panic, an exit, a stray thread or a
-//! stall.
+//! Runs one case inside a child process, and detects when the run ends.
 //!
-//! Nothing unwinds after a failure. The thread that fails stops for good, and the test's thread reports and
-//! exits.
+//! A run ends when its scenario returns. It fails early if a program panics, exits the process, starts a
+//! thread that the simulator can't schedule, or stalls.
+//!
+//! Nothing unwinds after a failure. The failing thread parks forever, and the test's original thread reports
+//! the result and exits the process.
 
 use std::backtrace::Backtrace;
 use std::cell::Cell;
@@ -19,23 +21,25 @@ use crate::os::{self, Role};
 use crate::shared::{SECOND, State, state, state_after_panic, stream};
 use crate::{Failure, Run, Source, World, events};
 
-/// A child prints this when its run begins.
+/// The marker that a child prints when its run starts, so that the parent can tell whether the child reached
+/// the simulation.
 pub(super) const START_MARKER: &str = "\0atomix-sim begins\0\n";
-/// Stack of the thread that runs all tasks. The main thread of a real program has as much.
+/// The stack size of the thread that runs all tasks, which matches that of a real program's main thread.
 const STACK_BYTES: usize = 8 << 20;
-/// Number of looks at the progress within the timeout. A machine that suspends the test uses up only one.
+/// The number of consecutive checks without progress after which a run counts as stalled. We count checks
+/// instead of elapsed time, so that suspending the computer only uses up one of them.
 const POLLS: u32 = 10;
 
 /// The test's thread, which waits for the end of the run.
 static WATCHER: OnceLock<thread::Thread> = OnceLock::new();
 static ENDED: OnceLock<Run> = OnceLock::new();
 
-/// Whether this process runs a case.
+/// Returns `true` if this process is already running a case.
 pub(super) fn is_running() -> bool {
     WATCHER.get().is_some()
 }
 
-/// Runs a case on a new thread, passes its result to `report`, and ends this process.
+/// Runs a case on a new thread, passes the result to `report`, and exits the process.
 pub(super) fn run(
     case: &Case,
     settings: &Settings,
@@ -48,7 +52,7 @@ pub(super) fn run(
     WATCHER.get_or_init(thread::current);
     state().seed = case.seed;
     PanicHook { prints_panics }.install();
-    // A new thread has new keys for `HashMap`.
+    // Use a new thread, so that `HashMap` gets new keys from the seeded random stream.
     let simulate = || {
         ON_EXIT.set(Some(OnExit(report)));
         os::simulate_thread(Role::Scheduler, stream(case.seed, "os").random());
@@ -78,7 +82,8 @@ pub(super) fn run(
     })
 }
 
-/// Reports the run if a program calls `process::exit`, which drops the calling thread's variables.
+/// A thread-local guard that reports a failure if a program calls `process::exit`. This works because exiting
+/// runs the destructors of the calling thread's thread-locals.
 struct OnExit(fn(&Run));
 
 impl Drop for OnExit {
@@ -93,7 +98,8 @@ impl Drop for OnExit {
     }
 }
 
-/// The hook that notices panics. Tokio would hide the panic of a task that no other task waits for.
+/// The panic hook that fails the run. We need a hook because tokio would otherwise swallow a panic in a task
+/// that nothing awaits.
 struct PanicHook {
     prints_panics: bool,
 }
@@ -112,7 +118,8 @@ impl PanicHook {
 }
 
 impl Drop for PanicHook {
-    /// A program has set a hook of its own. This one goes on top of it.
+    /// Reinstalls this hook on top of the program's hook. This hook is dropped when a program replaces it
+    /// with its own.
     fn drop(&mut self) {
         if !thread::panicking() {
             PanicHook { prints_panics: self.prints_panics }.install();
@@ -120,7 +127,8 @@ impl Drop for PanicHook {
     }
 }
 
-/// Waits for the end of the run. Ends it if it makes no step within the timeout.
+/// Waits for the run to end and returns its result. Fails the run if the scheduler makes no progress for
+/// `stall_timeout`.
 fn watch(stall_timeout: Duration) -> &'static Run {
     let mut steps = 0;
     let mut looks = 0;
@@ -155,7 +163,7 @@ fn stall(state: &State, stall_timeout: Duration) -> String {
     )
 }
 
-/// Part of the message of a run that has stalled.
+/// The phrase that identifies the failure message of a stalled run.
 pub(super) const STALL: &str = "spins or blocks";
 
 fn on_panic(panic: &PanicHookInfo<'_>) {
@@ -185,10 +193,10 @@ fn on_panic(panic: &PanicHookInfo<'_>) {
     stop(Some(failure))
 }
 
-/// Fails the run if a program has started a thread.
+/// Fails the run if a program started its own thread.
 pub(crate) fn fail_on_stray_thread() {
     let Some(backtrace) = os::STRAY_THREAD.get() else { return };
-    // The new thread sets its name itself.
+    // Wait briefly for the name, because the new thread sets it only after it has started.
     let name = (0..100).find_map(|_| {
         thread::sleep(Duration::from_millis(5));
         os::STRAY_NAME.get()
@@ -201,7 +209,7 @@ pub(crate) fn fail_on_stray_thread() {
     ))
 }
 
-/// Returns the innermost function of a backtrace that belongs neither to the standard library nor to the
+/// Returns the innermost function in a backtrace that belongs to neither the standard library nor the
 /// simulator.
 fn starter(backtrace: &Backtrace) -> Option<String> {
     let text = backtrace.to_string();
@@ -235,7 +243,7 @@ fn stop_thread() -> ! {
     }
 }
 
-/// Returns the result of a run that has failed and has left no record.
+/// Returns the result for a failed run whose journal isn't available.
 pub(super) fn without_timeline(seed: u64, failure: Failure) -> Run {
     State { seed, ..State::default() }.end_run(Some(failure))
 }

@@ -1,4 +1,5 @@
-//! Runs many seeds, repeats some of them, and reports a failure.
+//! The `Simulation` type, which runs a scenario with many seeds, checks that the runs are deterministic, and
+//! reports failures.
 
 mod case;
 mod child;
@@ -14,7 +15,7 @@ pub(crate) use self::case::Case;
 use self::child::{Outcome, Runner};
 use crate::{Run, Summary, World};
 
-/// Maximum number of seeds of one simulation. They would take days.
+/// The maximum number of seeds in one simulation. Running this many would already take days.
 const MAX_SEEDS: usize = 10_000_000;
 
 /// A test that runs one scenario many times, each time with a different random seed.
@@ -50,7 +51,7 @@ pub struct Simulation {
     settings: Settings,
 }
 
-/// Settings of each run.
+/// The settings that apply to every run of a simulation.
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
     pub(crate) tick: Duration,
@@ -70,7 +71,7 @@ impl Simulation {
             level: Level::INFO,
             allows_threads: false,
         };
-        // A child gets its seed from its parent.
+        // A child doesn't need the list of seeds, because its parent tells it which one to run.
         let seeds = seeds.into_iter().take(if child::is_child() { 0 } else { MAX_SEEDS }).collect();
         Simulation { seeds, marks: Vec::new(), settings }
     }

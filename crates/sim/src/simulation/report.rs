@@ -1,18 +1,19 @@
-//! The texts with which a simulation fails.
+//! Formatting of the messages with which a simulation fails.
 
 use std::fmt::Write;
 
 use super::Case;
 use crate::{Line, Run, Source};
 
-/// Lines before the failure that a report shows.
+/// The number of lines at the end of the timeline that a report shows.
 const LAST_LINES: usize = 16;
-/// Lines before and after an earlier fault that a report shows.
+/// The number of lines of context that a report shows before and after each fault.
 const AROUND_FAULT: usize = 2;
-/// Maximum number of faults that a report shows with the lines around them.
+/// A report shows context around its faults only if there are at most this many.
 const FEW_FAULTS: usize = 4;
 
-/// Describes a run that has failed. `drawn` is the number of its faults before shrinking.
+/// Formats the report for a failed run. `drawn` is the number of random faults that the run had before
+/// shrinking.
 pub(super) fn failure(run: &Run, case: &Case, drawn: u32, replay: &str) -> String {
     let faults = match case.faults.as_ref().map(Vec::len) {
         _ if drawn == 0 => String::new(),
@@ -23,7 +24,8 @@ pub(super) fn failure(run: &Run, case: &Case, drawn: u32, replay: &str) -> Strin
     format!("seed {} fails{faults}:\n{}replay: {replay}", run.seed, short(&run.timeline))
 }
 
-/// Shows all faults and the last lines, without the log of Atomix.
+/// Formats an abridged timeline that has all faults and the last few lines, but none of Atomix's own log
+/// events.
 fn short(timeline: &[Line]) -> String {
     let lines: Vec<&Line> = timeline.iter().filter(|line| line.source != Source::Library).collect();
     let faults: Vec<usize> = (0..lines.len()).filter(|at| lines[*at].source == Source::Fault).collect();
@@ -40,7 +42,8 @@ fn short(timeline: &[Line]) -> String {
     text
 }
 
-/// Checks that two runs of a seed are the same. Otherwise describes where they part.
+/// Checks that two runs of the same seed are identical. If they aren't, the error describes where they
+/// diverge.
 pub(super) fn compare(first: &Run, second: &Run) -> Result<(), String> {
     if first == second {
         return Ok(());

@@ -1,4 +1,5 @@
-//! Runs the cases of a simulation on all cores, and shrinks one that fails.
+//! Runs the cases of a simulation on all cores, and *shrinks* a failing case by removing the faults that
+//! aren't needed to reproduce its failure.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
@@ -9,13 +10,13 @@ use super::child::Runner;
 use super::{Case, ending, report};
 use crate::{Failure, Run, Summary, os};
 
-/// One of this many seeds runs twice, to check that the program replays.
+/// One in this many seeds runs twice, to check that the program is deterministic.
 const REPEAT_EVERY: usize = 16;
-/// Maximum number of runs that shrinking may take.
+/// Shrinking doesn't start another round once it has used this many runs.
 const SHRINK_RUNS: usize = 200;
 
-/// Calls `job` for the numbers below `count`, on all cores, until it returns a result. Returns the result of
-/// the lowest number.
+/// Calls `job` in parallel for the numbers in `0..count`, stopping early once a call returns `Some`. If
+/// several calls do, returns the result for the lowest number.
 fn first_of<T: Send>(count: usize, job: impl Fn(usize) -> Option<T> + Sync) -> Option<T> {
     let next = AtomicUsize::new(0);
     let found = Mutex::new(Vec::new());
@@ -40,7 +41,7 @@ fn first_of<T: Send>(count: usize, job: impl Fn(usize) -> Option<T> + Sync) -> O
     found.into_inner().into_iter().min_by_key(|(number, _)| *number).map(|(_, result)| result)
 }
 
-/// Runs all cases, and returns their runs in order.
+/// Runs all cases, and returns their results in the same order.
 pub(super) fn run_all(runner: &Runner, cases: &[Case]) -> Result<Vec<Run>, String> {
     let runs = Mutex::new(vec![None; cases.len()]);
     let error = first_of(cases.len(), |number| {
@@ -49,7 +50,8 @@ pub(super) fn run_all(runner: &Runner, cases: &[Case]) -> Result<Vec<Run>, Strin
     error.map_or_else(|| Ok(runs.into_inner().into_iter().flatten().collect()), Err)
 }
 
-/// Runs the seeds until one fails, and returns its report.
+/// Runs the seeds and returns their summary. If a seed fails, stops early and returns its report as the
+/// error.
 pub(super) fn check(runner: &Runner, seeds: &[u64]) -> Result<Summary, String> {
     let summary = Mutex::new(Summary::default());
     let try_seed = |number: usize| {
@@ -58,7 +60,8 @@ pub(super) fn check(runner: &Runner, seeds: &[u64]) -> Result<Summary, String> {
         if run.failure.is_some() {
             return Ok(Some(run));
         }
-        // With real random numbers, the runs of a correct program differ too, as when it iterates a `HashMap`.
+        // Skip this check unless random numbers are simulated. Otherwise, even a correct program's runs
+        // differ, for example when it iterates over a `HashMap`.
         if os::IS_SIMULATED && number.is_multiple_of(REPEAT_EVERY) {
             report::compare(&run, &runner.run(&case, false)?.run)?;
         }
@@ -71,11 +74,11 @@ pub(super) fn check(runner: &Runner, seeds: &[u64]) -> Result<Summary, String> {
     }
 }
 
-/// Returns the report of a run that has failed.
+/// Builds the report for a failed run, shrinking the run first if it is reproducible.
 fn explain(runner: &Runner, failed: Run) -> Result<String, String> {
     let whole = Case::whole(failed.seed);
-    // Each further run of a stall would take the whole timeout. A process that has died has not told its
-    // faults.
+    // Don't shrink a stalled run, because every attempt would take the whole stall timeout. We also can't
+    // shrink a run whose child process died, because the child never reported its faults.
     let stalls = |failure: &Failure| failure.place.is_none() && failure.message.contains(ending::STALL);
     if failed.failure.as_ref().is_some_and(stalls) || failed.faults == 0 && failed.time.is_zero() {
         return Ok(report::failure(&failed, &whole, failed.faults, &runner.replay_command(&whole)));
@@ -89,8 +92,8 @@ fn explain(runner: &Runner, failed: Run) -> Result<String, String> {
     Ok(report::failure(&run, &case, drawn, &runner.replay_command(&case)))
 }
 
-/// Leaves out faults while the run still fails at the same place: first in large groups, and at last one by
-/// one.
+/// Removes as many faults as possible while the run still fails at the same source location. Starts by
+/// removing large groups of faults, and works down to single ones.
 fn shrink(runner: &Runner, failed: Run) -> (Case, Run) {
     let place = |run: &Run| run.failure.as_ref().map(|failure| failure.place.clone());
     let seed = failed.seed;
@@ -110,7 +113,7 @@ fn shrink(runner: &Runner, failed: Run) -> (Case, Run) {
         });
         match smaller {
             Some((fewer, run)) => {
-                // The run may now fail before some of its faults.
+                // The run may now fail earlier, so also drop the faults that it no longer reaches.
                 kept = fewer.into_iter().filter(|fault| *fault <= run.faults).collect();
                 smallest = run;
                 group = group.min(kept.len());
@@ -128,7 +131,7 @@ pub(super) fn replay(runner: &Runner, case: &Case) -> Result<Summary, String> {
         println!("{line}");
     }
     println!("seed {case} has the digest {:016x}", ended.run.digest);
-    // The test harness of the child prints its first line too.
+    // Remove the line that the child's test harness prints at startup.
     let printed = ended.printed.replace(ending::START_MARKER, "").replacen("running 1 test", "", 1);
     if !printed.trim().is_empty() {
         println!("the run printed:\n{}", printed.trim());

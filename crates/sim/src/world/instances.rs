@@ -1,4 +1,4 @@
-//! The instances of a service, which come and go as under an orchestrator.
+//! The instances of a simulated application, which are started and stopped as if by an orchestrator.
 
 use std::future::pending;
 
@@ -7,17 +7,18 @@ use crate::disk::SimDisk;
 use crate::shared::{SECOND, State, Time, state};
 use crate::{Process, Result, Source};
 
-/// Time after which an instance that was asked to stop is killed.
+/// How long an instance has to stop before the simulator kills it.
 const GRACE_PERIOD: Time = 30 * SECOND;
-/// Minimum time between two drawn losses of data. An answer of the first victim may still be on its way.
+/// The minimum time between two random faults that destroy data. The gap is needed because a response from
+/// the first victim may still be in flight.
 const LOSS_GAP: Time = 2 * SECOND;
 
-/// What follows when a process that was asked to stop has ended.
+/// What happens after a process that was asked to stop has exited.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum AfterStop {
-    /// The program starts again at this time.
+    /// The program restarts at the given time.
     Restart(Time),
-    /// The machine is gone for good.
+    /// The machine is removed permanently.
     Removal,
 }
 
@@ -140,7 +141,8 @@ impl World {
         locked.say(Some(machine), Source::World, "is asked to stop".into());
         locked.machines[machine].after_stop = Some(after);
         if self.slots[machine].running.is_none() {
-            // No grace period begins, because its end would kill the machine's next process.
+            // The process is already down. Don't start a grace period, because its expiry would kill the
+            // machine's next process.
             drop(locked);
             return self.follow_stop(machine);
         }
@@ -162,7 +164,7 @@ impl World {
         self.run_process(machine);
     }
 
-    /// Restarts or removes a machine whose process has ended, if it was asked to stop.
+    /// Restarts or removes a machine after its process has exited, if the process was asked to stop.
     pub(super) fn follow_stop(&mut self, machine: usize) {
         let mut state = state();
         match state.machines[machine].after_stop.take() {
@@ -184,12 +186,12 @@ impl World {
 }
 
 impl State {
-    /// Returns whether a machine runs a server, and is not about to go for good.
+    /// Returns `true` if the machine runs a server and hasn't been asked to stop permanently.
     pub(crate) fn is_staying_server(&self, machine: usize) -> bool {
         self.servers.contains(&machine) && self.machines[machine].after_stop != Some(AfterStop::Removal)
     }
 
-    /// Gives a machine whose process has ended an empty disk.
+    /// Replaces a machine's disk with an empty one. The machine's process must already have exited.
     pub(crate) fn lose_disk(&mut self, machine: usize) {
         let lost = &mut self.machines[machine];
         lost.disk = SimDisk::default();
@@ -198,15 +200,17 @@ impl State {
         self.last_loss = self.now;
     }
 
-    /// Returns how many of these machines any instance takes for voters.
+    /// Returns how many of the named machines are considered voters by at least one instance.
     pub(crate) fn voters_among(&self, names: &[String]) -> usize {
         let ids =
             self.machines.iter().filter(|machine| names.contains(&machine.name)).filter_map(|it| it.server);
         ids.filter(|id| self.machines.iter().any(|machine| machine.voters.contains(id))).count()
     }
 
-    /// Returns whether the cluster survives if any one instance loses its data now. That needs at least three
-    /// voters, and the data of each server that any instance takes for a voter.
+    /// Returns `true` if the cluster would survive any one instance losing its data now.
+    ///
+    /// Every instance that knows the voters must see at least three, all of which must still have their data.
+    /// The previous loss must also be at least `LOSS_GAP` ago.
     pub(crate) fn survives_a_loss(&self) -> bool {
         let staying = || {
             self.servers

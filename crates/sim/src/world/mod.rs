@@ -1,4 +1,4 @@
-//! The machines of a run, as the test sets them up and lets time pass.
+//! The `World` type, through which a test sets up the machines of a run and advances virtual time.
 
 mod instances;
 mod neighbours;
@@ -33,21 +33,22 @@ type Program = Rc<dyn Fn(Process) -> Main>;
 ///
 /// Virtual time advances only inside the methods that run the simulation, such as [`World::run_for`].
 pub struct World {
-    /// One for each machine.
+    /// The program and process of each machine, indexed like `State::machines`.
     pub(crate) slots: Vec<Slot>,
-    /// The program of the instances, and how many have started so far.
+    /// The program that instances run, and the number of instances that have been created so far.
     pub(crate) service: Option<(Program, usize)>,
     pub(crate) case: Case,
-    /// Draws for the faults. They have their own stream, so that a changed program meets the same faults.
+    /// The random stream for faults. Faults have their own stream so that a changed program still gets the
+    /// same faults.
     pub(crate) faults: Random,
-    /// Draws for the test.
+    /// The random stream for `World::random`.
     test: Random,
     tick: Time,
-    /// Whether the seed draws faults now.
+    /// Whether random faults are currently being injected.
     pub(crate) is_busy: bool,
-    /// Whether all timers may fire a tick late, also without drawn faults.
+    /// Whether all timers may fire up to a tick late, even when no random faults are being injected.
     has_coarse_timers: bool,
-    /// Offsets of wall clocks, by the name of the machine.
+    /// The wall clock offsets, keyed by machine name.
     wall_offsets: BTreeMap<String, Offset>,
     timeline: Dispatch,
     allows_threads: bool,
@@ -63,11 +64,12 @@ pub(crate) struct Slot {
 /// What a machine is for.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// A server without a program of the test.
+    /// A standalone server that runs none of the test's programs.
     Server,
-    /// A program of the test, which may embed a server.
+    /// One of the test's programs, which may embed a server.
     Program,
-    /// A program that runs once, and that drawn faults spare.
+    /// An auxiliary program that random faults never target, such as a neighbor or a program from
+    /// `World::complete`.
     Visitor,
     Service,
 }
@@ -91,11 +93,11 @@ impl World {
         }
     }
 
-    /// Returns the name of a program that has never run.
+    /// Returns the name of a machine whose program never ran, unless a fault could explain why.
     pub(crate) fn idle_program(&self) -> Option<String> {
         let machine = self.slots.iter().position(|slot| slot.kind == Kind::Program && !slot.has_run)?;
         let state = state();
-        // A fault may keep a program from running.
+        // A fault, such as a pause, can legitimately keep a program from running.
         (!state.journal.has_faults).then(|| state.machines[machine].name.clone())
     }
 
@@ -236,7 +238,8 @@ impl World {
         }
     }
 
-    /// Starts a program that runs once. It takes the place of an earlier visitor with this name.
+    /// Starts a one-off program on a visitor machine, replacing the program of any existing visitor with the
+    /// same name. Returns the machine's index.
     #[track_caller]
     pub(crate) fn visit(&mut self, name: &str, program: impl AsyncFn(Process) -> Result + 'static) -> usize {
         let known = state().find(name);
@@ -274,7 +277,7 @@ impl World {
         machine
     }
 
-    /// Returns the number of the machine with this name.
+    /// Returns the index of the machine with the given name, and panics if there is none.
     #[track_caller]
     pub(crate) fn machine(&self, name: &str) -> usize {
         let names: Vec<String> = state().machines.iter().map(|machine| machine.name.clone()).collect();
@@ -298,7 +301,8 @@ impl World {
         assert!(self.run_while(limit, |_| !condition()), "the condition did not hold within {limit:?}");
     }
 
-    /// Lets time pass while a condition holds. Returns `false` if it still holds after the limit.
+    /// Runs the simulation while `condition` returns `true`. Returns `false` if the condition still holds
+    /// after `limit`.
     pub(crate) fn run_while(&mut self, limit: Duration, mut condition: impl FnMut(&World) -> bool) -> bool {
         let end = state().now + micros(limit);
         while condition(self) {

@@ -1,4 +1,5 @@
-//! A second cluster, whose addresses may turn up among the seeds of the service.
+//! Neighbors, which are the machines of a second cluster whose addresses may show up among the main cluster's
+//! seeds.
 
 use super::{Kind, World, boxed};
 use crate::shared::{State, state};
@@ -105,7 +106,7 @@ impl World {
 }
 
 impl State {
-    /// Returns the addresses that the name of the seeds has on a machine.
+    /// Returns the addresses that the seed address resolves to on the given machine.
     pub(crate) fn seeds_of(&self, machine: usize) -> Vec<String> {
         let address = |machine: &usize| self.server_address(*machine);
         if self.neighbours.contains(&machine) {
@@ -114,7 +115,10 @@ impl State {
         self.servers.iter().chain(&self.stale_seeds).map(address).collect()
     }
 
-    /// Returns whether a machine may dial an address. A copy would otherwise meet its original at its first start.
+    /// Returns `true` if the machine is allowed to connect to `address`.
+    ///
+    /// Neighbors other than clones can only connect to each other. Otherwise, a neighbor with a copied disk
+    /// would contact the original cluster as soon as it started.
     pub(crate) fn may_dial(&self, machine: usize, address: &str) -> bool {
         let is_confined = self.neighbours.contains(&machine) && !self.clones.contains(&machine);
         !is_confined || self.seeds_of(machine).iter().any(|seed| seed == address)

@@ -1,8 +1,10 @@
-//! Takes the next event, and runs the process that it concerns.
+//! The event loop, which takes the next event and runs the process that the event affects.
 //!
-//! Tokio does not tell when its next timer is due. So each process also runs once in each tick, and its
-//! timers fire late by at most a tick. Ticks cost time. So they are long for servers, and under drawn faults,
-//! where they stand for a busy machine.
+//! Tokio doesn't reveal when its next timer is due, so every process also runs at a regular interval, called
+//! a *tick*. A timer therefore fires at most one tick late.
+//!
+//! Short ticks slow the simulation down, so standalone servers always use long ticks. So do all other
+//! machines during random faults, where the delay simulates a busy machine.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -18,7 +20,7 @@ use crate::shared::{Event, MILLISECOND, ProcessId, SECOND, Time, micros, state};
 use crate::simulation::ending;
 use crate::{Process, Result, Source, heap, os};
 
-/// A process that has not ended.
+/// A process that hasn't exited yet.
 pub(crate) struct LiveProcess {
     pid: ProcessId,
     runtime: Rc<Runtime>,
@@ -26,7 +28,7 @@ pub(crate) struct LiveProcess {
 }
 
 impl World {
-    /// Handles the next event or tick. Returns `false` if there is none until `end`.
+    /// Handles the next event or tick. Returns `false` if nothing is due by `end`.
     pub(super) fn step(&mut self, end: Time) -> bool {
         let ticks = self.slots.iter().enumerate();
         let tick =
@@ -64,7 +66,8 @@ impl World {
         self.run_process(to);
     }
 
-    /// Runs code as that of a process, and passes the reading of its clock.
+    /// Calls `run` in the context of the given process, with that process's clocks and heap accounting. `run`
+    /// receives the time on the machine's clock.
     fn as_process<R>(&self, pid: ProcessId, run: impl FnOnce(Time) -> R) -> R {
         let (shown, wall_offset) = {
             let mut state = state();
@@ -75,7 +78,7 @@ impl World {
         os::set_clock(shown);
         os::set_wall_offset(wall_offset);
         heap::set_owner(Some(pid.machine));
-        // The test may have set a subscriber of its own.
+        // Set the timeline's subscriber explicitly, because the test may have installed its own.
         let result = tracing::dispatcher::with_default(&self.timeline, || run(shown));
         heap::set_owner(None);
         if !self.allows_threads {
@@ -88,7 +91,7 @@ impl World {
         result
     }
 
-    /// Starts the program of a machine, unless it runs.
+    /// Starts a machine's program, unless it is already running.
     pub(super) fn start(&mut self, machine: usize) {
         let slot = &self.slots[machine];
         let Some(program) = slot.program.clone().filter(|_| slot.running.is_none()) else { return };
@@ -110,7 +113,8 @@ impl World {
         self.slots[machine].running = Some(LiveProcess { pid, runtime, next_tick });
     }
 
-    /// Starts a machine's program again, if its time has come. A further crash may have put it off.
+    /// Restarts a machine's program if its restart is due. Another crash may have postponed the restart since
+    /// it was scheduled.
     pub(crate) fn restart(&mut self, machine: usize) {
         let is_due = {
             let mut state = state();
@@ -118,7 +122,8 @@ impl World {
             state.machines[machine].restart.take_if(|due| *due <= now).is_some()
         };
         if is_due {
-            // A crash may have ended a process that was asked to stop.
+            // If the process crashed after it was asked to stop, complete that request instead of restarting
+            // it now.
             if state().machines[machine].after_stop.is_some() {
                 return self.follow_stop(machine);
             }
@@ -144,7 +149,8 @@ impl World {
         let Some(running) = &self.slots[machine].running else { return };
         let parts = state().running_parts(machine);
         let returned = self.as_process(running.pid, |shown| {
-            // Formatting and dropping an error run code of the program.
+            // Convert the error while still in the process's context, because formatting and dropping it run
+            // the program's code.
             running.runtime.run(shown, parts).map(|result| result.map_err(|error| error.to_string()))
         });
         match returned {
@@ -163,7 +169,7 @@ impl World {
         running.next_tick = state.now + time.ceil() as Time;
     }
 
-    /// Ends a process whose program has returned.
+    /// Cleans up after a process whose program returned, and schedules a restart if it failed after a fault.
     fn exit(&mut self, machine: usize, result: Result<(), String>) {
         let mut locked = state();
         match result {
@@ -182,7 +188,8 @@ impl World {
             }
         }
         drop(locked);
-        // Unlike a kill, a return runs the destructors. That of a client closes its session.
+        // Drop the process before marking it as exited, so that its destructors take effect, unlike after a
+        // kill. For example, dropping a client closes its session.
         self.drop_process(machine);
         state().end_process(machine, false);
         self.follow_stop(machine);
@@ -229,8 +236,8 @@ impl World {
         }
     }
 
-    /// Does one step of blocking work. If the machine is about to crash, the crash can fall between two
-    /// changes of the disk.
+    /// Runs one step of a thread's blocking work. If the machine has a pending crash, the crash can happen
+    /// between two of the step's disk changes.
     fn step_work(&self, pid: ProcessId, work: &mut dyn Blocking) -> Step {
         let is_crash_pending = state().machines[pid.machine].pending_crash.is_some();
         let running = self.slots[pid.machine].running.as_ref().filter(|_| is_crash_pending);
@@ -239,8 +246,8 @@ impl World {
             let interrupt = move |change: Change| {
                 let odds = if change == Change::Sync { 2 } else { 8 };
                 if state().is_alive(pid) && state().machines[pid.machine].devices.random_ratio(1, odds) {
-                    // The tasks of a real process run beside its disk. So what the job has reported so far
-                    // gets out.
+                    // In a real process, tasks run concurrently with disk I/O. Run them before the crash, so
+                    // that they can send out whatever the job has reported so far.
                     let parts = state().running_parts(pid.machine);
                     drop(runtime.run(shown, parts));
                     state().carry_out_crash(pid.machine, Some(change));
@@ -250,7 +257,7 @@ impl World {
         })
     }
 
-    /// Drops the tasks and the threads of a process, if one runs.
+    /// Drops the tasks and threads of a machine's process, if it has one.
     pub(crate) fn drop_process(&mut self, machine: usize) {
         let Some(running) = self.slots[machine].running.take() else { return };
         let pid = running.pid;

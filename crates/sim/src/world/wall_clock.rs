@@ -1,4 +1,4 @@
-//! Wall clocks that differ between machines.
+//! Simulated clock skew between the machines' wall clocks.
 
 use std::time::Duration;
 
@@ -55,12 +55,12 @@ impl World {
         state().say(None, Source::World, format!("the wall clock of {name} is {seconds:.3} s {direction}"));
     }
 
-    /// Returns the offset of the wall clock of the machine with this name.
+    /// Returns the wall clock offset of the named machine.
     pub(super) fn wall_offset(&self, name: &str) -> Offset {
         self.wall_offsets.get(name).copied().unwrap_or(0)
     }
 
-    /// Returns a name whose wall clock was set, and that no machine has.
+    /// Returns a name that was given a wall clock offset but doesn't belong to any machine.
     pub(crate) fn unknown_wall_clock(&self) -> Option<&str> {
         self.wall_offsets.keys().map(String::as_str).find(|name| state().find(name).is_none())
     }
