@@ -1,11 +1,11 @@
-//! Stands in for the supervision of commands on systems other than Linux.
+//! Stubs that replace command supervision on systems other than Linux.
 
 use std::io;
 use std::time::Duration;
 
 use super::{Ending, Interrupt, Job};
 
-/// Fails. Callers have asked [`ensure_supported`](super::ensure_supported) before they took a grant.
+/// Always fails. Callers check [`ensure_supported`](super::ensure_supported) before they acquire a grant.
 pub(crate) async fn watch(
     _: &Job<'_>,
     _valid_for: impl Fn() -> Duration,

@@ -1,4 +1,4 @@
-//! A command with its supervisor, from the view of the parent.
+//! The parent's handle to a supervisor and the command that it runs.
 
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
@@ -20,31 +20,32 @@ use super::siblings::Sibling;
 use crate::output::stderr;
 use crate::signals;
 
-/// The running program, even if an upgrade has replaced its file.
+/// A path to the running executable that works even if an upgrade replaced the file.
 const OWN_PROGRAM: &str = "/proc/self/exe";
-/// Times that the supervisor gets to finish after the deadline. After each, this process helps.
+/// How long to wait for the supervisor to finish after the deadline. Each time a wait runs out, this process
+/// sends SIGKILL to the descendants itself.
 const FINISH: [Duration; 4] =
     [Duration::from_millis(8), Duration::from_millis(32), Duration::from_millis(250), Duration::from_secs(2)];
 
-/// A running command. When this is dropped, the supervisor kills the command and all processes that it
-/// started.
+/// A running command. Dropping this value closes the socket, which makes the supervisor kill the command and
+/// its descendants.
 #[derive(Debug)]
 pub(super) struct SupervisedCommand {
     supervisor: Child,
-    /// The supervisor, which leads the command's process group.
+    /// The PID of the supervisor, which leads the command's process group.
     pub(super) pid: Pid,
     pub(super) link: Link,
     /// All processes that the command started.
     pub(super) descendants: Descendants,
-    /// Whether the supervisor has reported that nothing is left to kill.
+    /// Whether the supervisor reported that there is nothing left to kill.
     is_done: bool,
-    /// Set when the supervisor has exited without that report.
+    /// Cleans up if the supervisor exits without sending `Report::Done`.
     killer: Option<Killer>,
     _sibling: Sibling,
 }
 
 impl SupervisedCommand {
-    /// Starts a command that may run until the deadline.
+    /// Starts a command that is allowed to run until `deadline`.
     pub(super) fn start(job: &Job<'_>, deadline: Deadline) -> io::Result<Self> {
         let (mut link, stdin) = Link::new(job.is_alone && !job.at.cluster.exit_with_stdin)?;
         link.send(Order::Until(deadline));
@@ -52,7 +53,7 @@ impl SupervisedCommand {
             Some(name) if !Path::new(OWN_PROGRAM).exists() => Command::new(name),
             _ => Command::new(OWN_PROGRAM),
         };
-        // `killall` and `pkill` must not find the supervisor by the name of this program.
+        // Change `argv[0]` so that `killall atomix` and `pkill atomix` don't match the supervisor.
         supervisor.arg0(OWN_PROGRAM);
         for (name, value) in &job.environment {
             match value {
@@ -64,7 +65,8 @@ impl SupervisedCommand {
         if let Some(stderr) = &job.stderr {
             supervisor.stderr(stderr.try_clone()?);
         }
-        // A search reads all of `/proc`. Without `--command-only`, no command adds a stranger.
+        // Finding unrelated children reads all of `/proc`, so cache the result when running many commands.
+        // Commands can only leave new unrelated children behind with `--command-only`.
         static INHERITED_CHILDREN: OnceLock<Vec<Pid>> = OnceLock::new();
         let unrelated_children = if job.is_alone || job.args.command_only {
             Descendants::unrelated_children()
@@ -84,7 +86,7 @@ impl SupervisedCommand {
         })
     }
 
-    /// Waits for the next report. Cancel-safe.
+    /// Waits for the supervisor's next report, or returns `Report::Ended` once it has exited. Cancel-safe.
     pub(super) async fn next(&mut self) -> io::Result<Report> {
         if let Some(report) = self.link.receive().await {
             self.is_done |= report == Report::Done;
@@ -92,11 +94,11 @@ impl SupervisedCommand {
         }
         let status = self.supervisor.wait().await?;
         if !self.is_done {
-            // The supervisor was killed, or has failed. Its processes may still run.
+            // The supervisor was killed or crashed, so the command's processes may still be running.
             self.descendants.adopt();
             let killer = self.killer.get_or_insert_with(|| Killer::begin(&self.descendants, None));
             while let Some(pause) = killer.round() {
-                // A timer would take a millisecond for each slice of ids.
+                // Yield instead of sleeping, because a timer would add a millisecond for each slice of PIDs.
                 if pause.is_zero() { yield_now().await } else { sleep(pause).await }
             }
         }
@@ -113,8 +115,9 @@ impl SupervisedCommand {
         let _ = kill_process_group(self.pid, signal);
     }
 
-    /// Ends the command and all processes that it started: by SIGTERM, and at the time `kill` by SIGKILL. The
-    /// supervisor sends both, so they also come if this process is stopped meanwhile.
+    /// Terminates the command and its descendants, with SIGTERM now and SIGKILL at the time `kill`.
+    ///
+    /// The supervisor sends both signals, so they arrive even if this process is stopped in the meantime.
     pub(super) async fn end(&mut self, kill: Duration) -> io::Result<()> {
         self.link.send(Order::Until(Deadline { term: Some(Duration::ZERO), kill }));
         for limit in [kill.saturating_sub(now())].into_iter().chain(FINISH) {
@@ -130,20 +133,21 @@ impl SupervisedCommand {
                  them yourself"
             ));
         }
-        // A debugger may hold the supervisor. This process takes over its work.
+        // The supervisor is stuck, perhaps in a debugger. Kill it and finish the cleanup in this process.
         self.signal_supervisor(Signal::KILL);
         self.ended().await
     }
 
     fn signal_supervisor(&self, signal: Signal) {
-        // After the wait for the supervisor, its id may belong to another process.
+        // Once the supervisor has been reaped, its PID may belong to another process.
         if self.supervisor.id().is_some() {
             let _ = kill_process(self.pid, signal);
         }
     }
 }
 
-/// Returns the exit code as shells do: 128 and the signal, if a signal ended the process.
+/// Computes an exit code as shells do. If a signal killed the process, the code is 128 plus the signal
+/// number.
 pub(super) fn exit_code(exited: Option<i32>, signal: Option<i32>) -> u8 {
     let code = exited.or_else(|| signal.map(|signal| 128 + signal));
     code.and_then(|code| u8::try_from(code).ok()).unwrap_or(u8::MAX)

@@ -1,4 +1,4 @@
-//! Deadline of a command, on a clock that all processes of this machine share.
+//! A command's deadline, measured on a clock that all processes on this machine share.
 
 use std::time::Duration;
 
@@ -6,38 +6,42 @@ use nix::sys::signal::{SigEvent, SigevNotify, Signal};
 use nix::sys::timer::{Expiration, Timer, TimerSetTimeFlags};
 use rustix::time::{ClockId, clock_gettime};
 
-/// SIGKILL comes this part of the grace period before its end, since processes need some time to end.
+/// The grace period is divided into this many parts. SIGKILL is sent when one part remains, because processes
+/// take some time to exit.
 const KILL_PART: u32 = 5;
-/// The supervisor sends SIGTERM when this many parts are left. A parent that is not stopped sends it earlier.
+/// The supervisor sends SIGTERM when this many parts of the grace period remain. Unless the parent is
+/// stopped, it requests SIGTERM earlier than that.
 const TERM_PARTS: u32 = 3;
-/// Time after which an alarm repeats its signal.
+/// The interval at which an alarm repeats its signal.
 const REPEAT: Duration = Duration::from_millis(10);
 
-/// When the supervisor ends the command.
+/// The times at which the supervisor terminates the command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub(super) struct Deadline {
-    /// Time of SIGTERM. `None` once it was sent.
+    /// When to send SIGTERM, or `None` if it was already sent.
     pub(super) term: Option<Duration>,
-    /// Time of SIGKILL.
+    /// When to send SIGKILL.
     pub(super) kill: Duration,
 }
 
 impl Deadline {
-    /// Returns the deadline for a grant that can't be lost before `sure_until`.
+    /// Returns the deadline for a grant that no other client can acquire before `sure_until`.
     pub(super) fn new(sure_until: Duration, grace: Duration) -> Self {
         let part = grace / KILL_PART;
         let term = Some(sure_until.saturating_sub(part * TERM_PARTS));
         Deadline { term, kill: sure_until.saturating_sub(part) }
     }
 
-    /// Returns the time until the next signal.
+    /// Returns the time remaining until the next signal is due.
     pub(super) fn next(self) -> Duration {
         self.term.unwrap_or(self.kill).saturating_sub(now())
     }
 }
 
-/// Continues this process at a deadline if it is stopped. A command that stops its process group stops the
-/// supervisor too.
+/// A timer that sends SIGCONT to the supervisor at the deadline.
+///
+/// A command that stops its own process group also stops the supervisor, which has to be running to enforce
+/// the deadline.
 #[derive(Debug)]
 pub(super) struct Alarm(Timer);
 
@@ -48,14 +52,15 @@ impl Alarm {
     }
 
     pub(super) fn set(&mut self, deadline: Deadline) {
-        // A time of zero would switch the timer off.
+        // A duration of zero would disarm the timer.
         let first = deadline.next().max(Duration::from_nanos(1));
         let _ =
             self.0.set(Expiration::IntervalDelayed(first.into(), REPEAT.into()), TimerSetTimeFlags::empty());
     }
 }
 
-/// Returns the present time. The clock also runs while the machine is suspended, like that of sessions.
+/// Returns the time since boot. Like the clock that sessions use, it keeps running while the machine is
+/// suspended.
 pub(super) fn now() -> Duration {
     clock_gettime(ClockId::Boottime).try_into().expect("the time since the boot is not negative")
 }

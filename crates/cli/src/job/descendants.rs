@@ -1,6 +1,7 @@
-//! The processes that a command started, including those that left its process group or session.
+//! Finds and signals the processes that a command started.
 //!
-//! These are the descendants of the supervisor, which adopts orphans.
+//! These processes are all descendants of the supervisor, because it adopts orphans. They include *leavers*,
+//! which are processes that left the command's process group or session.
 
 use std::collections::{HashMap, HashSet};
 
@@ -11,27 +12,30 @@ use rustix::process::{
 use super::table::{self, Process};
 use super::{children, siblings};
 
-/// Maximum number of searches for processes that started while others were stopped.
+/// The maximum number of times to search for processes that started while we were stopping the others.
 const STOP_ROUNDS: usize = 16;
-/// Without `/proc`, a signal other than SIGKILL reaches orphans among this many of the oldest ids, and of the
-/// newest ones.
+/// How many of the oldest PIDs, and how many of the newest, to scan for adopted leavers when `/proc` is
+/// unavailable. SIGKILL isn't subject to this limit.
 const SIGNAL_SCAN_IDS: i32 = 8_192;
 
 /// The descendants of a supervisor.
 #[derive(Clone, Debug)]
 pub(super) struct Descendants {
-    /// The supervisor, whose id is also that of the command's process group.
+    /// The supervisor's PID, which is also the ID of the command's process group.
     pub(super) supervisor: Pid,
-    /// Their ancestor: the supervisor, or this process after the supervisor was killed.
+    /// The root of the process tree. This is the supervisor, or its parent if the supervisor was killed.
     ancestor: Pid,
-    /// Other children of this process. A shell may have started them before it became this program by `exec`.
+    /// Children of this process that don't belong to the command. For example, a shell may have started them
+    /// before it replaced itself with `atomix` using `exec`.
     pub(super) unrelated_children: Vec<Pid>,
 }
 
 impl Descendants {
-    /// Returns the children that this process has before it starts a supervisor, except other supervisors.
-    /// Waits for those that have ended: the processes that `--command-only` has released would otherwise stay
-    /// as zombies.
+    /// Returns this process's running children, except for supervisors. Call this before starting a
+    /// supervisor.
+    ///
+    /// Also reaps the children that exited. Otherwise, processes that `--command-only` left running would
+    /// eventually accumulate as zombies.
     pub(super) fn unrelated_children() -> Vec<Pid> {
         if !children::exist() {
             return Vec::new();
@@ -46,40 +50,42 @@ impl Descendants {
         candidates.into_iter().filter(|pid| !siblings::contain(*pid)).filter(runs).collect()
     }
 
-    /// Returns the processes of a supervisor, which is this process or its child. From now on this process
-    /// adopts orphans.
+    /// Starts tracking the descendants of `supervisor`, which is either this process or its child. Also makes
+    /// this process a subreaper, so that it adopts orphans.
     pub(super) fn by(supervisor: Pid, unrelated_children: Vec<Pid>) -> Self {
         let _ = set_child_subreaper(Some(getpid()));
         Descendants { supervisor, ancestor: supervisor, unrelated_children }
     }
 
-    /// Follows the processes to this process, which adopted them when the supervisor was killed.
+    /// Records that the supervisor was killed, so its descendants now belong to this process.
     pub(super) fn adopt(&mut self) {
         self.ancestor = getpid();
     }
 
-    /// Returns names and ids of the running processes, for messages. `None` if they can't be listed.
+    /// Formats the names and PIDs of the running descendants for a message. Returns `None` if they can't be
+    /// listed.
     pub(super) fn names(&self) -> Option<String> {
         let listed = self.list()?;
         let running = listed.iter().filter(|process| !process.has_ended);
         Some(running.map(Process::label).collect::<Vec<_>>().join(", "))
     }
 
-    /// Sends a signal to each process that `/proc` lists.
+    /// Sends a signal to every descendant that `/proc` lists.
     pub(super) fn signal_listed(&self, signal: Signal) {
         for process in self.list().unwrap_or_default() {
             process.signal(signal);
         }
     }
 
-    /// Sends a signal to each process. The supervisor gets it too, so it must be one that the supervisor
-    /// survives.
+    /// Sends a signal to every descendant. The supervisor receives the signal too, so it must be one that the
+    /// supervisor survives.
     pub(super) fn signal(&self, signal: Signal) {
         let _ = kill_process_group(self.supervisor, signal);
         self.signal_leavers(signal);
     }
 
-    /// Stops each process, including those that start meanwhile.
+    /// Stops every descendant, including ones that start in the meantime. Without `/proc`, sends SIGTSTP
+    /// instead of SIGSTOP.
     pub(super) fn stop(&self) {
         let mut stopped = HashSet::new();
         for _ in 0..STOP_ROUNDS {
@@ -94,7 +100,7 @@ impl Descendants {
         }
     }
 
-    /// Sends a signal to the processes that left the process group.
+    /// Sends a signal to the descendants that left the command's process group.
     pub(super) fn signal_leavers(&self, signal: Signal) {
         let Some(listed) = self.list() else { return self.signal_adopted_leavers(signal) };
         let leavers = listed.iter().filter(|process| process.group != self.supervisor.as_raw_pid());
@@ -103,7 +109,7 @@ impl Descendants {
         }
     }
 
-    /// Sends a signal to the children of this process that left the process group, and to their groups.
+    /// Signals the leavers that this process adopted, and their process groups, without using `/proc`.
     fn signal_adopted_leavers(&self, signal: Signal) {
         let oldest = self.supervisor.as_raw_pid();
         let newest = children::newest_id().map_or(oldest, Pid::as_raw_pid);
@@ -121,12 +127,12 @@ impl Descendants {
         }
     }
 
-    /// Returns whether a process is a child of this one, and belongs to the command.
+    /// Returns `true` if `pid` is a child of this process and belongs to the command.
     pub(super) fn is_child(&self, pid: Pid) -> bool {
         children::contain(pid) && !self.is_foreign(pid)
     }
 
-    /// Returns whether a process is a stranger, or the supervisor of another command.
+    /// Returns `true` if `pid` is an unrelated child or another command's supervisor.
     fn is_foreign(&self, pid: Pid) -> bool {
         let is_other_supervisor = pid != self.supervisor && siblings::contain(pid);
         self.unrelated_children.contains(&pid) || is_other_supervisor
@@ -137,7 +143,7 @@ impl Descendants {
         !self.unrelated_children.is_empty() || siblings::exist_other_than(self.supervisor)
     }
 
-    /// Returns the processes that `/proc` lists, parents before their children.
+    /// Returns the descendants that `/proc` lists, with parents before their children.
     fn list(&self) -> Option<Vec<Process>> {
         let mut children: HashMap<i32, Vec<Process>> = HashMap::new();
         for process in table::all()?.into_iter().filter(|process| !self.is_foreign(process.pid)) {
@@ -153,8 +159,10 @@ impl Descendants {
     }
 }
 
-/// Returns the process group of a command's process, if the command has created that group. A process may
-/// also join any group of its session, such as that of the shell.
+/// Returns the process group of `pid` if the command created that group.
+///
+/// A process can also join any existing group in its session, such as the shell's, and we must not signal
+/// those groups.
 pub(super) fn own_group(pid: Pid) -> Option<Pid> {
     let group = children::group_of(pid)?;
     let is_in_new_session =

@@ -1,4 +1,5 @@
-//! A command to run, and the ways in which it can end. Unlike their supervision, these need no Linux.
+//! Types that describe a command and how it finished. Unlike the supervision code, they compile on all
+//! platforms.
 
 #![cfg_attr(not(target_os = "linux"), expect(dead_code, reason = "only Linux runs commands"))]
 
@@ -19,17 +20,17 @@ pub(crate) struct Job<'a> {
     pub(crate) args: &'a args::Job,
     pub(crate) grace: Duration,
     pub(crate) environment: Environment,
-    /// Whether this process runs no other command. Only then the command gets standard input, and stops at
-    /// Ctrl-Z.
+    /// Whether this is the only command that this process runs. Only such a command can inherit standard
+    /// input and be suspended with Ctrl-Z.
     pub(crate) is_alone: bool,
-    /// Whether the first SIGTERM lets the command finish.
+    /// Whether the caller lets the command keep running after the first SIGTERM. Used to word a message.
     pub(crate) finishes_at_sigterm: bool,
-    /// Standard error of the command, in place of that of this process.
+    /// Where the command's standard error goes. If `None`, the command inherits it from this process.
     pub(crate) stderr: Option<OwnedFd>,
 }
 
 impl<'a> Job<'a> {
-    /// Returns the only command of this process.
+    /// Creates a job for the only command that this process runs.
     pub(crate) fn new(
         at: &'a args::At,
         args: &'a args::Job,
@@ -40,33 +41,33 @@ impl<'a> Job<'a> {
     }
 }
 
-/// How a command ended.
+/// The way in which a command finished.
 pub(crate) enum Ending {
-    /// Without an [`Interrupt`].
+    /// The command exited without an [`Interrupt`].
     Exited(Status),
-    /// After an [`Interrupt`].
+    /// The command exited after an [`Interrupt`].
     Interrupted,
-    /// Because the grant was lost or about to expire.
+    /// The command was terminated because the grant was lost or about to expire.
     Lost,
 }
 
-/// What is known about a command that has exited.
+/// The status of a command that exited.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Status {
-    /// Its exit code, or 128 and the signal that ended it.
+    /// The exit code, or 128 plus the signal number if a signal killed the command.
     pub(crate) code: u8,
-    /// Whether it was started. Otherwise the code is that of the supervisor.
+    /// Whether the command was started. If not, `code` is the supervisor's own exit code.
     pub(crate) is_started: bool,
-    /// A signal that its supervisor got, if the command has failed. Terminals and service managers signal
-    /// both.
+    /// A termination signal that the supervisor received, which is reported only if the command failed.
+    /// Terminals and service managers send their signals to both processes.
     pub(crate) group_signal: Option<Signal>,
 }
 
-/// A request to end a command.
+/// A request to terminate a command.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Interrupt {
-    /// The command's process group gets this signal.
+    /// Forwards this signal to the command's process group.
     PassOn(Signal),
-    /// All processes get SIGTERM, and SIGKILL within the grace period.
+    /// Sends SIGTERM to all of the command's processes, followed by SIGKILL within the grace period.
     End,
 }

@@ -1,5 +1,5 @@
-//! What this process holds while a command runs: a lock, a share of a lock, permits, a task, a leadership or
-//! a membership.
+//! The things that this process can hold while a command runs: an exclusive or shared lock, permits, a task,
+//! a leadership or a group membership.
 
 use std::time::Duration;
 
@@ -8,30 +8,31 @@ use atomix::coordination::{Permit, ReadGuard};
 use atomix::resource::encoding::Any;
 use atomix::{Error, Leadership, LockGuard, Loss};
 
-/// A grant that this process holds while a command runs, and gives back afterwards.
+/// Something that this process holds while a command runs, and releases afterward.
 pub(crate) trait Grant {
-    /// Whether the client opens a new session, and gets the grant again, when its session has ended.
+    /// Whether the client opens a new session and reacquires the grant after losing its session.
     const RECOVERS: bool = false;
-    /// Probable reasons of a loss, for the error message.
+    /// The likely reasons for losing the grant, for use in an error message.
     const LOSS: &'static str =
         "it was deleted, the cluster was unreachable, or the cluster was restored from a backup or a copy";
 
-    /// Returns for how long no other client can have the grant. Zero if that is uncertain.
+    /// Returns how much longer no other client can acquire the grant, or zero if there is no such guarantee.
     fn valid_for(&self) -> Duration;
 
     /// Resolves when the grant is lost.
     fn lost(&self) -> impl Future<Output = ()>;
 
-    /// Returns why the grant is lost, if that is known.
+    /// Returns the reason why the grant was lost, if it is known.
     fn loss(&self) -> Option<Loss> {
         None
     }
 
-    /// Gives the grant back. `has_succeeded` is true if the command has exited with 0.
+    /// Releases the grant. `has_succeeded` is `true` if the command exited with code 0.
     async fn give_back(self, has_succeeded: bool) -> Result<(), Error>;
 }
 
-/// Implements [`Grant`] by the methods of a guard, and a function that gives the guard back.
+/// Implements [`Grant`] for a guard type, given one function that returns the reason for a loss and another
+/// that releases the guard.
 macro_rules! grant {
     ($guard:ty, $loss:expr, $give_back:expr) => {
         impl Grant for $guard {

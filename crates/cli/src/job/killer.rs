@@ -1,8 +1,9 @@
-//! Kills all processes of a command, whatever `/proc` shows of them.
+//! Kills all of a command's processes, even those that `/proc` doesn't show.
 //!
-//! This process adopts orphans. So it is enough to kill its children until it has none: each death hands it
-//! the next generation. Only the kernel's answer that no child is left ends the work. Process groups and
-//! `/proc` just make it faster.
+//! This process adopts orphans, so killing a child turns that child's children into our own. We therefore
+//! keep killing children until the kernel reports that there are none left. If we also have unrelated
+//! children, we stop once we have scanned all PIDs and a round finds nothing. Process groups and `/proc` only
+//! speed up the search.
 
 use std::collections::{HashSet, VecDeque};
 use std::ops::Range;
@@ -16,35 +17,37 @@ use super::children::{self, ID_LIMIT};
 use super::descendants::{Descendants, own_group};
 use super::siblings;
 
-/// Number of ids that one round searches. All ids together take seconds.
+/// The number of PIDs that each round scans. Scanning all of them takes seconds.
 const SLICE: i32 = 1 << 12;
-/// Number of ids that are searched below the newest one.
+/// How many PIDs below the newest one to scan for recently started processes.
 const RECENT: i32 = 256;
-/// Number of rounds after which those ids are searched again.
+/// How often to scan the recent PIDs, in rounds.
 const RECENT_EVERY: usize = 8;
-/// Number of ids that are searched above an ended process, where its children probably are.
+/// How many PIDs to scan above that of a reaped process, since its children are likely to be there.
 const CHILD_IDS: i32 = 16;
-/// Maximum number of ended children that one round waits for.
+/// The maximum number of children to reap in one round.
 const MAX_REAPED: usize = 1_024;
-/// Minimum time between two rounds when all ids were searched. It doubles while no child ends.
+/// The initial pause between rounds once all PIDs have been scanned. The pause doubles after each round in
+/// which no child exited.
 const MIN_PAUSE: Duration = Duration::from_millis(1);
-/// Maximum time between two such rounds.
+/// The maximum pause between rounds.
 const MAX_PAUSE: Duration = Duration::from_millis(250);
 
-/// Kills the processes of a command, round by round.
+/// Kills a command's processes in short rounds, so that the caller can do other work in between.
 #[derive(Debug)]
 pub(super) struct Killer {
     descendants: Descendants,
     rounds: usize,
-    /// All ids, in the order of the search.
+    /// The PID ranges in scan order, starting with those closest to the supervisor's PID or the newest PID.
     slices: VecDeque<Range<i32>>,
-    /// Processes that the search has met. Each may become a child when its parent dies.
+    /// All processes seen so far. Any of them may become our child when its parent dies.
     met: HashSet<Pid>,
     pause: Duration,
 }
 
 impl Killer {
-    /// Kills the command's process group. `refuge` is another group of this session.
+    /// Kills the command's process group and prepares the scan. `refuge` is another group in this session,
+    /// which the supervisor can join temporarily to avoid killing itself.
     pub(super) fn begin(descendants: &Descendants, refuge: Option<Pid>) -> Self {
         kill_group(descendants.supervisor, refuge);
         let oldest = descendants.supervisor.as_raw_pid();
@@ -62,7 +65,7 @@ impl Killer {
         }
     }
 
-    /// Kills the processes that it finds. Returns the time until the next round, or `None` if all have ended.
+    /// Runs one round. Returns how long to pause before the next one, or `None` if all processes have exited.
     pub(super) fn round(&mut self) -> Option<Duration> {
         let has_reaped = self.reap();
         if !children::exist() {
@@ -70,9 +73,9 @@ impl Killer {
         }
         self.rounds += 1;
         let has_searched_all = self.rounds > self.slices.len();
-        // A search of `/proc` is slow, so the early rounds do it less and less often.
+        // Reading `/proc` is slow, so back off exponentially until all PIDs have been scanned.
         let is_thorough = self.rounds.is_power_of_two() || has_searched_all;
-        // A traced process may stand still on its way out, and keep its children meanwhile.
+        // A traced process can be held up while exiting, in which case we don't adopt its children yet.
         if is_thorough {
             self.descendants.signal_listed(Signal::KILL);
         }
@@ -87,7 +90,7 @@ impl Killer {
         if !has_searched_all {
             return Some(Duration::ZERO);
         }
-        // With other children, the kernel never reports that none is left.
+        // If we have unrelated children, the kernel will never report that none are left.
         if found == 0 && !has_reaped && self.descendants.has_foreign_children() {
             return None;
         }
@@ -95,7 +98,8 @@ impl Killer {
         Some(self.pause)
     }
 
-    /// Kills the children in the next slice, and notes its other processes. Returns the number of children.
+    /// Kills our children in the next slice of PIDs and returns their number. Also records every process in
+    /// the slice for later rounds.
     fn search_slice(&mut self) -> usize {
         self.slices.rotate_left(1);
         let slice = self.slices.back().cloned().unwrap_or_default();
@@ -104,11 +108,12 @@ impl Killer {
         self.kill_children(existing.into_iter())
     }
 
-    /// Waits for the children that have ended, and returns whether there were any. A process that forks and
-    /// exits again and again is caught by the id of its last parent.
+    /// Reaps the children that exited, and returns `true` if there were any.
+    ///
+    /// Also scans the PIDs just above each reaped child, to catch a process that repeatedly forks and exits.
     fn reap(&mut self) -> bool {
         for reaped in 0..MAX_REAPED {
-            // The runtime waits for the supervisors of other commands, and needs their exit codes.
+            // Don't reap other commands' supervisors, because Tokio needs to collect their exit codes.
             let next = if siblings::exist_other_than(self.descendants.supervisor) {
                 match children::first_ended().filter(|ended| !siblings::contain(*ended)) {
                     Some(ended) => waitpid(Some(ended), WaitOptions::NOHANG),
@@ -124,11 +129,12 @@ impl Killer {
         true
     }
 
-    /// Kills the children among some ids, with their groups. Returns their number.
+    /// Kills those of `ids` that are our children and belong to the command, along with any process groups
+    /// that the command created for them. Returns the number of children found.
     fn kill_children(&self, ids: impl Iterator<Item = Pid>) -> usize {
         let mut found = 0;
         for child in ids.filter(|pid| self.descendants.is_child(*pid)) {
-            // Both fail for a process of another user.
+            // Both calls fail if the process belongs to another user.
             if let Some(group) = own_group(child) {
                 let _ = kill_process_group(group, Signal::KILL);
             }
@@ -139,8 +145,10 @@ impl Killer {
     }
 }
 
-/// Kills a process group at one stroke, which no fork escapes. The supervisor leads that group, so it steps
-/// out for the moment.
+/// Kills a whole process group atomically, so that no process can escape by forking.
+///
+/// If the caller is the supervisor, it leads that group and has to leave it temporarily. If it can't leave,
+/// this function does nothing.
 fn kill_group(group: Pid, refuge: Option<Pid>) {
     if group != getpid() {
         let _ = kill_process_group(group, Signal::KILL);

@@ -1,8 +1,8 @@
-//! The socket between a parent, which holds a grant, and the supervisor of its command.
+//! The socket between the parent, which holds the grant, and the supervisor.
 //!
-//! The socket is the supervisor's standard input: a process can't safely pass on another file. So the first
-//! message carries the standard input of the command. Each later message is a line of JSON. When the socket
-//! closes, the other process has ended.
+//! The socket is passed as the supervisor's standard input, because safe Rust can't pass an additional file
+//! descriptor to a child. The first message therefore carries the command's real standard input. Every later
+//! message is a line of JSON. When the socket closes, the other process is treated as having exited.
 
 use std::fs::File;
 use std::io::{self, IoSlice, IoSliceMut, stdin};
@@ -22,37 +22,38 @@ use tokio::net::UnixStream;
 
 use super::deadline::Deadline;
 
-/// A report of the supervisor.
+/// A message from the supervisor to its parent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Report {
-    /// The command runs. An earlier signal to its process group would be lost.
+    /// The command started. A signal sent to its process group before this point would not have reached it.
     Started,
-    /// The command has ended, but other processes that it started run.
+    /// The command exited, but some of its descendants are still running.
     Left,
-    /// The deadline has passed: the supervisor kills all remaining processes.
+    /// The deadline passed, and the supervisor is killing all remaining processes.
     Expired,
-    /// The signal with this number has stopped the command.
+    /// The command was stopped by the signal with this number.
     Stopped(i32),
-    /// The command has failed, and the supervisor got the signal with this number. So the command probably
-    /// got it too.
+    /// The command failed after the supervisor received the signal with this number, so the command probably
+    /// received it too.
     Signalled(i32),
-    /// All processes have ended or were released. After an exit without this report, the parent has to kill
-    /// them.
+    /// All processes exited or were allowed to keep running. If the supervisor exits without sending this
+    /// report, the parent must kill them.
     Done,
-    /// The supervisor has exited, with the exit code of the command.
+    /// The supervisor exited with this code, which is normally the command's. The parent generates this
+    /// report itself.
     Ended(u8),
 }
 
-/// An order for the supervisor.
+/// A message from the parent to the supervisor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Order {
-    /// The command may run until then.
+    /// Lets the command run until this deadline.
     Until(Deadline),
-    /// The processes that outlive the command may continue.
+    /// Lets the processes that outlived the command keep running unsupervised.
     Release,
-    /// All processes get SIGTERM.
+    /// Sends SIGTERM to all processes.
     Terminate,
-    /// The processes that left the process group get SIGTERM.
+    /// Sends SIGTERM to the processes that left the command's process group.
     TerminateLeavers,
 }
 
@@ -61,7 +62,7 @@ pub(super) enum Order {
 pub(super) struct Link(Lines<BufReader<UnixStream>>);
 
 impl Link {
-    /// Returns the parent's end, and the supervisor's standard input.
+    /// Creates the socket. Returns the parent's end, and the end to use as the supervisor's standard input.
     pub(super) fn new(inherit_stdin: bool) -> io::Result<(Self, OwnedFd)> {
         let (ours, theirs) = Blocking::pair()?;
         let input: &dyn AsFd = if inherit_stdin { &stdin() } else { &File::open("/dev/null")? };
@@ -73,7 +74,7 @@ impl Link {
         Ok((Link::from_blocking(ours)?, theirs.into()))
     }
 
-    /// Returns the supervisor's end, and the standard input of the command.
+    /// Takes over the socket in the supervisor. Also returns the command's standard input.
     pub(super) fn adopt() -> io::Result<(Self, OwnedFd)> {
         let ours = Blocking::from(stdin().as_fd().try_clone_to_owned()?);
         let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
@@ -92,22 +93,25 @@ impl Link {
         Ok(Link(BufReader::new(UnixStream::from_std(socket)?).lines()))
     }
 
-    /// Sends an [`Order`] or a [`Report`]. Does not wait, since a stopped process must not block the other
-    /// one. The kernel takes such a short message whole or not at all.
+    /// Sends an [`Order`] or a [`Report`].
+    ///
+    /// Never blocks, because a stopped process must not hold up the other one. The messages are short enough
+    /// that the kernel accepts each one either completely or not at all.
     pub(super) fn send(&mut self, message: impl Serialize) {
         let line = format!("{}\n", serde_json::json!(message));
-        // If the other process has ended, the next `receive` returns that.
+        // Ignore errors. If the other process exited, the next `receive` will report that.
         let _ = send(self.0.get_ref().get_ref(), line.as_bytes(), SendFlags::DONTWAIT | SendFlags::NOSIGNAL);
     }
 
-    /// Returns whether [`Link::receive`] has something to return. The runtime may not have noticed it yet.
+    /// Returns `true` if [`Link::receive`] has something to return, even if the runtime hasn't noticed it
+    /// yet.
     pub(super) fn has_news(&mut self) -> bool {
         let reader = self.0.get_ref();
         let socket = PollFd::new(reader.get_ref().as_fd(), PollFlags::POLLIN);
         !reader.buffer().is_empty() || poll(&mut [socket], PollTimeout::ZERO).is_ok_and(|ready| ready > 0)
     }
 
-    /// Waits for the next message. `None` if the other process has ended. Cancel-safe.
+    /// Waits for the next message. Returns `None` if the other process exited. Cancel-safe.
     pub(super) async fn receive<M: DeserializeOwned>(&mut self) -> Option<M> {
         serde_json::from_str(&self.0.next_line().await.ok()??).ok()
     }

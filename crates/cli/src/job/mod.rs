@@ -1,7 +1,8 @@
-//! A command that runs while this process holds a grant that it can lose, such as a lock.
+//! Runs a user's command while this process holds a *grant*, which is something that it can lose, such as a
+//! lock.
 //!
-//! [`run`] starts the command, passes signals on to it, gives it the terminal when it reads from it, and ends
-//! it with all processes that it started when the grant is lost.
+//! [`run`] starts the command, forwards signals to it, and gives it the terminal when it needs it. If the
+//! grant is lost, the command and all of its descendants are terminated.
 //!
 //! ```text
 //! atomix lock run            holds the lock; leads or shares the shell's process group
@@ -9,9 +10,9 @@
 //!     └── the command        and the processes that it starts
 //! ```
 //!
-//! The supervisor is a separate process, so that the command also ends in time when its parent is killed or
-//! stopped. It is a subreaper: processes that leave the process group or the session stay its descendants,
-//! and end with it.
+//! The *supervisor* is a separate process so that the command is terminated in time even if the *parent*,
+//! which holds the grant, is killed or stopped. The supervisor is also a subreaper, so processes that leave
+//! the process group or session remain its descendants and can still be killed.
 
 #[cfg(not(target_os = "linux"))]
 mod absent;
@@ -58,7 +59,8 @@ use crate::exit::{Exit, Failure, Result, bail, failure};
 use crate::output::stderr;
 use crate::signals::Signals;
 
-/// Fails on systems that can't make sure that all processes of a command end before its grant passes on.
+/// Fails on systems where we can't guarantee that all of a command's processes exit before its grant passes
+/// to another client.
 pub(crate) fn ensure_supported() -> Result {
     if !cfg!(target_os = "linux") {
         bail!(
@@ -70,8 +72,9 @@ pub(crate) fn ensure_supported() -> Result {
     Ok(())
 }
 
-/// Waits for a grant, runs the command while this process holds it, and returns the exit code of the command.
-/// Fails if there is no grant, if the grant was lost, or if a signal ends this process.
+/// Waits for a grant, runs the command while holding it, and returns the command's exit code.
+///
+/// Fails if the grant can't be acquired or is lost, or if a signal interrupts this process.
 pub(crate) async fn run<G: Grant>(
     at: &At,
     args: &args::Job,
@@ -80,7 +83,7 @@ pub(crate) async fn run<G: Grant>(
     run_with(&mut Signals::to_pass_on(at.cluster.exit_with_stdin)?, at, args, request).await
 }
 
-/// As [`run`], with signals that the caller listens for already.
+/// Like [`run`], but uses signal handlers that the caller already installed.
 pub(crate) async fn run_with<G: Grant>(
     signals: &mut Signals,
     at: &At,
@@ -104,7 +107,8 @@ pub(crate) async fn run_with<G: Grant>(
     close(&atomix, at, result).await
 }
 
-/// Closes the session of a command that has ended with this result.
+/// Closes the session after the command finishes, and returns `result`. After a lost grant or an interrupt,
+/// waits only briefly for the cluster.
 pub(crate) async fn close(atomix: &Atomix, at: &At, result: Result<u8>) -> Result<u8> {
     let result = session::explained(atomix, result);
     let is_urgent =
@@ -113,9 +117,11 @@ pub(crate) async fn close(atomix: &Atomix, at: &At, result: Result<u8>) -> Resul
     result
 }
 
-/// Runs the command until it has ended with all processes that it started. With `--command-only`, those may
-/// continue. Then gives the grant back. A lost grant is only dropped: the cluster may be out of reach, and an
-/// answer could take long.
+/// Runs the command until it and all of its descendants exit, and then releases the grant. With
+/// `--command-only`, the descendants may keep running.
+///
+/// A lost grant is dropped rather than released, because the cluster may be unreachable and waiting for a
+/// response could take a long time.
 pub(crate) async fn hold<G: Grant>(grant: G, job: &Job<'_>, signals: &mut Signals) -> Result<u8> {
     let path = &job.at.path;
     let lost = |when: &str| Err(failure!(LockLost, "{path} was lost {when}"));
@@ -137,7 +143,7 @@ pub(crate) async fn hold<G: Grant>(grant: G, job: &Job<'_>, signals: &mut Signal
         Ok(Ending::Exited(status)) => Ok(status.code),
     };
     if let Err(error) = grant.give_back(result == Ok(0)).await {
-        // The exit code of the command stays.
+        // Only print a message, so that the command's exit code is preserved.
         stderr::tell(format_args!(
             "can't release {path}: {error}; the cluster will release it when the session ends"
         ));
@@ -145,7 +151,7 @@ pub(crate) async fn hold<G: Grant>(grant: G, job: &Job<'_>, signals: &mut Signal
     result
 }
 
-/// Returns why a grant was lost, or the probable reasons.
+/// Returns the reason why a grant was lost, or a list of likely reasons if the exact one is unknown.
 fn reason_of_loss<G: Grant>(grant: &G) -> &'static str {
     match grant.loss() {
         Some(Loss::Revoked) => "an operator revoked it",
@@ -156,7 +162,7 @@ fn reason_of_loss<G: Grant>(grant: &G) -> &'static str {
     }
 }
 
-/// Returns the failure for an error of [`watch()`].
+/// Converts an error from [`watch()`] into a failure that includes advice.
 pub(crate) fn unsupervised(error: &io::Error) -> Failure {
     let advice = "check the limits on processes and open files (`ulimit -a`)";
     failure!("can't start a process to supervise the command: {error}; {advice}")

@@ -1,16 +1,16 @@
-//! The supervisors that this process runs at the same time.
+//! A registry of the supervisors that this process is running.
 //!
-//! When a supervisor is killed, this process adopts its processes and kills its own children. It has to spare
-//! the other supervisors.
+//! When a supervisor is killed, this process adopts its descendants and then kills them as its own children.
+//! The registry tells it which children are other commands' supervisors and must be left alone.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use rustix::process::Pid;
 
-/// It is global, because the children of a process are.
+/// The registry is global because children belong to the process as a whole.
 static SUPERVISORS: Mutex<Vec<Pid>> = Mutex::new(Vec::new());
 
-/// The entry of a supervisor. Dropping it removes the entry.
+/// Keeps a supervisor registered until this value is dropped.
 #[derive(Debug)]
 pub(super) struct Sibling(Pid);
 
@@ -31,7 +31,6 @@ pub(super) fn contain(pid: Pid) -> bool {
     supervisors().contains(&pid)
 }
 
-/// Returns whether there is another supervisor than this one.
 pub(super) fn exist_other_than(supervisor: Pid) -> bool {
     supervisors().iter().any(|other| *other != supervisor)
 }

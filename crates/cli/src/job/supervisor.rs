@@ -1,8 +1,8 @@
-//! The process that supervises a command: `atomix supervise`, a hidden command.
+//! The supervisor process, which runs as the hidden `atomix supervise` subcommand.
 //!
-//! It starts the command, adopts the processes that outlive the command, and exits with the code of the
-//! command when all have ended. If its parent ends, it kills all of them. If its parent is stopped, it ends
-//! them before the deadline.
+//! The supervisor starts the command and adopts its orphaned descendants. Once they have all exited, it exits
+//! with the command's exit code. If the parent dies, the supervisor kills them all. If the parent is stopped
+//! and no longer extends the deadline, the supervisor terminates them before the grant can expire.
 
 use std::ffi::OsString;
 use std::process::Command;
@@ -27,55 +27,56 @@ use super::terminal;
 use crate::exit::{Result, bail, failure};
 use crate::signals::Signals;
 
-/// Maximum number of ended children between two looks at the link and the deadline. A command may leave orphans faster
-/// than this process waits.
+/// The maximum number of children to reap before checking the socket and the deadline again. A command can
+/// create orphans faster than this process reaps them.
 const MAX_REAPED: usize = 64;
-/// Maximum time between two checks of the deadline. Timers stop while the machine is suspended, but the clock
-/// of the deadline does not.
+/// The maximum time between deadline checks. Timers pause while the machine is suspended, but the deadline's
+/// clock keeps running.
 const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Time for the runtime to notice a signal that has arrived.
+/// How long to give the runtime to notice a signal that was already delivered.
 const NOTICE: Duration = Duration::from_millis(1);
 
-/// A command with the processes that outlive it.
+/// Tracks a command and its descendants.
 struct Supervisor {
     link: Link,
     children: unix::Signal,
     descendants: Descendants,
     command: Pid,
-    /// The process group of the parent. `None` if it began in another namespace.
+    /// The parent's process group, or `None` if that group was created in another PID namespace.
     parent_group: Option<Pid>,
     deadline: Deadline,
-    /// `None` if the system has refused a timer.
+    /// `None` if the timer couldn't be created.
     alarm: Option<Alarm>,
-    /// Exit code of the command, when it has ended.
+    /// The command's exit code, once it has exited.
     code: Option<u8>,
 }
 
-/// Why the supervision has ended.
+/// The reason why supervision finished.
 enum End {
-    /// All processes have ended or were released.
+    /// All processes exited or were allowed to keep running.
     Done,
     Expired,
     ParentEnded,
 }
 
-/// Runs a command. Returns its exit code.
+/// Runs and supervises a command, and returns its exit code.
 pub(crate) async fn run(command: &[OsString]) -> Result<u8> {
     let misused = || failure!(Usage, "`supervise` is an internal command: use a command such as `lock run`");
     if group_of(getpid()) != Some(getpid()) {
         return Err(misused());
     }
     let (mut link, stdin) = Link::adopt().map_err(|_| misused())?;
-    // Name of the process in `ps`. With the name "atomix", `killall -9 atomix` would kill both processes, and
-    // the command would continue.
+    // Change the name that `ps` shows. If it were still "atomix", `killall -9 atomix` would kill both the
+    // parent and the supervisor, and leave the command running.
     let _ = fs::write("/proc/self/comm", "supervise");
-    // Signals to the process group are for the command. By default they would end or stop this process.
+    // Signals sent to the process group are meant for the command. Catch them, because by default they would
+    // terminate or stop the supervisor.
     let mut endings = Signals::to(&[Signal::INT, Signal::TERM, Signal::HUP, Signal::QUIT])?;
-    // The kernel does not repeat an alarm whose signal is ignored.
+    // SIGCONT needs a handler too, because the kernel doesn't repeat a timer whose signal is ignored.
     let stopping = [Signal::TSTP, Signal::TTIN, Signal::TTOU, Signal::CONT];
     let _caught = (Signals::to(&[Signal::USR1, Signal::USR2])?, Signals::to(&stopping)?);
     let _ = set_parent_process_death_signal(Some(Signal::CONT));
-    // Both come before the start of the command, to notice its end and to adopt all orphans.
+    // Set up both of these before starting the command, so that we can't miss its exit or any orphans.
     let children = unix::signal(unix::SignalKind::child())?;
     let descendants = Descendants::by(getpid(), Vec::new());
     let parent_group = getppid().and_then(group_of);
@@ -121,7 +122,7 @@ impl Supervisor {
         loop {
             let is_busy = match self.reap() {
                 Ok(is_busy) => is_busy,
-                // No child is left.
+                // There are no children left.
                 Err(Errno::CHILD) => return Ok(End::Done),
                 Err(error) => return Err(error.into()),
             };
@@ -142,7 +143,7 @@ impl Supervisor {
                 () = yield_now(), if is_busy => {}
                 () = sleep(self.deadline.next().min(MAX_CHECK_INTERVAL)) => {}
             }
-            // A later deadline may have arrived while this process was stopped.
+            // Check the socket first, since a new deadline may have arrived while this process was stopped.
             if self.deadline.next().is_zero() && !self.link.has_news() && self.is_expired() {
                 self.link.send(Report::Expired);
                 return Ok(End::Expired);
@@ -150,7 +151,8 @@ impl Supervisor {
         }
     }
 
-    /// Waits for children that have ended or were stopped. Returns whether there may be more.
+    /// Reaps children that exited, and checks for ones that were stopped. Returns `true` if there may be
+    /// more.
     fn reap(&mut self) -> rustix::io::Result<bool> {
         for _ in 0..MAX_REAPED {
             match wait(WaitOptions::NOHANG | WaitOptions::UNTRACED) {
@@ -163,7 +165,7 @@ impl Supervisor {
         Ok(true)
     }
 
-    /// Handles that the command has ended, or was stopped.
+    /// Handles the command exiting or being stopped by a signal.
     fn changed(&mut self, status: WaitStatus) {
         if let Some(signal) = status.stopping_signal() {
             return self.link.send(Report::Stopped(signal));
@@ -185,11 +187,11 @@ impl Supervisor {
         }
     }
 
-    /// Returns whether the deadline has passed. Sends SIGTERM when that is due.
+    /// Sends SIGTERM if it is due, and returns `true` if the time for SIGKILL has passed.
     fn is_expired(&mut self) -> bool {
         let is_before_kill = self.deadline.kill > now();
         if is_before_kill && self.deadline.term.is_some_and(|term| term <= now()) {
-            // SIGTERM is sent once for each deadline.
+            // Send SIGTERM only once per deadline.
             self.deadline.term = None;
             self.terminate();
         }
@@ -198,11 +200,11 @@ impl Supervisor {
 
     fn terminate(&self) {
         self.descendants.signal(Signal::TERM);
-        // A stopped process handles SIGTERM only when it continues.
+        // A stopped process can't handle SIGTERM until it is resumed.
         self.descendants.signal(Signal::CONT);
     }
 
-    /// Kills all remaining processes, and waits for their end.
+    /// Kills all remaining processes and waits for them to exit.
     fn kill(&self) {
         let mut killer = Killer::begin(&self.descendants, self.parent_group);
         self.restore_terminal();

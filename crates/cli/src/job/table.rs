@@ -1,5 +1,5 @@
-//! The table of processes in `/proc`. It may be missing or incomplete, so the end of a job never depends on
-//! it.
+//! Reads the process table from `/proc`. The table may be unavailable or incomplete, so killing a command's
+//! processes must never depend on it.
 
 use std::{fs, str};
 
@@ -14,11 +14,12 @@ pub(super) struct Process {
     pub(super) pid: Pid,
     pub(super) parent: i32,
     pub(super) group: i32,
-    /// Time of its start. It differs from that of a later process with the same id.
+    /// When the process started, which distinguishes it from a newer process with the same PID.
     start_time: u64,
-    /// Any bytes. The kernel cuts a long name, even within a letter.
+    /// The name may not be valid UTF-8, because the kernel truncates long names even in the middle of a
+    /// character.
     name: Vec<u8>,
-    /// Whether all its threads have ended.
+    /// Whether all of the process's threads have exited.
     pub(super) has_ended: bool,
 }
 
@@ -27,7 +28,7 @@ impl Process {
         Self::parse(pid, &fs::read(format!("/proc/{}/stat", pid.as_raw_pid())).ok()?)
     }
 
-    /// Parses `/proc/<pid>/stat`. The name is in brackets, and may contain brackets itself.
+    /// Parses `/proc/<pid>/stat`. The name is enclosed in parentheses and may itself contain parentheses.
     fn parse(pid: Pid, stat: &[u8]) -> Option<Self> {
         let open = stat.iter().position(|byte| *byte == b'(')?;
         let close = stat.iter().rposition(|byte| *byte == b')')?;
@@ -39,15 +40,16 @@ impl Process {
             group: fields.get(2)?.parse().ok()?,
             start_time: fields.get(19)?.parse().ok()?,
             name: stat.get(open + 1..close)?.into(),
-            // The state is that of the main thread, which may end before the others.
+            // The state describes only the main thread, which can exit before the others.
             has_ended: matches!(*fields.first()?, "Z" | "X") && threads <= 1,
         })
     }
 
-    /// Sends a signal to the process, but never to a later process with the same id.
+    /// Sends a signal to the process. Uses a pidfd where possible, to avoid signaling a newer process that
+    /// reused the PID.
     pub(super) fn signal(&self, signal: Signal) {
         let start_time = || Self::read(self.pid).map(|now| now.start_time);
-        // Fails if the process has ended, or runs as another user.
+        // Ignore errors, which occur if the process exited or belongs to another user.
         let _ = match pidfd_open(self.pid, PidfdFlags::empty()) {
             Ok(_) if start_time() != Some(self.start_time) => Ok(()),
             Ok(process) => pidfd_send_signal(process, signal),
@@ -56,17 +58,17 @@ impl Process {
         };
     }
 
-    /// Returns name and id, in one line.
+    /// Formats the name and PID on a single line.
     pub(super) fn label(&self) -> String {
         let name = String::from_utf8_lossy(&self.name).replace(char::is_control, "?");
         format!("{name} ({})", self.pid.as_raw_pid())
     }
 }
 
-/// Returns all visible processes. Returns `None` if `/proc` can't be read, or has the ids of another
-/// namespace.
+/// Returns all visible processes, or `None` if `/proc` is unreadable or belongs to another PID namespace.
 pub(super) fn all() -> Option<Vec<Process>> {
-    // The field has this process's id in each namespace, from that of `/proc` down to its own.
+    // `NSpid` lists our PID in every namespace from the one that `/proc` belongs to down to our own. It has a
+    // single entry only if those two are the same.
     let ids = own_status("NSpid").or_else(|| own_status("Pid"))?;
     if ids != getpid().as_raw_pid().to_string() {
         return None;

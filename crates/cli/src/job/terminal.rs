@@ -1,8 +1,8 @@
-//! Access of the command to the terminal.
+//! Gives the command access to the terminal on demand.
 //!
-//! The command runs in its own process group, in the background of the terminal, so that the other programs
-//! of a pipeline keep the terminal. The kernel stops the command when it reads from the terminal or changes
-//! its settings. Only then its group moves to the foreground.
+//! The command starts in its own background process group, so that other programs in the same pipeline can
+//! keep using the terminal. If the command reads from the terminal or changes its settings, the kernel stops
+//! it. Only then do we move its group to the foreground.
 
 use std::fs::File;
 
@@ -16,7 +16,7 @@ pub(super) fn foreground() -> Option<Pid> {
     tcgetpgrp(File::open("/dev/tty").ok()?).ok()
 }
 
-/// Gives the terminal to a process group if this process's group has it. Returns whether it did.
+/// Moves `group` to the foreground, provided that our own group is there now. Returns `true` on success.
 pub(super) fn hand_over(group: Pid) -> bool {
     let has_terminal = foreground().is_some_and(|foreground| Some(foreground) == group_of(getpid()));
     has_terminal && File::open("/dev/tty").is_ok_and(|tty| tcsetpgrp(tty, group).is_ok())

@@ -1,4 +1,4 @@
-//! Watches a command and its grant.
+//! The parent's main loop, which monitors a command and its grant, extends the deadline and forwards signals.
 
 use std::io;
 use std::pin::pin;
@@ -14,34 +14,36 @@ use super::{Ending, Interrupt, Job, Status, terminal};
 use crate::output::stderr;
 use crate::signals::Signals;
 
-/// Minimum time between two checks of the grant.
+/// The minimum time between checks of the grant.
 const MIN_CHECK_INTERVAL: Duration = Duration::from_millis(5);
-/// Maximum time between two such checks. Timers stop while the machine is suspended, but the clock of
-/// sessions does not.
+/// The maximum time between checks of the grant. Timers pause while the machine is suspended, but the clock
+/// that sessions use keeps running.
 const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Processes that outlive the command are named after this time. Most of them end at once.
+/// How long to wait before listing the processes that outlived the command. Most of them exit right away.
 const LIST_REMAINING_AFTER: Duration = Duration::from_millis(500);
-/// Maximum time until a signal stops this process. The kernel ignores that signal if no shell could continue
-/// the process.
+/// How long `suspend` waits for SIGCONT before it concludes that this process was never stopped. The kernel
+/// discards the stop signal if the process group is orphaned, because no shell could resume it.
 const STOP: Duration = Duration::from_millis(100);
 
-/// A running command, and the signals that it got.
+/// The state of a running command.
 struct Watch<'a> {
     job: &'a Job<'a>,
     supervised: SupervisedCommand,
-    /// The command got a signal that ends it.
+    /// Whether a termination signal was forwarded to the command.
     is_interrupted: bool,
-    /// The command itself has ended, but other processes that it started run.
+    /// Whether the command itself exited while some of its descendants were still running.
     is_left: bool,
-    /// When to name the remaining processes.
+    /// When to print the list of remaining processes.
     list_remaining_at: Option<Instant>,
-    /// All processes are stopped. They continue with this process, if the grant is still held.
+    /// Whether we stopped the command's processes. They are resumed only after we confirm that the grant is
+    /// still held.
     is_suspended: bool,
 }
 
-/// Runs a command until it ends, or until it has to end because the grant is about to expire.
+/// Runs a command until it exits, or until an interrupt or the loss of the grant forces us to terminate it.
 ///
-/// `valid_for` and `lost` are those of a [`Grant`](super::Grant). `interrupt` must be cancel-safe.
+/// `valid_for` and `lost` correspond to the methods of [`Grant`](super::Grant). `interrupt` must be
+/// cancel-safe.
 pub(crate) async fn run(
     job: &Job<'_>,
     valid_for: impl Fn() -> Duration,
@@ -54,8 +56,8 @@ pub(crate) async fn run(
         &[Signal::USR1, Signal::USR2]
     };
     let mut asides = Signals::to(asides)?;
-    // No other client can have the grant before. If it is revoked, the servers wait until this process has
-    // released it.
+    // No other client can acquire the grant before this time. That holds even if the grant is revoked,
+    // because the servers wait for this process to release it.
     let mut sure_until = now() + valid_for();
     let supervised = SupervisedCommand::start(job, Deadline::new(sure_until, job.grace))?;
     let mut watch = Watch {
@@ -99,7 +101,7 @@ pub(crate) async fn run(
                 Signal::TSTP => _ = watch.suspend().await,
                 signal => watch.supervised.signal_group(signal),
             },
-            // The supervisor has to get a later deadline before the present one.
+            // Wake up in time to send the supervisor a new deadline before the current one passes.
             () = sleep(((left - job.grace) / 2).clamp(MIN_CHECK_INTERVAL, MAX_CHECK_INTERVAL)) => {}
         }
     };
@@ -108,7 +110,7 @@ pub(crate) async fn run(
 }
 
 impl Watch<'_> {
-    /// Does what had to wait until the grant was checked.
+    /// Resumes suspended processes and lists remaining ones. Must be called only after checking the grant.
     fn run_deferred(&mut self) {
         if std::mem::take(&mut self.is_suspended) {
             self.supervised.descendants.signal(Signal::CONT);
@@ -128,7 +130,8 @@ impl Watch<'_> {
         }
     }
 
-    /// Passes on a signal that ends the command.
+    /// Forwards a termination signal to the command. If the command already exited, sends SIGTERM to its
+    /// remaining descendants instead.
     fn interrupt(&mut self, signal: Signal) {
         self.is_interrupted = true;
         if self.is_left {
@@ -139,50 +142,51 @@ impl Watch<'_> {
         }
     }
 
-    /// Handles that the command itself has ended.
+    /// Handles the command exiting while some of its descendants are still running.
     fn left(&mut self) {
         self.is_left = true;
         self.list_remaining_at = Some(Instant::now() + LIST_REMAINING_AFTER);
         if self.is_interrupted {
-            // The processes of the group got the signal, and may be cleaning up. Another signal ends those
-            // that continue.
+            // The processes in the group already received the signal and may be cleaning up, so signal only
+            // those outside it. If the user sends another signal, all remaining processes get SIGTERM.
             self.supervised.link.send(Order::TerminateLeavers);
         } else if self.job.args.command_only {
             self.supervised.link.send(Order::Release);
         }
     }
 
-    /// Handles that a signal has stopped the command.
+    /// Handles the command being stopped by a signal.
     async fn stopped(&mut self, signal: i32) {
         let Some(foreground) = terminal::foreground() else { return };
         let group = self.supervised.pid;
         match Signal::from_named_raw(signal) {
-            // The command wants the terminal.
+            // The command tried to use the terminal from the background.
             Some(Signal::TTIN | Signal::TTOU) => {
                 if foreground == group || terminal::hand_over(group) {
                     self.supervised.signal_group(Signal::CONT);
                 } else if !self.suspend().await {
-                    // The kernel does the same to processes that no shell can continue.
+                    // Send SIGHUP, as the kernel does to stopped processes that no shell can resume.
                     let reason = "the command tried to read from a terminal that belongs to other processes";
                     stderr::tell(format_args!("{reason}, so it is being sent SIGHUP"));
                     self.supervised.signal_group(Signal::HUP);
                 }
             }
-            // Ctrl-Z, or `suspend` in a shell.
+            // The user pressed Ctrl-Z, or the command is a shell that ran `suspend`.
             Some(Signal::TSTP | Signal::STOP) if foreground == group => _ = self.suspend().await,
-            // Another process stopped the command, and has to continue it.
+            // Another process stopped the command and is responsible for resuming it.
             _ => {}
         }
     }
 
-    /// Stops the command with all processes that it started, and then the process group of this process. So
-    /// the shell gets its terminal back. Returns when the shell continues this process. Returns false if no
-    /// shell could.
+    /// Stops the command and its descendants, and then our own process group, so that the shell gets the
+    /// terminal back.
+    ///
+    /// Returns `true` when the shell resumes this process, or `false` if there is no shell that could do so.
     async fn suspend(&mut self) -> bool {
         self.supervised.descendants.stop();
         self.is_suspended = true;
         let Ok(mut continued) = Signals::to(&[Signal::CONT]) else { return false };
-        // SIGSTOP would also stop a process that no shell can continue, and SIGTSTP has a handler.
+        // Use SIGTTIN, because SIGSTOP would stop us even if no shell can resume us, and we catch SIGTSTP.
         let _ = kill_current_process_group(Signal::TTIN);
         timeout(STOP, continued.next()).await.is_ok()
     }

@@ -25,10 +25,10 @@ use crate::resources::holders::{Participants, announced, describe_holders};
 use crate::resources::values::typed;
 use crate::signals::{Signals, unless_interrupted};
 
-/// Time between two attempts to reach the cluster again.
+/// How long `election run` waits before it reconnects and rejoins the election.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Prints one of two forms of the same content.
+/// Prints either the text or the JSON form of a result.
 fn print_form(is_json: bool, (text, json): (String, Value)) {
     if is_json { say!("{json}") } else { say!("{text}") }
 }
@@ -86,7 +86,8 @@ async fn share(atomix: &Atomix, at: &At, wait: &WaitLimit) -> Result<ReadGuard> 
     granted(atomix, share, "lock", at, wait).await
 }
 
-/// Fails if a request with a timeout got no grant. `kind` is the command that shows the holders.
+/// Returns the grant, or an error that lists the current holders if the request timed out. `kind` is the
+/// subcommand to suggest for checking the status.
 async fn granted<G>(
     atomix: &Atomix,
     grant: Option<G>,
@@ -106,9 +107,10 @@ async fn granted<G>(
     bail!("{path} is held by another client{waited}{holders}; {advice}")
 }
 
-/// Returns the holder of a lock, the number of clients that share it, and the number of waiting clients.
+/// Returns a lock's exclusive holder, its number of shared holders and its number of waiters.
 async fn inspect(atomix: &Atomix, path: &str) -> Result<(Option<Holder>, u32, u64)> {
-    // Opening a lock creates it. A lock that no program has open leaves nothing on the servers.
+    // Avoid opening the lock, which would create it. A lock that doesn't exist is simply free, because the
+    // servers keep nothing for a lock that no client has open.
     if atomix.exists(path).await?.is_none() {
         return Ok((None, 0, 0));
     }
@@ -192,25 +194,27 @@ pub(crate) async fn run_election(args: Election) -> Result<u8> {
     }
 }
 
-/// Returns the leader and the candidates, and the data of that leader.
+/// Returns the election's leader and candidates, together with that leader's data.
 async fn inspect_election(
     election: DistributedLeaderElection,
 ) -> Result<(election::Inspection, Option<Any>)> {
     loop {
         let (found, leader) = tokio::try_join!(election.inspect(), election.leader_with_data())?;
-        // The leader can change between the two queries.
+        // Retry if the leader changed between the two queries.
         if found.leader.map(|leader| leader.epoch) == leader.as_ref().map(|leader| leader.epoch()) {
             return Ok((found, leader.and_then(|leader| leader.data().transpose()).map(or_unreadable)));
         }
     }
 }
 
-/// Runs the command while this process leads. Stands for election again after a lost leadership or session.
+/// Runs the command while this process is the elected leader. Rejoins the election if the leadership or the
+/// session is lost.
 async fn campaign(at: &At, data: Option<&Any>, job: &args::Job) -> Result<u8> {
     let mut signals = Signals::to_pass_on(at.cluster.exit_with_stdin)?;
     let mut has_connected = false;
     loop {
-        // The end of an earlier session says nothing about this attempt, which may be denied.
+        // Forget the previous client, so that its lost session doesn't make us retry a permanent failure such
+        // as a denied connection.
         let mut client: Option<Atomix> = None;
         let request = async |atomix: &Atomix| {
             client = Some(atomix.clone());
@@ -298,7 +302,8 @@ async fn arrive(look: ResourceQuery, parties: u32, wait: Option<Duration>) -> Re
             let late = failure!("not all {parties} parties of {path} arrived in time: {advice}");
             barrier.wait_for(limit).await?.ok_or(late)
         };
-        // An interrupted party leaves at once.
+        // Catch interrupts so that this party leaves the barrier immediately, instead of when its session
+        // expires.
         let Passage { round, is_last } = unless_interrupted(announced(atomix, &path, arrival)).await?;
         let text = format!("round {}{}", round.0, if is_last { ", last to arrive" } else { "" });
         print_form(json, (text, json!({ "round": round.0, "last": is_last })));
@@ -324,7 +329,7 @@ pub(crate) async fn run_latch(args: Latch) -> Result {
                 (text, json!({ "count": count, "left": left, "waiting": waiting }))
             });
             let forms = forms.unwrap_or(("unused".into(), Value::Null));
-            // Released versions have recorded this JSON.
+            // Without `--long`, the JSON must stay exactly as older releases printed it.
             if json && !long {
                 print_form(json, forms)
             } else {

@@ -1,4 +1,4 @@
-//! Events of a resource, printed one a line.
+//! Prints a resource's events, one per line.
 
 use std::fmt::Display;
 use std::io;
@@ -13,10 +13,11 @@ use crate::output::stderr;
 use crate::signals;
 
 impl At {
-    /// Opens a resource, and prints its events until a signal arrives, their reader is gone, or `next` fails.
+    /// Opens a resource and prints its events until a signal arrives, standard output is closed, or `next`
+    /// fails.
     ///
-    /// `doing` and `again` are words for messages: what this command does, and how to continue after its end.
-    /// `recovers` is as in [`session::connect`].
+    /// `doing` and `again` are phrases for messages, such as "watching" and "watch again". `recovers` has the
+    /// same meaning as in [`session::connect`].
     pub(crate) async fn follow<H: ResourceHandle, S, E: Display>(
         &self,
         [doing, again]: [&str; 2],
@@ -48,7 +49,7 @@ impl At {
 
 async fn print(mut next: impl AsyncFnMut() -> Result<String>) -> Result {
     let (lines, queue) = mpsc::channel(1);
-    // A blocked reader of standard output blocks only this thread.
+    // Write on a separate thread, so that a slow reader of standard output can't block the runtime.
     let writing = tokio::task::spawn_blocking(|| write(queue));
     let end = loop {
         let line = tokio::select! {
@@ -65,7 +66,7 @@ async fn print(mut next: impl AsyncFnMut() -> Result<String>) -> Result {
     if is_read { end } else { Ok(()) }
 }
 
-/// Returns false if the reader has closed the pipe.
+/// Writes the lines to standard output. Returns `false` if the reader closed the pipe.
 fn write(mut lines: mpsc::Receiver<String>) -> Result<bool> {
     while let Some(line) = lines.blocking_recv() {
         if !try_write((line + "\n").as_bytes())? {

@@ -15,13 +15,13 @@ use crate::output::text::{escape, name, shown};
 use crate::resources::holders::Awaited;
 use crate::resources::values::typed;
 
-/// A membership does not expire while its client recovers. It ends only if it is removed, or if another
-/// process joins with the same id.
+/// A membership has no deadline, because the client rejoins after losing a session. The membership can still
+/// be lost in other ways, such as by being removed.
 const UNLIMITED_VALIDITY: Duration = Duration::from_secs(365 * 24 * 3_600);
 
 type AnyGroup = DistributedMembershipGroup<Any>;
 
-/// The grant is the membership of this process.
+/// The grant is this process's membership in the group.
 impl Grant for AnyGroup {
     const RECOVERS: bool = true;
     const LOSS: &'static str =
@@ -35,13 +35,14 @@ impl Grant for AnyGroup {
         self.left()
     }
 
-    /// The end of the session ends the membership. A member with an id of its own stays in the group as dead.
+    /// Does nothing, because closing the session ends the membership. A member that joined with an ID remains
+    /// in the group, marked as dead.
     async fn give_back(self, _: bool) -> Result<(), Error> {
         Ok(())
     }
 }
 
-/// Runs the command. Returns the exit code.
+/// Runs `atomix group`. Returns the exit code.
 pub(crate) async fn run(args: Group) -> Result<u8> {
     match args {
         Group::Join { at, id, data, json, job } => {
@@ -102,7 +103,7 @@ async fn watch(ResourceQuery { at, json }: ResourceQuery) -> Result {
     at.follow(["watching", "watch again"], true, open, async |changes| changes.next().await.map(line)).await
 }
 
-/// Returns id, status and data.
+/// Returns a member's ID, status and data as output columns.
 fn fields(member: &GroupMember<Any>, status: &str) -> [String; 3] {
     [escape(member.id()), status.to_owned(), escape(&data(member, false))]
 }

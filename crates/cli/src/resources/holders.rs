@@ -1,4 +1,4 @@
-//! `atomix holders`, and the holders and waiters that other commands name.
+//! `atomix holders`, and helpers that let other subcommands show who holds or is waiting for a resource.
 
 use std::cmp::Reverse;
 use std::convert::Infallible;
@@ -21,13 +21,14 @@ use crate::output::clients::{activity, elapsed, json_line, participant_json, par
 use crate::output::stderr;
 use crate::output::text::name;
 
-/// Maximum number of lines of holders and waiters in the status of a resource.
+/// The maximum number of holders and waiters to list in a resource's status.
 const MAX_STATUS_LINES: usize = 100;
-/// Maximum number of clients in a message.
+/// The maximum number of clients to name in a message.
 const MAX_NAMED_CLIENTS: usize = 3;
-/// Time after which a command says that it waits. A shorter wait is not worth a line in a job's log.
+/// How long a subcommand waits before it says that it is waiting. Shorter waits aren't worth a line in a
+/// job's log.
 const ANNOUNCE_AFTER: Duration = Duration::from_millis(500);
-/// Maximum time between two attempts to learn what a command waits for.
+/// The maximum time between attempts to find out what a subcommand is waiting for.
 const MAX_PAUSE: Duration = Duration::from_secs(8);
 
 /// Runs `atomix holders`.
@@ -49,7 +50,7 @@ pub(crate) async fn run(Holders { under, look, sort, limit }: &Holders) -> Resul
     Ok(())
 }
 
-/// Returns the first rows of a list, and says if there are more.
+/// Returns the first `limit` rows, and prints a note if any were left out.
 pub(crate) fn cut_to<T>(rows: &[T], limit: Option<usize>) -> &[T] {
     let shown = limit.unwrap_or(usize::MAX).min(rows.len());
     if shown < rows.len() {
@@ -58,7 +59,8 @@ pub(crate) fn cut_to<T>(rows: &[T], limit: Option<usize>) -> &[T] {
     &rows[..shown]
 }
 
-/// The holders and waiters in the status of a resource. `None` if the servers are too old to name them.
+/// The holders and waiters to show in a resource's status. Contains `None` if the servers are too old to list
+/// them.
 pub(crate) struct Participants(Option<Vec<Participant>>);
 
 impl Participants {
@@ -67,7 +69,7 @@ impl Participants {
         legacy::participants(atomix, path).await.map(Participants)
     }
 
-    /// Returns the text of a status, with a table of the holders and waiters below it.
+    /// Appends a table of the holders and waiters to the text of a status.
     pub(crate) fn below(&self, text: String) -> String {
         let found = self.0.as_deref().unwrap_or_default();
         let Some(first) = found.first() else { return text };
@@ -80,7 +82,7 @@ impl Participants {
         format!("{text}\nand {} more: see `atomix holders {path}`", rest.len())
     }
 
-    /// Returns the JSON of a status with the holders and waiters, as one line.
+    /// Adds the holders and waiters to a status, and formats it as one line of JSON.
     pub(crate) fn within(&self, status: impl Serialize) -> String {
         #[derive(Serialize)]
         struct StatusWithParticipants<T> {
@@ -92,7 +94,8 @@ impl Participants {
         json_line(&StatusWithParticipants { status, participants })
     }
 
-    /// Prints one of the two forms of a status. A script gets the table only with `is_long`.
+    /// Prints a status as text or JSON. The text includes the table of holders and waiters only on a terminal
+    /// or with `is_long`, because scripts rely on the released single-line output.
     pub(crate) fn print(&self, is_json: bool, is_long: bool, (text, json): (String, impl Serialize)) {
         if is_json {
             say!("{}", self.within(json));
@@ -105,7 +108,7 @@ impl Participants {
 }
 
 impl At {
-    /// Inspects the resource if there is one, and reads its holders and waiters.
+    /// Inspects the resource if it exists, and reads its holders and waiters.
     pub(crate) async fn status<H: ResourceHandle, T>(
         &self,
         inspect: impl AsyncFnOnce(H) -> Result<T>,
@@ -121,19 +124,19 @@ impl At {
     }
 }
 
-/// What a command may wait for.
+/// The things that a request can wait for.
 #[derive(Clone, Copy)]
 pub(crate) enum Awaited {
-    /// Its turn among the waiters of a resource.
+    /// The request's turn among the resource's waiters.
     Grant,
-    /// The acknowledgements of the resource's watchers.
+    /// Acknowledgments from the resource's watchers.
     Watchers,
-    /// The release of the resource by all its holders.
+    /// All holders releasing the resource.
     Release,
 }
 
 impl Awaited {
-    /// Runs a request that may wait at a path. If it does, says once for which clients.
+    /// Runs a request. If it has to wait, prints one message that says which clients it is waiting for.
     pub(crate) async fn announced<T>(
         self,
         atomix: &Atomix,
@@ -147,12 +150,14 @@ impl Awaited {
         }
     }
 
-    /// Failures stay silent here, because the request reports those that matter.
+    /// Prints the waiting message once, and never returns. Ignores errors, because the request itself reports
+    /// the ones that matter.
     async fn announce(self, atomix: &Atomix, path: &str) -> Infallible {
         let mut pause = ANNOUNCE_AFTER;
         loop {
             sleep(pause).await;
-            // A slow cluster may not have applied the request yet.
+            // Keep trying if there is nothing to report, since a slow cluster may not have applied the
+            // request yet.
             if let Ok(Some(line)) = self.describe(atomix, path).await {
                 stderr::tell(format_args!("{line}"));
                 return std::future::pending().await;
@@ -161,7 +166,7 @@ impl Awaited {
         }
     }
 
-    /// Returns `None` if the cluster knows of no such wait.
+    /// Describes what the request is waiting for. Returns `None` if the cluster doesn't show it as waiting.
     async fn describe(self, atomix: &Atomix, path: &str) -> Result<Option<String>, Error> {
         let (what, others) = match self {
             Awaited::Grant => {
@@ -182,7 +187,8 @@ impl Awaited {
     }
 }
 
-/// Runs a request that may wait for its turn at a path. If it does, says once for which clients.
+/// Runs a request that may have to queue for the resource at `path`. If it does, prints one message that says
+/// which clients are ahead of it.
 pub(crate) async fn announced<T>(atomix: &Atomix, path: &str, request: impl Future<Output = T>) -> T {
     Awaited::Grant.announced(atomix, path, request).await
 }
@@ -193,7 +199,8 @@ async fn holders(atomix: &Atomix, path: &str) -> Result<Vec<Participant>, Error>
     Ok(found)
 }
 
-/// Returns the holders of a resource in words, if the cluster names them at once.
+/// Describes a resource's holders for a message. Returns `None` if there are none, or if the query fails or
+/// takes too long.
 pub(crate) async fn describe_holders(atomix: &Atomix, path: &str) -> Option<String> {
     let found = timeout(session::CLOSE_TIMEOUT, holders(atomix, path)).await.ok()?.ok()?;
     (!found.is_empty()).then(|| describe_participants(&found))

@@ -1,4 +1,4 @@
-//! Commands for resources of any kind.
+//! The subcommands that work on resources of any type.
 
 use std::time::{Duration, Instant};
 
@@ -12,7 +12,7 @@ use crate::exit::{Exit, Failure, Result, bail, ensure, failure, print};
 use crate::output::text::name;
 use crate::resources::holders::Awaited;
 
-/// Resources of a folder that are deleted at once.
+/// How many of a folder's resources to delete concurrently.
 const CONCURRENT_DELETIONS: usize = 32;
 
 /// Runs `atomix delete`.
@@ -28,7 +28,7 @@ pub(crate) async fn delete(At { path, cluster }: &At, force: bool) -> Result {
     .await
 }
 
-/// Runs `atomix delete --recursive`. A resource that can't be deleted does not keep the others from it.
+/// Runs `atomix delete --recursive`. If one resource can't be deleted, the others are still deleted.
 pub(crate) async fn delete_folder(At { path, cluster }: &At, force: bool) -> Result {
     let folder = folder(path).map_err(|fault| failure!(Usage, "can't delete `{path}`: {fault}"))?;
     if folder == "/" {
@@ -58,7 +58,8 @@ pub(crate) async fn delete_folder(At { path, cluster }: &At, force: bool) -> Res
     .await
 }
 
-/// Returns whether there was a resource.
+/// Deletes a resource, and returns `true` if it existed. With `force`, revokes it from its holders and waits
+/// up to `timeout` for them to release it.
 async fn delete_one(atomix: &Atomix, path: &str, force: bool, timeout: Duration) -> Result<bool> {
     if !force {
         return atomix.delete(path).await.map_err(not_deleted);
@@ -82,7 +83,8 @@ async fn delete_one(atomix: &Atomix, path: &str, force: bool, timeout: Duration)
     Awaited::Release.announced(atomix, path, release).await.map(|()| true)
 }
 
-/// Explains a failed deletion. The usual remedy, `--force`, does not delete permissions.
+/// Converts the error from a failed deletion. The permissions resource needs its own message, because the
+/// usual advice to use `--force` doesn't work for it.
 fn not_deleted(error: Error) -> Failure {
     match error {
         Error::Resource(ResourceError::InUse(path)) if path == permissions::PATH => failure!(

@@ -11,12 +11,12 @@ use crate::output::text::{excerpt, field, listed_value, name, shown};
 use crate::resources::hints::{may_be_mistyped, warn_of_lookalike, warn_of_zero_ttl, with_lookalike};
 use crate::resources::values::{print_values, raw, read, reject_lookalike, typed};
 
-/// Words for messages of a watch.
+/// The phrases that `At::follow` uses in its messages when watching a map or set.
 pub(crate) const WATCH: [&str; 2] = ["watching", "watch again with --current"];
 
 type AnyMap = DistributedMap<Any, Any>;
 
-/// Runs the command.
+/// Runs `atomix map`.
 pub(crate) async fn run(args: Map) -> Result {
     match args {
         Map::Put { key: KeyAt { at, key, json, output }, value, file, ttl } => {
@@ -84,7 +84,7 @@ pub(crate) async fn run(args: Map) -> Result {
     }
 }
 
-/// Passes on the value of a key. If there is none, also looks for the same key with another type.
+/// Returns `value` unchanged. If it is `None`, also looks for the same key with a different type.
 async fn or_lookalike(map: &AnyMap, key: &Any, value: Option<Any>) -> (Option<Any>, Option<Lookalike>) {
     let other = if value.is_none() { Lookalike::in_map(map, key).await } else { None };
     (value, other)
@@ -94,7 +94,7 @@ fn absent(path: &str, key: &str, other: Option<Lookalike>) -> String {
     with_lookalike(format!("{path} has no key `{}`", excerpt(key)), other)
 }
 
-/// Formats a change as one line: JSON, or fields with tabs between them.
+/// Formats a change as one line of either JSON or tab-separated fields.
 fn line(change: &MapChange<Any, Any>, is_json: bool) -> String {
     let (kind, key, old, new, version) = match change {
         MapChange::Current { key, entry } => ("current", Some(key), None, Some(&entry.value), entry.version),
@@ -114,7 +114,7 @@ fn line(change: &MapChange<Any, Any>, is_json: bool) -> String {
     format!("{kind}\t{}\t{version}", fields.join("\t"))
 }
 
-/// Prints one line of a list.
+/// Prints a key and its value as one line of a listing.
 pub(crate) fn print_pair(key: &str, value: &str, json: bool) {
     let key = name(key);
     let value = listed_value(value);

@@ -1,4 +1,4 @@
-//! Commands that use the resources of a cluster. Each is a client with a session of its own.
+//! The subcommands that operate on a cluster's resources. Each one connects as a client with its own session.
 
 pub(crate) mod coordination;
 mod following;

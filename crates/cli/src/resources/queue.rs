@@ -27,7 +27,7 @@ pub(crate) async fn run(args: Queue) -> Result {
             let [ready, in_hand, dead] = counts.unwrap_or_default();
             let text =
                 counts.map_or("unused".into(), |_| format!("{ready} ready, {in_hand} in hand, {dead} dead"));
-            // Released versions have recorded this JSON.
+            // Without `--long`, the JSON must stay exactly as older releases printed it.
             if json && !long {
                 say!(r#"{{"ready":{ready},"in_hand":{in_hand},"dead":{dead}}}"#);
             } else {

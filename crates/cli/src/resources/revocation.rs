@@ -17,7 +17,7 @@ use crate::output::text::name;
 use crate::resources::holders::describe_holders;
 use crate::resources::tasks::forms::milliseconds;
 
-/// Time after which the command says why it waits. Most holders let go sooner.
+/// How long to wait before explaining the delay. Most holders release the resource sooner than this.
 const EXPLAIN_AFTER: Duration = Duration::from_secs(2);
 
 /// Runs `atomix revoke`.
@@ -128,8 +128,10 @@ fn operator_json(operator: &ClientInfo) -> Value {
     json!({ "session": operator.session, "client": client_json(operator) })
 }
 
-/// Waits for the completion of a command that has taken effect. It takes `longest` under one leader. `state`
-/// describes the time until then.
+/// Waits for a revocation or session termination that the cluster already accepted to complete.
+///
+/// `longest` is the most that it can take if the leader doesn't change. `state` describes the situation in
+/// the meantime, for use in messages.
 async fn wait(
     completed: impl Future<Output = Result<(), ResourceError>>,
     state: &str,

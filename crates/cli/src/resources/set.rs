@@ -57,7 +57,7 @@ pub(crate) async fn run(args: Set) -> Result {
     }
 }
 
-/// Runs an operation that returns whether the set had a member. Fails if it didn't.
+/// Runs an operation that returns whether the set contained a value, and fails if it didn't.
 async fn member(
     SetValue { at, value, json }: &SetValue,
     operation: impl AsyncFnOnce(&AnySet, &Any) -> Result<bool>,

@@ -13,7 +13,7 @@ use crate::resources::values::read;
 
 type AnyTopic = DistributedTopic<Any>;
 
-/// Runs the command.
+/// Runs `atomix topic`.
 pub(crate) async fn run(args: Topic) -> Result {
     match args {
         Topic::Publish { value: ValueAt { at, value, json, .. }, atomic } => {
@@ -30,7 +30,7 @@ pub(crate) async fn run(args: Topic) -> Result {
                         sent.await
                     }
                 };
-                // A subscriber that does not answer can delay an atomic message for long.
+                // An unresponsive subscriber can delay an atomic message for a long time.
                 let sent = tokio::time::timeout(at.cluster.timeout, sent);
                 Ok(sent.await.map_err(|_| failure!(OutcomeUnknown, "{late}"))?.map(print)?)
             };

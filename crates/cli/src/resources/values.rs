@@ -1,4 +1,4 @@
-//! Keys and values as users type them, or send them in files.
+//! Reads keys and values from arguments, files or standard input, and prints them.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -14,13 +14,14 @@ use crate::exit::{Result, bail, failure, print};
 use crate::output::text::{excerpt, shown};
 use crate::resources::tasks::input as text_file;
 
-/// Argument that stands for standard input.
+/// The argument that selects standard input.
 const STANDARD_INPUT: &str = "-";
 
-/// Maximum bytes of JSON that are read. Indented JSON is much longer than its encoded value.
+/// The maximum size of JSON input. This exceeds the command size limit because indented JSON is much larger
+/// than its encoded value.
 pub(crate) const JSON_BYTES: usize = 16 * limits::COMMAND_BYTES;
 
-/// Parses a key or value from the command line: text, or JSON.
+/// Parses a key or value from the command line, either as a plain string or as JSON.
 pub(crate) fn typed(text: &str, is_json: bool) -> Result<Any> {
     if !is_json {
         return Ok(Any::Text(text.into()));
@@ -43,7 +44,8 @@ pub(crate) fn typed(text: &str, is_json: bool) -> Result<Any> {
     }
 }
 
-/// Refuses a new key or element of implicit type, if the collection has what it spells in JSON.
+/// Rejects a new key or element that was passed without `--json` if the collection already contains its JSON
+/// interpretation. For example, rejects the string `"7"` if the number `7` is present.
 pub(crate) async fn reject_lookalike<F>(
     path: &str,
     key: &Any,
@@ -100,13 +102,13 @@ fn read_source(argument: Option<&str>, file: Option<&Path>, is_json: bool) -> Re
     Ok(String::from_utf8(bytes).map_or_else(|error| Any::Bytes(error.into_bytes().into()), Any::Text))
 }
 
-/// Reads one byte more than any value may have, so that an endless source is refused too.
+/// Reads at most one byte more than the largest allowed value, so that even an endless input is rejected.
 fn read_start(source: impl Read) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     source.take(JSON_BYTES as u64 + 1).read_to_end(&mut bytes).map(|_| bytes)
 }
 
-/// Prints values, one a line. Returns whether there were any.
+/// Prints values one per line. Returns `true` if there were any.
 pub(crate) fn print_values(values: &[Any], is_json: bool) -> bool {
     for value in values {
         print(shown(value, is_json));
@@ -114,7 +116,7 @@ pub(crate) fn print_values(values: &[Any], is_json: bool) -> bool {
     !values.is_empty()
 }
 
-/// Returns the content of a value that is text or bytes.
+/// Returns the raw bytes of a string or binary value.
 pub(crate) fn raw(value: &Any) -> Result<&[u8]> {
     match value {
         Any::Text(text) => Ok(text.as_bytes()),

@@ -12,7 +12,7 @@ use crate::resources::values::{print_values, read};
 
 type AnyValue = DistributedValue<Any>;
 
-/// Words for messages of a watch.
+/// The phrases that `At::follow` uses in its messages when watching a value or counter.
 const WATCH: [&str; 2] = ["watching", "watch again (a new watch starts with the current value)"];
 
 /// Runs `atomix value`.

@@ -1,18 +1,21 @@
-//! Keys and values in an export: plain JSON where that loses nothing, and otherwise an object with one tag, such as
-//! `{"$bytes":"/wA="}`. The forms survive tools that read all numbers as floats.
+//! Converts keys and values to and from the JSON of an export.
+//!
+//! Data is written as plain JSON if that is lossless. Otherwise, it is wrapped in an object whose only field
+//! is a *tag*, such as `{"$bytes":"/wA="}`. This format survives tools that parse every number as a float.
 
 use atomix::resource::Bytes;
 use atomix::resource::encoding::{self, Any, EncodingError};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 
-/// Greatest integer that a float of 64 bits holds along with all smaller ones.
+/// The largest integer that a 64-bit float can distinguish from all others (JavaScript's `MAX_SAFE_INTEGER`).
 pub(super) const EXACT_INTEGER: u128 = (1 << 53) - 1;
-/// Maximum nesting that is written as JSON. A tagged map takes three levels, and parsers allow about 128.
+/// Data that is nested more deeply than this is written as `$encoded`. Each tagged map takes three levels of
+/// JSON, and parsers allow about 128.
 const MAX_DEPTH: usize = 32;
 const ENCODED: &str = "$encoded";
 
-/// The two encodings of users' data.
+/// Whether data uses the encoding for keys or the one for values.
 #[derive(Clone, Copy)]
 pub(super) enum Form {
     Key,
@@ -27,7 +30,7 @@ impl Form {
         }
     }
 
-    /// Returns the JSON from which [`Form::read`] makes exactly these bytes.
+    /// Converts stored bytes to JSON that [`Form::read`] turns back into exactly the same bytes.
     pub(super) fn written(self, bytes: &[u8]) -> Any {
         let decoded = match self {
             Form::Key => encoding::decode_key(bytes),
@@ -38,7 +41,7 @@ impl Form {
         json.filter(is_exact).unwrap_or_else(|| encoded(bytes))
     }
 
-    /// Returns the bytes that a cluster stores for some JSON.
+    /// Converts JSON from an export to the bytes that the cluster stores.
     pub(super) fn read(self, json: Any) -> Result<Bytes, String> {
         if let Some(bytes) = read_encoded(&json) {
             return bytes;
@@ -47,12 +50,12 @@ impl Form {
     }
 }
 
-/// Returns the JSON for bytes whose type is unknown.
+/// Wraps bytes in the `$encoded` tag without interpreting them.
 pub(super) fn encoded(bytes: &[u8]) -> Any {
     tagged(ENCODED, Any::Text(BASE64_STANDARD.encode(bytes)))
 }
 
-/// Reads what [`encoded`] has written. `None` for other JSON.
+/// Reads the output of [`encoded`]. Returns `None` for any other JSON.
 pub(super) fn read_encoded(json: &Any) -> Option<Result<Bytes, String>> {
     let Any::Map(entries) = json else { return None };
     let [(Any::Text(tag), content)] = &entries[..] else { return None };
@@ -72,7 +75,8 @@ fn has_tag(entries: &[(Any, Any)]) -> bool {
     matches!(entries, [(Any::Text(key), _)] if key.starts_with('$'))
 }
 
-/// Returns `None` if the data is nested deeper than `depth`.
+/// Adds tags wherever plain JSON would lose information. Returns `None` if the data is nested more than
+/// `depth` levels deep.
 fn with_tags(data: Any, depth: usize) -> Option<Any> {
     let inner = |data| with_tags(data, depth.checked_sub(1)?);
     let as_text = |tag, text: String| tagged(tag, Any::Text(text));
@@ -99,14 +103,15 @@ fn with_tags(data: Any, depth: usize) -> Option<Any> {
     })
 }
 
-/// Returns whether an object of JSON can hold these entries.
+/// Returns `true` if the entries can be written as a plain JSON object, which requires unique string keys
+/// that can't be mistaken for a tag.
 fn is_plain(entries: &[(Any, Any)]) -> bool {
     let mut keys = std::collections::HashSet::new();
     !has_tag(entries) && entries.iter().all(|(key, _)| matches!(key, Any::Text(key) if keys.insert(key)))
 }
 
-/// Returns whether JavaScript keeps the order of these fields. It moves names that are numbers to the front, and
-/// sorts them.
+/// Returns `true` if JavaScript would preserve the order of these fields. It moves integer keys to the front
+/// and sorts them.
 fn keeps_order(entries: &[(Any, Any)]) -> bool {
     entries.is_sorted_by_key(|(key, _)| match key {
         Any::Text(name) => {

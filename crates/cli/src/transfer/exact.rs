@@ -1,5 +1,7 @@
-//! For `#[serde(with)]` at the numbers of a line, and at options and lists of them. A number beyond 53 bits is written
-//! as `{"$int":"…"}`, like one in a value, because jq and Node.js would round it. Both forms are read.
+//! A `#[serde(with)]` adapter for a line's integer fields, including options and lists of integers.
+//!
+//! Integers that need more than 53 bits are written as `{"$int":"…"}`, as they are in values, because jq and
+//! Node.js would round them. Deserialization accepts both forms.
 
 use serde::de::{self, DeserializeOwned};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, ser};

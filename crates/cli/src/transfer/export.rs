@@ -27,12 +27,12 @@ use crate::client::session;
 use crate::exit::{Result, bail, denial, failure, note, write};
 use crate::operations::backup;
 
-/// The kinds whose state belongs to sessions. Programs create it again when they connect.
+/// The resource types whose state belongs to sessions. Applications recreate this state when they connect.
 const SESSION_BOUND_KINDS: [&str; 8] =
     ["lock", "std/lock", "std/election", "std/barrier", "std/group", "std/topic", "std/bus", "std/ids"];
-/// Version of the states that this program reads.
+/// The only state version that the export can read.
 const STATE_VERSION: u16 = 1;
-/// Maximum number of resources that one message names.
+/// The maximum number of resources to name in a message.
 const MAX_NAMED_RESOURCES: usize = 5;
 const OUTPUT_BYTES: usize = 64 << 10;
 
@@ -72,7 +72,7 @@ pub(crate) async fn run(args: &Export) -> Result {
     Ok(())
 }
 
-/// Lines on their way to standard output.
+/// A buffer for standard output.
 #[derive(Default)]
 struct Output(Vec<u8>);
 
@@ -117,7 +117,8 @@ fn write_resources(
         };
         for record in records(kind, source, state, now).map_err(unreadable)? {
             let record = record.map_err(unreadable)?;
-            // A record has about as many bytes in the snapshot.
+            // Estimate progress from the record's serialized size, which is close to its size in the
+            // snapshot.
             let bytes = postcard::experimental::serialized_size(&record).unwrap_or_default();
             bar.set_position(end.min(bar.position() + bytes as u64));
             output.line(&record.into_line(kind, path.clone()));
@@ -131,7 +132,8 @@ fn exportable(resource: &StoredResource) -> Option<Kind> {
     Kind::named(&resource.kind).filter(|_| resource.version == STATE_VERSION)
 }
 
-/// `source` identifies the resource among those of all clusters.
+/// Reads a resource's records from its stored state. `source` identifies the resource across all clusters,
+/// and becomes part of each task's origin.
 fn records(kind: Kind, source: u64, mut state: Stored, now: ClusterTime) -> Result<Records, RestoreError> {
     let single = match kind {
         Kind::Map | Kind::Set | Kind::MultiMap => {
@@ -143,7 +145,7 @@ fn records(kind: Kind, source: u64, mut state: Stored, now: ClusterTime) -> Resu
             return Ok(Box::new(stored_entries(state)?.map(move |entry| entry.map(record))));
         }
         Kind::LegacyMap => {
-            // The entries are the first field of this released state.
+            // The entries are the first field of the legacy map's state, whose format can't change.
             let record = |(key, Entry { value, .. })| Record::Entry { key, value, ttl_ms: None };
             return Ok(Box::new(state.list::<(Bytes, Entry)>()?.map(move |entry| entry.map(record))));
         }
@@ -177,7 +179,8 @@ fn records(kind: Kind, source: u64, mut state: Stored, now: ClusterTime) -> Resu
     Ok(Box::new(single.into_iter().map(Ok)))
 }
 
-/// Tells what the export will lack. It fails for lasting data, because a deletion may follow the export.
+/// Prints which resources the export leaves out. If any of them hold persistent data, fails unless
+/// `allows_incomplete` is set, because the user might delete the originals after exporting.
 fn name_skipped(resources: &[StoredResource], allows_incomplete: bool) -> Result {
     let skipped = resources.iter().filter(|resource| exportable(resource).is_none());
     let (of_sessions, lasting): (Vec<_>, Vec<_>) =
@@ -210,7 +213,8 @@ fn name_skipped(resources: &[StoredResource], allows_incomplete: bool) -> Result
     Ok(())
 }
 
-/// Opens a backup. One from a pipe is copied first, because an export reads several places side by side.
+/// Opens a backup. If it comes from a pipe, copies it to a temporary file first, because the export needs to
+/// read from several positions.
 fn seekable(source: &Path) -> Result<File> {
     let unreadable = |error: io::Error| backup::refused(source, BackupError::from(error));
     if source.is_dir() {

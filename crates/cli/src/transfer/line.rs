@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::exact;
 
-/// Version of the format.
+/// The version of the export format.
 pub(super) const FORMAT: u32 = 1;
 
 #[derive(Serialize, Deserialize)]

@@ -1,8 +1,9 @@
 //! `atomix export` and `atomix import`.
 //!
-//! An export reads a snapshot, so it shows one point in time. An import sends the ordinary operations of each kind,
-//! so rights, the quota and watches apply. Both turn [lines](line) of JSON into [records](record) or back, one at a
-//! time, and keep what they must read twice in a temporary file.
+//! An export reads a snapshot, so it captures a single point in time. An import uses each resource type's
+//! ordinary operations, so it is subject to permissions and the quota, and it triggers watches. Both convert
+//! between [lines](line) of JSON and [records](record) one at a time, and use a temporary file for data that
+//! they need to read more than once.
 
 mod data;
 mod exact;
@@ -24,7 +25,7 @@ fn temporary_file_failed(error: impl std::fmt::Display) -> Failure {
     )
 }
 
-/// Returns a file without a name, which disappears with the process.
+/// Creates an unnamed temporary file, which is removed automatically even if the process is killed.
 fn temporary_file() -> Result<std::fs::File, Failure> {
     tempfile::tempfile().map_err(|error: io::Error| temporary_file_failed(error))
 }

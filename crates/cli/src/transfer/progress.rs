@@ -2,7 +2,8 @@
 
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 
-/// Begins a step of this length. Without a length, the step counts bytes. The bar disappears when it is dropped.
+/// Starts a progress bar for one step. If `length` is `None`, shows a byte count instead of a percentage. The
+/// bar disappears when it is dropped.
 pub(super) fn step(name: &'static str, length: Option<u64>) -> ProgressBar {
     let (bar, template) = match length {
         Some(length) => (ProgressBar::new(length), "{msg} {wide_bar} {percent}%, {eta} left"),

@@ -1,4 +1,5 @@
-//! What one line says about a resource, in the bytes that a cluster stores.
+//! Converts between lines and records. A *record* holds the same information as a data line of an export, but
+//! with keys and values encoded as the cluster stores them.
 
 use std::time::Duration;
 
@@ -22,7 +23,7 @@ use serde::{Deserialize, Serialize};
 use super::data::{self, Form};
 use super::line::{self, Element, Entry, Line, RateLimit};
 
-/// The kinds that an export can hold.
+/// The resource types that can be exported.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
     Map,
@@ -55,7 +56,7 @@ impl Kind {
         KINDS.iter().find(|(_, own)| *own == name).map(|(kind, _)| *kind)
     }
 
-    /// Returns the name that users see. Both kinds of map have the same.
+    /// Returns the name that users see, which is the same for both map types.
     pub(super) fn name(self) -> &'static str {
         KINDS.iter().find(|(kind, _)| *kind == self).map_or("", |(_, name)| short_name(name))
     }
@@ -77,7 +78,7 @@ pub(super) enum Record {
     Layout { layout: Layout, is_set: bool },
 }
 
-/// All that a queue has beside its tasks and schedules.
+/// A queue's exported state, apart from its tasks and schedules.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(super) struct QueueSetup {
     pub(super) settings: RatedSettings,
@@ -86,7 +87,10 @@ pub(super) struct QueueSetup {
 }
 
 impl Record {
-    /// Returns what no second record of the resource may have, unless that is a rerun.
+    /// Returns a value that must be unique among a resource's records, as a namespace and a key.
+    ///
+    /// Dead tasks and tasks without a key have no identity. A rerun may share the identity of an earlier
+    /// task.
     pub(super) fn identity(&self) -> Option<(u8, &[u8])> {
         match self {
             Record::Entry { key, .. } => Some((0, key)),
@@ -136,7 +140,8 @@ impl Record {
         }
     }
 
-    /// Returns the path, the kind and the record of a line. `None` if the line is about the export itself.
+    /// Converts a line to a validated record, with its path and resource type. Returns `None` for the
+    /// `export`, `skipped` and `end` lines, which have no data.
     pub(super) fn of(line: Line) -> Result<Option<(String, Kind, Record)>, String> {
         let nothing = || encode_value(&()).map_err(|error| error.to_string());
         let entry = |key, value, ttl_ms| Record::Entry { key, value, ttl_ms };
@@ -197,7 +202,8 @@ impl Record {
         Ok(Some((path, kind, record)))
     }
 
-    /// Refuses what a resource would refuse later, when other lines are written already.
+    /// Rejects invalid records up front. Otherwise, the resource would reject them after other lines were
+    /// already imported.
     fn check(&self, kind: Kind) -> Result<(), String> {
         let key_bytes = if kind == Kind::LegacyMap { limits::KEY_BYTES } else { KEY_BYTES };
         match self {

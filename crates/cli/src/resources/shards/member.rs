@@ -1,4 +1,4 @@
-//! `atomix shards run`: a member that runs a command for each of its shards.
+//! `atomix shards run`, which joins as a shard member and runs a command for each shard that it is assigned.
 
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
@@ -21,9 +21,9 @@ use crate::job::{self, Ending, Interrupt, Job};
 use crate::resources::values::typed;
 use crate::signals::Signals;
 
-/// Filter for the log lines about lost shards, failed commands and a name that is in use.
+/// A log filter that shows warnings about lost shards, failed commands and member names that are in use.
 const WARNINGS: &str = "atomix_coordination::shards=warn";
-/// Time between two attempts to create the shards at a full quota or disk.
+/// How long to wait before retrying when the shards can't be created because a quota or disk is full.
 const SHORTAGE_PAUSE: Duration = Duration::from_secs(1);
 
 pub(super) async fn run(args: &ShardRun) -> Result {
@@ -37,7 +37,8 @@ pub(super) async fn run(args: &ShardRun) -> Result {
     let data = args.data.as_ref().map_or(Ok(Any::Null), |data| typed(data, args.json))?;
     job::ensure_supported()?;
     let grace = job::grace(args.job.grace, args.job.session_timeout)?;
-    // These signals are for the commands. They must not end a member without shards.
+    // These signals are meant for the commands. Catch them here so that they don't kill a member that has no
+    // shards.
     let _caught = Signals::to(&[Signal::USR1, Signal::USR2])?;
     let mut signals = Signals::to_pass_on(args.at.cluster.exit_with_stdin)?;
     session::print_warnings(&format!("{WARNINGS},{}", session::CONNECTION_WARNINGS));
@@ -59,7 +60,8 @@ pub(super) async fn run(args: &ShardRun) -> Result {
             }
             if args.hand_over || obstacle.is_some() { Departure::HandOver } else { Departure::Restart }
         };
-        // The command must have ended before its shard is released, also after a loss.
+        // Never drop a handler, because the command must exit before its shard is released, even if the shard
+        // was lost.
         let member = shards.member(&args.member, &data).grace(args.restart_grace).never_drop_handlers();
         let member = args.release.iter().fold(member, ShardMember::release);
         member.run_until(stop, async |shard| run_command(args, grace, &shard, &starts).await).await?;
@@ -98,18 +100,19 @@ async fn open(atomix: &Atomix, ShardRun { at, layout, .. }: &ShardRun) -> Result
     }
 }
 
-/// What the commands of all shards share.
+/// State that the handlers of all shards share to coordinate starting their commands.
 #[derive(Default)]
 struct StartState {
-    /// One command starts at a time. Between two starts, those that run learn their next deadline.
+    /// Makes commands start one at a time, so that the running ones can have their deadlines extended in
+    /// between.
     start_lock: Mutex<()>,
-    /// Whether a command is known to have started. After that, a failed start may pass.
+    /// Whether any command is known to have started. If so, a failure to start is treated as temporary.
     has_worked: AtomicBool,
-    /// Tells that the command can't be started at all.
+    /// Notifies the member that the command can't be started at all.
     impossible: Notify,
 }
 
-/// Runs the command for one shard, until it ends or must stop.
+/// Runs the command for one shard until it exits or has to be terminated.
 async fn run_command(args: &ShardRun, grace: Duration, shard: &Shard, starts: &StartState) -> HandlerResult {
     let turn = starts.start_lock.lock().await;
     yield_now().await;
@@ -133,7 +136,7 @@ async fn run_command(args: &ShardRun, grace: Duration, shard: &Shard, starts: &S
     ];
     let job = Job { is_alone: false, ..Job::new(&args.at, &args.job, grace, environment) };
     let interrupt = async || {
-        // This is polled only after the command has started.
+        // `watch` polls this closure only after the command has started.
         starts.has_worked.store(true, Relaxed);
         shard.stopping().await;
         Interrupt::End
@@ -151,7 +154,8 @@ async fn run_command(args: &ShardRun, grace: Duration, shard: &Shard, starts: &S
                 return Err("the command could not be started".into());
             }
             starts.impossible.notify_one();
-            // The member stops this handler now. Otherwise each shard would report the same failure again.
+            // Wait for the member to stop this handler. Otherwise, every shard would report the same failure
+            // again.
             let _ = timeout(grace, shard.stopping()).await;
             Ok(())
         }

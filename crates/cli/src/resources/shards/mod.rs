@@ -17,7 +17,7 @@ use crate::output::text::{WithData, escape, field, or_unreadable};
 
 type AnyShards = DistributedShards<Any>;
 
-/// Runs the command. Returns the exit code.
+/// Runs `atomix shards`. Returns the exit code.
 pub(crate) async fn run(args: Shards) -> Result<u8> {
     match args {
         Shards::Run(args) => member::run(&args).await?,

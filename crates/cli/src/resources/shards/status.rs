@@ -11,7 +11,7 @@ use crate::output::durations::rough;
 use crate::output::table::{Table, or_dash};
 use crate::output::text::{name, or_unreadable, shown};
 
-/// Maximum number of shards without an owner that the text names.
+/// The maximum number of unowned shards to list in the text output.
 const MAX_NAMED_SHARDS: usize = 10;
 
 pub(super) async fn run(StatusQuery { look: ResourceQuery { at, json }, long }: StatusQuery) -> Result {
@@ -20,7 +20,7 @@ pub(super) async fn run(StatusQuery { look: ResourceQuery { at, json }, long }: 
     if json || long {
         named.print(json, long, (text(&found), ShardStatus::from(&found)));
     } else {
-        // A line for each shard would push the members off the screen.
+        // Omit the holders table, whose row for each shard would push the members off the screen.
         say!("{}", text(&found));
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! How tasks and times are printed.
+//! Formats tasks and times for output.
 
 use std::time::SystemTime;
 
@@ -16,11 +16,11 @@ use crate::output::text::{escape, field, name, shown};
 
 pub(super) type Task = TaskInfo<Any>;
 
-/// Heads of the columns of [`row`].
+/// The column headings for [`row`].
 pub(super) const HEADS: [&str; 9] =
     ["id", "state", "age", "attempts", "due", "priority", "key", "task", "last error"];
 
-/// Formats a time as in RFC 3339, in UTC.
+/// Formats a time in RFC 3339 format, in UTC.
 pub(super) fn utc(time: SystemTime) -> String {
     Timestamp::try_from(time).unwrap_or(Timestamp::MAX).to_string()
 }
@@ -48,13 +48,14 @@ fn value(task: &Task) -> String {
     task.task.as_ref().map_or_else(|error| format!("({error})"), |value| shown(value, false))
 }
 
-/// Returns the last error. A worker up to 0.1.1 leaves only a reason.
+/// Returns the task's last error message. Workers running 0.1.1 or older report no message, so this falls
+/// back to the reason why the task was returned.
 fn last_error(task: &Task) -> Option<&str> {
     let kept = task.errors.last().map(|error| error.text.as_str());
     kept.or_else(|| task.returned.is_some().then(|| reason(task.returned)))
 }
 
-/// Returns the cells of a task, with long texts shortened.
+/// Returns a task's table cells, with long strings shortened.
 pub(super) fn row(task: &Task) -> [String; 9] {
     [
         task.id.to_string(),
@@ -69,7 +70,7 @@ pub(super) fn row(task: &Task) -> [String; 9] {
     ]
 }
 
-/// Returns the line of `dead --long`.
+/// Formats a task as a line of `tasks dead --long` output.
 pub(super) fn dead_line(task: &Task) -> String {
     let id = task.id;
     let attempts = task.attempts;
@@ -80,7 +81,7 @@ pub(super) fn dead_line(task: &Task) -> String {
     format!("{id}\t{attempts}\t{reason}\t{}\t{age}\t{}\t{}", escape(&value(task)), escape(key), escape(error))
 }
 
-/// Returns all that is known of a task, in several lines.
+/// Formats all of a task's details as multiple lines of text.
 pub(super) fn as_text(task: &Task) -> String {
     let mut table = Table::new(["id".into(), task.id.to_string()]);
     let explanation = if task.is_unreadable { ": it waits for a worker that can decode it" } else { "" };
@@ -107,7 +108,7 @@ pub(super) fn as_text(task: &Task) -> String {
     table.to_string().trim_end().into()
 }
 
-/// Returns all that is known of a task, as one line of JSON.
+/// Formats all of a task's details as one line of JSON.
 pub(super) fn as_json(task: &Task) -> String {
     let state = match task.state {
         TaskState::Dead => "dead",
@@ -115,12 +116,12 @@ pub(super) fn as_json(task: &Task) -> String {
         _ => "waiting",
     };
     let mut details = json!(TaskFacts::from(task));
-    // The HTTP API was released with other names or forms for these.
+    // `TaskFacts` is shared with the HTTP API, whose released names or formats differ for these fields.
     details["state"] = json!(state);
     details["due_in_ms"] = json!((task.state == TaskState::Waiting).then(|| milliseconds(task.delay)));
     details["tick"] = json!(task.tick.map(utc));
-    // A task may hold what `serde_json` can't, such as keys that are not text. So it is printed as by other
-    // commands.
+    // A task can contain data that `serde_json::Value` can't represent, such as non-string keys. Format it
+    // the way other subcommands format values, and splice it in.
     let value = task.task.as_ref().map_or("null".into(), |value| field(value, true));
     format!(r#"{{"id":{},"task":{value},{}"#, task.id, &name(&details.to_string())[1..])
 }

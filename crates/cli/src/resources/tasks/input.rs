@@ -1,4 +1,5 @@
-//! A file with a task in each line, as editors and other systems save it.
+//! Reads text files, such as those with one task per line, and tolerates the encodings and line endings that
+//! different editors and operating systems produce.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -8,11 +9,11 @@ use atomix::host::files::{self, Need};
 
 use crate::exit::{Result, bail, failure};
 
-/// Maximum bytes of a file. It is read whole, so that a fault in a late line is found before the first task is
-/// added.
+/// The maximum file size. The whole file is read into memory, so that every line can be validated before the
+/// first task is submitted.
 const FILE_BYTES: u64 = 256 << 20;
 
-/// Reads a text from a file, or from standard input if the file is `-`.
+/// Reads text from a file, or from standard input if `file` is `-`.
 pub(crate) fn read(file: &Path) -> Result<String> {
     let mut bytes = Vec::new();
     let mut read_all = |source: &mut dyn Read| source.take(FILE_BYTES + 1).read_to_end(&mut bytes);
@@ -29,16 +30,15 @@ pub(crate) fn read(file: &Path) -> Result<String> {
         .map_err(|line| failure!(Usage, "line {line} of {source} is not valid UTF-8: save it as UTF-8"))
 }
 
-/// Decodes UTF-8, or UTF-16 with a byte order mark. The error is the number of the first line that is not
-/// text.
+/// Decodes UTF-8, or UTF-16 with a byte order mark. On failure, returns the number of the first invalid line.
 pub(crate) fn decode(bytes: Vec<u8>) -> Result<String, usize> {
     let utf16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
         let (pairs, odd) = rest.as_chunks();
         let characters = char::decode_utf16(pairs.iter().copied().map(unit));
         characters.map(|character| character.unwrap_or('\0')).chain(odd.iter().map(|_| '\0')).collect()
     };
-    // A zero stands for the first fault. A real zero is one too: it shows UTF-16 without a mark, or a binary
-    // file.
+    // Mark invalid input with a NUL, and then search for it. A real NUL is an error too, because it indicates
+    // a binary file or UTF-16 without a byte order mark.
     let text: String = match &bytes[..] {
         [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
         [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
@@ -56,10 +56,12 @@ pub(crate) fn without_marks(text: &str) -> &str {
     text.trim_start_matches('\u{feff}').trim_end_matches('\x1a')
 }
 
-/// Returns the lines that are not blank, with their numbers. A line ends with LF, CRLF or CR.
-/// Spaces at its end are dropped, since editors do not show them. Tabs stay: they may separate empty fields.
+/// Returns the nonblank lines with their line numbers. Lines can end with LF, CRLF or CR.
+///
+/// Trailing spaces are removed because editors don't show them. Trailing tabs are kept because they may
+/// separate empty fields.
 pub(super) fn lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
-    // DOS ends a file with Ctrl-Z. Files that were joined have a byte order mark at each beginning.
+    // DOS ends files with Ctrl-Z. Concatenated files can have a byte order mark at the start of any line.
     let lines =
         text.trim_end_matches('\x1a').split('\n').flat_map(|line| line.trim_end_matches('\r').split('\r'));
     (1..)

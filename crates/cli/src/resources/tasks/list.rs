@@ -1,4 +1,5 @@
-//! The commands that print tasks. They read page by page, so a queue may have any length.
+//! The subcommands that print tasks and a queue's status. Listings are fetched a page at a time, so they work
+//! for queues of any length.
 
 use std::time::Duration;
 
@@ -14,11 +15,11 @@ use crate::output::durations;
 use crate::output::table::Table;
 use crate::output::text::field;
 
-/// Default number of tasks of each state in a table.
+/// The default number of tasks to show for each state in a table.
 const LIMIT: u64 = 100;
-/// Maximum number of rows that wait in memory. A longer list is printed as several tables.
+/// The maximum number of rows to buffer. Longer lists are printed as several tables.
 const TABLE_ROWS: usize = 1_000;
-/// Minimum wait of a task that the text of `status` mentions.
+/// The text output of `status` mentions the oldest task only if it has been due for at least this long.
 const NOTABLE_WAIT: Duration = Duration::from_secs(60);
 
 /// Runs `atomix tasks list`.
@@ -68,7 +69,7 @@ pub(super) async fn run(args: &TaskList) -> Result {
     Ok(())
 }
 
-/// Rows that are printed together, so that their columns are aligned.
+/// Buffers rows so that their columns can be aligned when they are printed.
 #[derive(Default)]
 struct Rows {
     waiting: Vec<[String; HEADS.len()]>,
@@ -93,7 +94,7 @@ impl Rows {
     }
 }
 
-/// Visits the tasks in a state until `visit` returns false.
+/// Calls `visit` for each task in the given state, and stops early if it returns `false`.
 async fn each(tasks: &AnyTasks, state: TaskState, mut visit: impl FnMut(&Task) -> bool) -> Result {
     let mut after = None;
     loop {
@@ -128,7 +129,7 @@ pub(super) async fn dead(ResourceQuery { at, json }: &ResourceQuery, long: bool)
         let attempts = dead.attempts;
         let task = field(&dead.task?, *json);
         if *json {
-            // Without `--long`, the line stays as it was released, unless a parser may round its id.
+            // Keep the released format, and add `id_text` only if a JSON parser might round the ID.
             let text = if id.0 > MAX_EXACT { format!(r#","id_text":"{id}""#) } else { String::new() };
             say!(r#"{{"id":{id},"attempts":{attempts},"reason":"{reason}","task":{task}{text}}}"#);
         } else {

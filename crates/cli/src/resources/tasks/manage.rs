@@ -1,4 +1,5 @@
-//! The commands of operators that change tasks. After a refusal, they look the task up to name the reason.
+//! The subcommands that operators use to manage tasks. When the queue rejects a change, `cancel` and `revive`
+//! look up the task to explain why.
 
 use atomix::Index;
 use atomix::collections::queue::TaskState;
@@ -22,7 +23,7 @@ impl ChosenTask {
     }
 }
 
-/// Returns the failure for a task that the queue does not have.
+/// Returns the error for a task that isn't in the queue.
 pub(super) fn absent(chosen: &ChosenTask) -> Failure {
     let path = &chosen.at.path;
     match &chosen.key {
@@ -75,7 +76,8 @@ pub(super) async fn revive(DeadTasks { at, id, .. }: &DeadTasks) -> Result {
         if tasks.revive(Index(*id)).await? {
             return Ok(true);
         }
-        // Servers up to 0.1.1 can't answer this, and have no keys.
+        // Ignore errors. Servers running 0.1.1 or older don't support this query, but they have no keys
+        // either.
         let dead = tasks.get(Index(*id)).await.ok().flatten().filter(|task| task.state == TaskState::Dead);
         let Some(key) = dead.and_then(|task| task.key) else { return Ok(false) };
         let holder = tasks.get_by_key(&key).await.ok().flatten();
@@ -97,7 +99,7 @@ pub(super) async fn discard(DeadTasks { at, id, .. }: &DeadTasks) -> Result {
     ensure(is_there, format!("{} has no dead task {id}", at.path))
 }
 
-/// Runs `atomix tasks pause`. It creates no queue, so that a mistyped path does not look like a success.
+/// Runs `atomix tasks pause`. Doesn't create the queue, so that a mistyped path can't look like a success.
 pub(super) async fn pause(at: &At) -> Result {
     let was_running = at.find(async |tasks: AnyTasks| Ok(Some(tasks.pause().await?))).await?;
     let Some(was_running) = was_running else {

@@ -1,4 +1,4 @@
-//! The commands for schedules.
+//! The subcommands that run, list and forget schedules.
 
 use std::time::{Duration, SystemTime};
 
@@ -26,7 +26,8 @@ pub(super) async fn run(args: &TaskSchedule) -> Result {
     let schedule = schedule(args)?;
     let task = read(Some(&args.value), None, args.json)?;
     warnings::tell(schedule.warnings("--every"));
-    // The library logs when a tick waits because the queue is full. It would also repeat the warnings above.
+    // Show the library's warning that a full queue is delaying a scheduled task, but hide its cron warnings,
+    // which we just printed.
     let filter = "atomix_collections=warn,atomix_collections::cron=off";
     session::print_warnings(&format!("{},{filter}", session::CONNECTION_WARNINGS));
     session::with_client(cluster, true, async |atomix| {
@@ -148,7 +149,7 @@ fn next_tick(times: &str) -> Option<SystemTime> {
     parse(times)?.next_after(SystemTime::now())
 }
 
-/// Parses the text as which a schedule displays.
+/// Parses the `Display` output of a schedule.
 fn parse(times: &str) -> Option<Schedule> {
     let Some(interval) = times.strip_prefix("every ") else {
         let (expression, zone) = times.rsplit_once(" in ")?;
@@ -160,7 +161,7 @@ fn parse(times: &str) -> Option<Schedule> {
     }))
 }
 
-/// Formats a time, and how far it is from now.
+/// Formats a time, followed by how far in the future or past it is.
 fn with_distance(time: SystemTime) -> String {
     match time.duration_since(SystemTime::now()) {
         Ok(left) => format!("{} (in {})", utc(time), rough(left)),

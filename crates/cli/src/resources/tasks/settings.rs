@@ -1,4 +1,5 @@
-//! The settings of a task queue. Only the settings that flags give are compared with the queue's.
+//! Applies and prints a task queue's settings. Only settings that were passed as flags are compared with the
+//! queue's.
 
 use std::sync::Once;
 use std::time::Duration;
@@ -18,12 +19,14 @@ use crate::exit::{Result, bail, note, say};
 use crate::legacy;
 use crate::output::durations::exact;
 
-/// Pauses before further tries to replace the settings of an empty queue. Another command may have it open to
-/// read them.
+/// The delays before each retry of replacing an empty queue's settings. Another `atomix` process may briefly
+/// have the queue open to read them.
 const PAUSES: [Duration; 2] = [Duration::from_millis(20), Duration::from_millis(100)];
 
-/// Opens a task queue with the given settings. They replace those of a queue that is empty and unused.
-/// Otherwise they yield to those that `configure` has set, and must equal all others.
+/// Opens a task queue with the given settings.
+///
+/// If the queue is empty and unused, the given settings replace its current ones. Otherwise, settings from
+/// `tasks configure` take precedence, and any other mismatch is an error.
 pub(super) async fn open(atomix: &Atomix, path: &str, given: &TaskSettings) -> Result<AnyTasks> {
     if *given == TaskSettings::default() {
         return Ok(atomix.get(path).await?);
@@ -39,7 +42,7 @@ pub(super) async fn open(atomix: &Atomix, path: &str, given: &TaskSettings) -> R
                 return Ok(tasks);
             }
         }
-        // As in released versions, an unused queue passes on neither its attempts nor its patience.
+        // For compatibility with older releases, don't inherit `attempts` or `patience` from an unused queue.
         let attempts = given.attempts.or(Some(None));
         let patience = given.patience.or(Some(None));
         let wanted = changed(found, &TaskSettings { attempts, patience, ..*given });
@@ -70,8 +73,10 @@ pub(super) async fn open(atomix: &Atomix, path: &str, given: &TaskSettings) -> R
     }
 }
 
-/// Opens a queue with the settings of flags. To the library, the default settings mean that the caller has no wish.
-/// A flag such as `--attempts none` is one, so it conflicts with the settings of a queue in use.
+/// Opens a queue with settings that came from flags.
+///
+/// The library takes default settings to mean that the caller has no preference. A flag such as
+/// `--attempts none` is a preference even though it equals the default, so we check for that conflict here.
 async fn open_with(atomix: &Atomix, path: &str, wanted: QueueSettings) -> Result<AnyTasks, Error> {
     if wanted != QueueSettings::default() {
         return atomix.task_queue(path, wanted).await;
@@ -79,7 +84,7 @@ async fn open_with(atomix: &Atomix, path: &str, wanted: QueueSettings) -> Result
     let tasks: AnyTasks = atomix.get(path).await?;
     let session = atomix.session().await?;
     let queue = Handle::<Queue>::open(&session, path, &None, Sharing::Shared).await?;
-    // Only the status tells whether a client insists on the settings.
+    // Only the queue's status shows whether a client explicitly requested the current settings.
     let Some(status) = legacy::queue_status(&queue).await? else { return Ok(tasks) };
     let found = QueueSettings::from(status.settings);
     if found == wanted || status.overview.is_configured || !status.overview.is_timing_declared {
@@ -123,7 +128,7 @@ fn warn_of_zeros(given: &TaskSettings) {
     });
 }
 
-/// Returns the settings of a queue, with the given ones in their places.
+/// Returns the queue's current settings, overridden by any that were passed as flags.
 fn changed(found: QueueSettings, given: &TaskSettings) -> QueueSettings {
     let (first, longest) = given.backoff.unwrap_or(found.get_backoff());
     let mut settings = QueueSettings::default().backoff(first, longest);
@@ -145,7 +150,7 @@ fn changed(found: QueueSettings, given: &TaskSettings) -> QueueSettings {
     settings
 }
 
-/// Returns a line for each setting, with the name and the value that its flag takes.
+/// Formats the settings one per line, using the names and value syntax of the corresponding flags.
 pub(super) fn as_text(settings: &QueueSettings) -> String {
     let (first, longest) = settings.get_backoff();
     let lines = [

@@ -14,12 +14,11 @@ use crate::exit::{Exit, Failure, Result, bail, ensure, failure, note, say, try_w
 use crate::resources::holders::announced;
 use crate::resources::values::{read, typed};
 
-/// Maximum bytes of the lines that are submitted together. They fit into one command, so the queue adds all of
-/// them or none.
+/// The maximum total size of a batch of lines. A batch fits in one command, so the queue adds it atomically.
 const BATCH_BYTES: usize = COMMAND_BYTES / 8;
-/// Maximum bytes of a command beside its task and key.
+/// An upper bound on the size of a command, not counting its task, key, group and headers.
 const COMMAND_OVERHEAD: usize = 64;
-/// Bytes that a header counts beside its name and its value.
+/// The estimated size of a header, not counting its name and value.
 const HEADER_OVERHEAD: usize = 16;
 
 impl Submission {
@@ -32,7 +31,7 @@ impl Submission {
         if self.rerun { options.rerun() } else { options }
     }
 
-    /// Fails if the flags contradict each other. `has_keys` tells that the tasks get their keys otherwise.
+    /// Fails if the flags contradict each other. `has_keys` is `true` if tasks get keys even without `--key`.
     pub(super) fn check(&self, has_keys: bool) -> Result {
         if self.rerun && self.key.is_none() && !has_keys {
             bail!(Usage, "--rerun only applies to tasks that have a key: add --key");
@@ -40,7 +39,7 @@ impl Submission {
         Ok(())
     }
 
-    /// Returns about the bytes that the group and the headers add to each task.
+    /// Estimates how many bytes the group and headers add to each task.
     fn bytes(&self) -> usize {
         let headers = self.header.iter().map(|(name, value)| name.len() + value.len() + HEADER_OVERHEAD);
         headers.chain(self.group.as_ref().map(String::len)).sum()
@@ -59,7 +58,7 @@ pub(super) async fn run(args: &Submit) -> Result {
         if args.outcome {
             return announced(atomix, &at.path, await_outcome(&tasks, &task, output.is_json())).await;
         }
-        // Servers of all versions know this operation.
+        // Use the plain operation when possible, because servers of every version support it.
         if !args.long && args.options == Submission::default() {
             return Ok(tasks.submit(&task).await?);
         }
@@ -140,7 +139,7 @@ async fn submit_lines(args: &Submit, file: &Path) -> Result {
     .await
 }
 
-/// Checks all lines. Returns the size of the longest command, and the number of its line.
+/// Validates all lines. Returns the command size and line number of the largest task.
 fn check_lines(args: &Submit, lines: &[(usize, &str)]) -> Result<(usize, usize)> {
     let mut longest = (0, 0);
     for &(number, line) in lines {
@@ -156,7 +155,7 @@ fn check_lines(args: &Submit, lines: &[(usize, &str)]) -> Result<(usize, usize)>
     Ok(longest)
 }
 
-/// Returns the task of a line.
+/// Parses a line into a task and its options.
 fn task(args: &Submit, (number, line): (usize, &str)) -> Result<(Any, TaskOptions)> {
     if args.unique && line.len() > NAME_BYTES {
         bail!(
@@ -171,7 +170,7 @@ fn task(args: &Submit, (number, line): (usize, &str)) -> Result<(Any, TaskOption
     Ok((value, if args.unique { options.key(line) } else { options }))
 }
 
-/// Returns how many of the first lines are submitted together.
+/// Returns how many lines from the start of `lines` go into the next batch.
 fn batch_length(lines: &[(usize, &str)], extra_bytes: usize) -> usize {
     let mut bytes = 0;
     let fitting = lines.iter().take(BATCH_TASKS).take_while(|(_, line)| {
@@ -181,7 +180,8 @@ fn batch_length(lines: &[(usize, &str)], extra_bytes: usize) -> usize {
     fitting.count().max(1)
 }
 
-/// Prints the lines of `--long`. If their reader has gone, the remaining tasks are submitted all the same.
+/// Prints the task IDs for `--long`. A closed pipe isn't an error, so the remaining tasks are still
+/// submitted.
 fn print_ids(args: &Submit, submitted: &[Submitted]) -> Result {
     if !args.long {
         return Ok(());

@@ -1,4 +1,4 @@
-//! The results of a transaction, as lines or as JSON.
+//! Prints the results of a transaction as text or JSON.
 
 use atomix_http::transactions::{Place, Report};
 
@@ -12,7 +12,7 @@ pub(super) fn print(report: &Report, is_json: bool) {
     for (list, answers) in [("read", &report.reads), ("then", &report.effects)] {
         for (position, answer) in answers.iter().enumerate() {
             for row in answer.rows() {
-                // Only JSON needs a number a second time, as text.
+                // Skip the `_text` fields, which repeat a number as a string for JSON parsers.
                 let columns = row.iter().filter(|(name, _)| !name.ends_with("_text"));
                 let fields = Vec::from_iter(columns.map(|(_, value)| field(value, false)));
                 say!("{list}[{position}]\t{}", fields.join("\t"));
@@ -24,7 +24,7 @@ pub(super) fn print(report: &Report, is_json: bool) {
     }
 }
 
-/// Returns the line of JSON for a condition that does not hold.
+/// Returns the line of JSON that reports an unmet condition.
 pub(super) fn unmet(place: &Place) -> String {
     format!("{{\"done\":false,\"unmet\":\"{}\"}}\n", place.name)
 }

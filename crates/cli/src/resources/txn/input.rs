@@ -1,4 +1,4 @@
-//! The JSON of a transaction, as people type it and as editors save it.
+//! Reads and parses a transaction's JSON, and suggests fixes for common mistakes.
 
 use std::path::Path;
 
@@ -40,7 +40,7 @@ pub(super) fn parse(text: &str) -> Result<Any> {
     }
     let mut json = serde_json::from_str(text)
         .map_err(|error| failure!(Usage, "the transaction is not JSON: {error}; {}", remedy(text, &error)))?;
-    // The parser would round such a number.
+    // Reject integers that are too large, which the parser would silently round.
     if let Some(integer) = too_long_integer(text) {
         let line = 1 + text[..integer.as_ptr().addr() - text.as_ptr().addr()].matches('\n').count();
         let integer = excerpt(integer);
@@ -54,10 +54,10 @@ pub(super) fn parse(text: &str) -> Result<Any> {
     Ok(json)
 }
 
-/// Returns the remedy for the usual causes of a syntax error.
+/// Suggests a fix for a syntax error, based on its most likely cause.
 fn remedy(text: &str, error: &serde_json::Error) -> &'static str {
     let line = text.split('\n').nth(error.line().saturating_sub(1)).unwrap_or_default();
-    // The column counts bytes.
+    // The error's column is measured in bytes, so it may be in the middle of a character.
     let found = line[line.floor_char_boundary(error.column().saturating_sub(1))..].chars().next();
     let cause = error.to_string();
     match found {

@@ -14,16 +14,17 @@ use crate::exit::{Exit, Failure, Result, changes, failure, note, try_write};
 use crate::output::durations::exact;
 use crate::resources::hints::ZERO_TTL;
 
-/// Exit code if a condition does not hold. [`Exit`] is released, and can't get a variant.
+/// The exit code for an unmet condition. It isn't an [`Exit`] variant, because adding one would change a
+/// released type.
 const UNMET: u8 = 10;
 
-/// The end of a transaction that the cluster has decided.
+/// The outcome of a transaction that either committed or had an unmet condition.
 enum Outcome<'a> {
     Done(Report),
     Unmet(&'a Place),
 }
 
-/// Runs the command. Returns the exit code.
+/// Runs `atomix txn`. Returns the exit code.
 pub(crate) async fn run(args: Txn) -> Result<u8> {
     let json = input::read(args.transaction.as_deref(), args.file.as_deref())?;
     let plan = Plan::parse(&json).map_err(|message| Failure::new(Exit::Usage, message))?;
@@ -102,16 +103,18 @@ fn with_others(first: &Place, count: usize) -> String {
     if count > 1 { format!("{first} and {} more", count - 1) } else { first.to_string() }
 }
 
-/// Names a part in its failure.
+/// Prefixes a failure's message with the part of the transaction that caused it.
 fn blame(place: &Place, failure: &Failure) -> Failure {
     Failure::new(failure.exit, format!("{place}: {failure}"))
 }
 
-/// Explains why a client that only reads needs a further right.
+/// Converts an error from opening a resource. If a client with read permission was denied because the
+/// resource would have to be created, adds an explanation.
 async fn explained(atomix: &Atomix, path: &str, error: Error) -> Failure {
     let is_forbidden = error == Error::Resource(ResourceError::NotDone(NotDone::Forbidden));
     let mut failure = Failure::from(error);
-    // Without the right to read, the question would replace the missing right of the opening.
+    // Don't call `exists` without read permission. It would be denied too, and overwrite the missing
+    // permission that was recorded for the failed open.
     let may_read = atomix.missing_right().is_some_and(|missing| missing.right() != Right::Read);
     if is_forbidden && may_read && matches!(atomix.exists(path).await, Ok(None)) {
         failure.message += &format!("; {path} does not exist yet, and a transaction has to create it first");

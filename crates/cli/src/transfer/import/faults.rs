@@ -1,4 +1,5 @@
-//! Explains why a line of an import can't be read. Serde's own errors name Rust types, and not the wrong field.
+//! Explains why a line of an import can't be parsed. Serde's own errors mention Rust types, and don't say
+//! which field is invalid.
 
 use serde_json::{Error, Value, json};
 
@@ -6,10 +7,11 @@ use crate::output::text::excerpt;
 use crate::transfer::line::Line;
 
 const EXAMPLE: &str = r#"{"type":"map","path":"/users","key":"ada","value":1}"#;
-/// The beginning of serde's error for a missing field. Serde reports it only if all present fields are right.
+/// The prefix of Serde's error for a missing field. Serde reports this error only if the other fields are
+/// valid.
 const MISSING: &str = "missing field ";
 
-/// Returns cause and remedy for a line that the parser has refused with `error`.
+/// Returns the cause of `error`, and how to fix it, for a line that failed to parse.
 pub(super) fn explain(text: &str, error: &Error) -> String {
     let fields = match serde_json::from_str::<Value>(text) {
         Ok(Value::Object(fields)) => fields,
@@ -29,7 +31,7 @@ pub(super) fn explain(text: &str, error: &Error) -> String {
     if let Some(name) = words.strip_prefix("duplicate field ") {
         return format!("the field {name} appears twice; remove one");
     }
-    // Parsing each field alone finds the wrong one.
+    // Find the invalid field by parsing each field on its own.
     let wrong = fields.get_key_value("type").into_iter().chain(&fields).find_map(|(name, value)| {
         let mut alone = json!({ "type": kind });
         alone[name.as_str()] = value.clone();
@@ -39,7 +41,7 @@ pub(super) fn explain(text: &str, error: &Error) -> String {
     wrong.unwrap_or(words)
 }
 
-/// Returns the text of an error without its position, which counts from the beginning of the line.
+/// Returns an error's message without its position, which is relative to the line rather than the file.
 fn message_of(error: &Error) -> String {
     let position = format!(" at line {} column {}", error.line(), error.column());
     error.to_string().trim_end_matches(position.as_str()).to_owned()

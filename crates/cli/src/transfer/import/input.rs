@@ -1,5 +1,8 @@
-//! Reads and checks the whole input of an import. Its records go to a temporary file, so that later passes see what
-//! was checked, also if the input is a pipe or changes.
+//! Reads and validates the whole input of an import.
+//!
+//! The records are saved to a temporary file, so that later passes see exactly what was validated, even if
+//! the input is a pipe or is modified. The input can contain several exports, as well as lines outside any
+//! export.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -24,38 +27,39 @@ use crate::transfer::line::{FORMAT, Header, Line};
 use crate::transfer::record::{Kind, Record};
 use crate::transfer::{temporary_file, temporary_file_failed};
 
-/// The time of an export is rounded down to this many milliseconds.
+/// The precision of an export's timestamp, which is rounded down.
 const TIME_PRECISION_MS: u64 = 1_000;
 
-/// An input without a fault.
+/// An input that passed validation.
 pub(super) struct Input {
     pub(super) resources: BTreeMap<String, Resource>,
     pub(super) facts: Facts,
     records: Stored,
 }
 
-/// What the input tells beside its records.
+/// Information about the input as a whole, collected while parsing it.
 #[derive(Default)]
 pub(super) struct Facts {
-    /// Highest log index of the exported clusters.
+    /// The highest log index in any export header.
     pub(super) index: u64,
     pub(super) signs: Signs,
-    /// Where the last export is imported. `None` if the input has no export.
+    /// The destination path of the last export, or `None` if the input has no export header.
     pub(super) folder: Option<String>,
-    /// The time of the export from each of these lines on.
+    /// Maps a line number to the export time that applies from that line on. The time is `None` if it is
+    /// unknown.
     times: BTreeMap<u64, Option<Timestamp>>,
-    /// Number of delays and times to live in exports of unknown age.
+    /// The number of delays and TTLs in exports whose age is unknown.
     pub(super) undated: u64,
-    /// Number of records whose time to live is shorter than the age of their export.
+    /// The number of records whose TTL is shorter than the age of their export.
     pub(super) expired: u64,
     /// Number of records outside any export whose TTL is zero. In an export, that means the record had expired.
     pub(super) zero_ttls: u64,
-    /// Length and line of the longest record.
+    /// The serialized size and line number of the largest record.
     pub(super) longest: (usize, u64),
 }
 
 impl Facts {
-    /// Returns the milliseconds that have certainly passed since the export of a line, if that is known.
+    /// Returns a lower bound on the milliseconds since a line was exported, or `None` if that is unknown.
     pub(super) fn age_ms(&self, line: u64) -> Option<u64> {
         let time = (*self.times.range(..=line).next_back()?.1)?;
         let age = u64::try_from(Timestamp::now().as_millisecond() - time.as_millisecond()).ok()?;
@@ -66,16 +70,18 @@ impl Facts {
 pub(super) struct Resource {
     pub(super) kind: Kind,
     pub(super) records: u64,
-    /// A hash of the export and of the path in it. Two exports of a queue can have equal items.
+    /// A hash of the export's cluster ID and log index, and of the resource's original path. This
+    /// distinguishes two exports of a queue that happen to contain equal items.
     pub(super) export_hash: [u8; 16],
-    /// The places of its records in the temporary file.
+    /// The byte ranges of the resource's records in the temporary file.
     places: Vec<Range<u64>>,
-    /// Whether two of its records may have the same identity.
+    /// Whether the records have to be searched for duplicate identities, because they weren't contiguous and
+    /// sorted.
     may_repeat: bool,
 }
 
 impl Input {
-    /// Reads an input. `to` replaces the path that was exported.
+    /// Reads and validates an input. If `to` is set, it replaces the exported path.
     pub(super) fn read(input: impl Read, name: &str, to: Option<&str>) -> Result<Input> {
         let text = DecodeReaderBytesBuilder::new().utf8_passthru(true).strip_bom(true).build(input);
         let mut text = BufReader::new(text);
@@ -112,12 +118,12 @@ impl Input {
         Ok(input)
     }
 
-    /// Returns a path that the import has the right to read.
+    /// Returns a path that the importing client must have permission to read, for use in no-op commands.
     pub(super) fn any_path(&self) -> &str {
         self.resources.keys().next().or(self.facts.folder.as_ref()).map_or("/", String::as_str)
     }
 
-    /// Returns the records of a resource, each with the number of its line.
+    /// Returns a resource's records with their line numbers.
     pub(super) fn records<'a>(
         &'a self,
         of: &'a Resource,
@@ -128,7 +134,8 @@ impl Input {
         })
     }
 
-    /// Returns two lines with the same identity. This takes 16 bytes of memory for each record.
+    /// Returns the numbers of two lines that have the same identity, if there are any. A rerun is allowed to
+    /// follow a regular task with the same key. Uses 16 bytes of memory per record.
     fn repetition(&self, resource: &Resource) -> Result<Option<[u32; 2]>> {
         let mut hashes = Vec::with_capacity(resource.records as usize);
         for record in self.records(resource) {
@@ -149,15 +156,16 @@ impl Input {
 
 struct Parser<'a> {
     to: Option<&'a str>,
-    /// Number of the current line.
+    /// The current line number.
     number: u64,
-    /// The export that has begun and not ended.
+    /// The header of the current export, or `None` between exports.
     open: Option<Header>,
     resources: BTreeMap<String, Resource>,
     facts: Facts,
     file: BufWriter<File>,
     length: u64,
-    /// Identity of the last record that had one. An export ascends, and so needs no search for repetitions.
+    /// The identity of the last record that had one. As long as identities keep increasing, as a map's keys
+    /// do in an unedited export, there can't be any duplicates.
     last: (u8, Vec<u8>),
 }
 
@@ -223,7 +231,7 @@ impl<'a> Parser<'a> {
         Ok(Some((target, record)))
     }
 
-    /// Counts a record whose deadline will be later than in the exported cluster.
+    /// Updates the counts that are used to warn about TTLs and delays.
     fn count_deadline(&mut self, record: &Record) {
         let ttl_ms = match record {
             Record::Entry { ttl_ms: Some(left), .. } | Record::Value { ttl_ms: Some(left), .. } => {
@@ -303,7 +311,7 @@ impl<'a> Parser<'a> {
     }
 }
 
-/// Returns `None` for an empty line.
+/// Parses a line, or returns `None` if it is blank.
 fn parse(line: &[u8]) -> Result<Option<Line>, String> {
     if line.starts_with(b"atomix backup ") {
         return Err("this is a backup, not an export; to import from it, use `atomix export PATH --from \
@@ -315,7 +323,7 @@ fn parse(line: &[u8]) -> Result<Option<Line>, String> {
     }
     let text = str::from_utf8(line).ok().filter(|text| !text.contains('\0'));
     let text = text.ok_or("this is not UTF-8; decompress the file, or save it as UTF-8")?;
-    // Files that were joined have a byte order mark in the middle.
+    // Concatenated files can have a byte order mark at the start of any line.
     let text = text.trim_start_matches('\u{feff}').trim();
     if text.is_empty() {
         return Ok(None);
@@ -327,7 +335,7 @@ fn parse(line: &[u8]) -> Result<Option<Line>, String> {
     Ok(Some(line))
 }
 
-/// Returns whether the parser has made a float of an integer.
+/// Returns `true` if parsing `text` would round an integer to a float.
 fn is_rounded(text: &str) -> bool {
     let Ok(parsed) = serde_json::from_str::<Any>(text) else { return false };
     let mut exact = parsed.clone();

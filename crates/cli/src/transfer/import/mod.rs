@@ -1,4 +1,5 @@
-//! `atomix import`: checks the input, compares it with the cluster, and only then writes.
+//! `atomix import`, which validates the whole input and compares it with the cluster before it writes
+//! anything.
 
 mod faults;
 mod input;
@@ -51,7 +52,8 @@ pub(crate) async fn run(args: &Import) -> Result {
         }
         if !args.dry_run {
             if let Some(goal) = goal {
-                // This comes first, so that no program sees the data while ids can still repeat.
+                // Raise the log index first, so that no application sees the data while IDs could still
+                // repeat.
                 let raised = numbers::raise(&session, &input, goal).await;
                 raised.map_err(|failure| with_effect(&failure, failure.exit, "nothing was imported"))?;
             }
@@ -74,7 +76,7 @@ pub(crate) async fn run(args: &Import) -> Result {
 }
 
 fn with_effect(failure: &Failure, exit: Exit, effect: &str) -> Failure {
-    // The failure speaks of one request, and the effect of the whole import.
+    // "Nothing was changed" refers to a single request, so replace it with the effect of the whole import.
     Failure::new(exit, format!("{}; {effect}", failure.message.replace("; nothing was changed", "")))
 }
 

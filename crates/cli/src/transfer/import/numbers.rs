@@ -1,8 +1,10 @@
-//! Keeps ids, fencing tokens and versions rising from the exported cluster to this one.
+//! Keeps IDs, fencing tokens and versions increasing when data moves from the exported cluster to this one.
 //!
-//! Clients of all releases derive these numbers from the log's index. An export can't tell whether a folder has used
-//! any, because a lock or a generator without a client is no resource. So every import makes the log as long as the
-//! exported one. If that would take too long, the [`Signs`] in the input decide.
+//! In every release, these numbers are derived from the log index. An export can't show whether a folder ever
+//! used them, because a lock or ID generator exists only while a client has it open. Unless
+//! `--allow-lower-tokens` is set, an import therefore appends no-ops until this cluster's log index reaches
+//! the exported one. If that would take too long, the [`Signs`] found in the input determine whether the
+//! import can continue.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,32 +18,32 @@ use crate::exit::{Result, bail, note};
 use crate::transfer::line::Line;
 use crate::transfer::progress;
 
-/// Maximum number of no-ops that one import logs. They take some minutes.
+/// The maximum number of no-ops that an import appends. This many take a few minutes.
 const MAX_NO_OPS: u64 = 20_000_000;
 const NO_OPS_PER_BATCH: u64 = 1_000;
-/// Pause after the client has exceeded its rate limit.
+/// How long to pause when the client exceeds its rate limit.
 const PAUSE: Duration = Duration::from_millis(100);
-/// The kinds that hand out fencing tokens or ids as their main work.
+/// The resource types whose main purpose is to issue fencing tokens or IDs.
 const NUMBERING_KINDS: [&str; 5] = ["lock", "std/lock", "std/election", "std/shards", "std/ids"];
-/// A generated id is an index followed by this many bits.
+/// A generated ID consists of a log index followed by this many bits.
 const ID_BITS: u32 = 12;
-/// A restore moves the index beyond this one.
+/// A restore moves the log index to at least this value, provided that the machine's clock is correct.
 const RESTORED_INDEX: u64 = 1 << 47;
-/// The condition for `--allow-lower-tokens`.
+/// Explains in messages when it is safe to use `--allow-lower-tokens`.
 const WHEN_SAFE: &str = "is safe only if no IDs, fencing tokens or entry versions from the exported cluster \
     are stored in the data, in an application or in another database";
 
-/// Signs that the exported folders use ids or fencing tokens.
+/// Evidence that the exported folders use generated IDs or fencing tokens.
 #[derive(Default)]
 pub(super) struct Signs {
-    /// A resource that hands them out.
+    /// The path of a resource that issues IDs or tokens.
     resource: Option<String>,
-    /// Highest number in the data that may be a generated id.
+    /// The highest number in the data that could be a generated ID.
     id: u64,
 }
 
 impl Signs {
-    /// Searches a line of an export that has the index `exported`.
+    /// Looks for evidence in one line. `exported` is the log index of the export.
     pub(super) fn search(&mut self, line: &Line, exported: u64) {
         match line {
             Line::Skipped { path, kind } if NUMBERING_KINDS.contains(&kind.as_str()) => {
@@ -86,7 +88,8 @@ impl Signs {
 
     fn consider(&mut self, number: u64, exported: u64) {
         let index = number >> ID_BITS;
-        // A restore has skipped nearly all of these indexes, and timestamps fall among them.
+        // If the exported cluster was restored, it skipped nearly all of the indexes in this range. A number
+        // that maps to one of them is more likely to be a timestamp than an ID.
         let is_skipped = exported >= RESTORED_INDEX && (MAX_NO_OPS..RESTORED_INDEX).contains(&index);
         if index <= exported && !is_skipped {
             self.id = self.id.max(number);
@@ -94,12 +97,14 @@ impl Signs {
     }
 }
 
-/// Returns by how many entries the log was too short when the session began. A session's id is its first index.
+/// Returns how far the log index was below `goal` when the session opened. A session's ID is the index of the
+/// entry that opened it.
 fn gap(session: &Arc<dyn Session>, goal: u64) -> u64 {
     goal.saturating_sub(session.id().0)
 }
 
-/// Returns and announces the index that the log must reach. Refuses an input that needs one beyond reach.
+/// Returns the index that the log must reach, and tells the user if that requires no-ops. Fails if the input
+/// needs an index that is too far away.
 pub(super) fn goal(session: &Arc<dyn Session>, input: &Input) -> Result<u64> {
     let mut goal = input.facts.index;
     if gap(session, goal) > MAX_NO_OPS {
@@ -134,7 +139,7 @@ pub(super) fn goal(session: &Arc<dyn Session>, input: &Input) -> Result<u64> {
     Ok(goal)
 }
 
-/// Logs no-ops until the log has the index `goal`.
+/// Appends no-ops until the log index reaches `goal`.
 pub(super) async fn raise(session: &Arc<dyn Session>, input: &Input, goal: u64) -> Result {
     let total = gap(session, goal);
     let bar = progress::step("raising IDs and tokens", Some(total));

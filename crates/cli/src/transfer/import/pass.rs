@@ -1,5 +1,7 @@
-//! One pass over all resources of an import. The first only compares. The second decides again as it writes, because
-//! clients may have written meanwhile.
+//! A pass over all of the resources in an import.
+//!
+//! The first pass only compares the input with the cluster. The second pass writes, and repeats each
+//! comparison because other clients may have changed the data in the meantime.
 
 use std::sync::Arc;
 
@@ -16,13 +18,13 @@ use crate::exit::{Failure, Result, bail};
 use crate::transfer::progress;
 use crate::transfer::record::{Kind, Record};
 
-/// Resources that are imported at once. Many small ones then share their syncs.
+/// How many resources to import concurrently. Concurrency lets many small resources share disk syncs.
 const CONCURRENT_RESOURCES: usize = 16;
-/// Records of a batch. It also ends at [`BATCH_BYTES`].
+/// The maximum number of records in a batch. Batches are also limited by [`BATCH_BYTES`].
 const BATCH_RECORDS: usize = 500;
 const BATCH_BYTES: usize = 512 << 10;
 
-/// What a pass does, or would do, with the lines of one resource.
+/// Counts what a pass did, or would do, with the lines of one resource.
 #[derive(Default)]
 pub(super) struct Tally {
     pub(super) new: u64,
@@ -33,7 +35,7 @@ pub(super) struct Tally {
     pub(super) first_conflict: Option<String>,
 }
 
-/// What the cluster has in the place of a record.
+/// How the cluster's existing data compares with a record.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Found {
     Nothing,
@@ -47,12 +49,12 @@ impl Found {
     }
 }
 
-/// A pass at one resource.
+/// The state of a pass while it processes one resource.
 pub(super) struct Pass<'a> {
     pub(super) args: &'a Import,
     pub(super) is_writing: bool,
     pub(super) path: &'a str,
-    /// Whether the cluster had the resource when this pass got to it.
+    /// Whether the resource existed in the cluster when this pass reached it.
     pub(super) exists: bool,
     pub(super) tally: Tally,
     pub(super) bar: &'a ProgressBar,
@@ -62,7 +64,7 @@ pub(super) struct Pass<'a> {
 }
 
 impl<'a> Pass<'a> {
-    /// Returns the tallies in the order of the input's resources.
+    /// Runs a pass over all resources, and returns their tallies in the order of `input.resources`.
     pub(super) async fn run(
         atomix: &Atomix,
         input: &Input,
@@ -94,9 +96,10 @@ impl<'a> Pass<'a> {
             found => self.exists = found.is_some(),
         }
         match kind {
-            // An unused queue disappears again, and its opening shows whether the servers can import tasks.
+            // Open a queue even when comparing, to check that the servers can import tasks. This is harmless
+            // because an unused queue is removed automatically.
             Kind::Queue => queues::import(&mut self).await?,
-            // A comparison must not create the resource.
+            // Opening the resource would create it, which the comparison pass must not do.
             _ if !self.exists && !self.is_writing => {
                 self.tally.new = self.resource.records;
                 self.bar.inc(self.resource.records);
@@ -123,7 +126,7 @@ impl<'a> Pass<'a> {
         self.input.records(self.resource)
     }
 
-    /// Returns the records in batches. A batch fits into one command.
+    /// Returns the records in batches that each fit in one command.
     pub(super) fn batches(&self) -> impl Iterator<Item = Result<Vec<(u64, Record)>>> + use<'a> {
         let mut records = self.records().peekable();
         std::iter::from_fn(move || {
@@ -142,7 +145,7 @@ impl<'a> Pass<'a> {
         })
     }
 
-    /// Counts a line. Returns whether this pass must write it.
+    /// Adds a line to the tally, and returns `true` if this pass should write it.
     pub(super) fn decide(&mut self, line: u64, found: Found) -> bool {
         self.bar.inc(1);
         match found {
@@ -165,7 +168,8 @@ impl<'a> Pass<'a> {
         self.is_writing
     }
 
-    /// Counts lines that are not written, because the cluster has something else.
+    /// Counts lines that won't be written because the cluster has different data. They count as skipped with
+    /// `--skip-existing`, and as conflicts otherwise.
     pub(super) fn keep_existing(&mut self, lines: u64, first: u64, finding: &str) {
         if self.args.skip_existing {
             self.tally.skipped += lines;

@@ -1,5 +1,8 @@
-//! Imports queues, and adds no task twice. A queue knows an exported task by its origin. Of other records, it counts
-//! how many it got of this input.
+//! Imports queues in such a way that repeating an import never adds a task twice.
+//!
+//! The queue recognizes an exported task by its *origin*, which identifies the source queue and the task's ID
+//! there. For records without an origin, the queue instead counts how many it received under an *import ID*,
+//! which is a hash of the input.
 
 use atomix::queue::Queue;
 use atomix::queue::op::{
@@ -15,28 +18,28 @@ use crate::exit::{Result, bail, failure, note};
 use crate::legacy;
 use crate::transfer::record::{QueueSetup, Record};
 
-/// What the input has of a queue.
+/// A summary of one queue's records in the input.
 struct Summary {
     setup: Option<(u64, QueueSetup)>,
-    /// The hash of the export and of its records. Queues remember it from imports by version 0.1.3.
+    /// A hash of the export's identity and all of the queue's records. Imports by version 0.1.3 used this ID.
     id_of_file: ImportId,
-    /// The same hash of only the records without an origin.
+    /// Like `id_of_file`, but covers only the records that have no origin.
     id_of_rest: ImportId,
-    /// A hash of all records that is equal for two exports with the same tasks.
+    /// A hash of all records that is the same for any two exports that contain the same tasks.
     id_of_all: ImportId,
     records: u64,
     tasks: u64,
-    /// Number of tasks with an origin.
+    /// The number of tasks that have an origin.
     origins: u64,
-    /// Line of the first task.
+    /// The line number of the first task.
     first_task: Option<u64>,
 }
 
-/// How far earlier imports have got.
+/// How far previous imports of the same input got.
 struct Progress {
     /// Whether tasks are sent with their origins.
     uses_origins: bool,
-    /// The id under which the queue counts the other records.
+    /// The import ID under which the queue counts the records that are sent without an origin.
     import: ImportId,
     counted: u64,
     known_origins: u64,
@@ -49,7 +52,7 @@ pub(super) async fn import(pass: &mut Pass<'_>) -> Result {
     let status = queue.query(&Status {}, Consistency::Linearizable).await?.1;
     let progress = find_progress(pass, &queue, &summary).await?;
     let imported = progress.counted.saturating_add(progress.known_origins).min(records);
-    // The settings come first, because workers may be waiting for the tasks.
+    // Apply the settings first, because waiting workers may take the tasks as soon as they are added.
     if let Some((line, setup)) = setup {
         set_up(pass, &queue, &status, line, setup).await?;
     }
@@ -119,7 +122,7 @@ fn origin_of(record: &Record) -> Option<Origin> {
     if let Record::Queued(_, origin) = record { *origin } else { None }
 }
 
-/// Counts the tasks that the queue will leave out, because it has one with their key.
+/// Counts the tasks that the queue will skip because it already has a task with the same key.
 async fn taken_keys(pass: &Pass<'_>, queue: &Handle<Queue>) -> Result<u64> {
     let find = |(_, record)| match record {
         Record::Queued(QueueRecord::Task(record), _) if !record.is_dead && !record.extras.is_rerun => {
@@ -185,7 +188,7 @@ fn summarize(pass: &Pass<'_>) -> Result<Summary> {
     Ok(Summary { setup, id_of_file, id_of_rest, id_of_all, records, tasks, origins, first_task })
 }
 
-/// Refuses two lines with one origin. The queue would skip the second.
+/// Rejects the input if two lines have the same origin, because the queue would skip the second one.
 fn check_origins(pass: &Pass<'_>) -> Result {
     let mut origins = Vec::new();
     for record in pass.records() {
@@ -216,7 +219,7 @@ async fn set_up(
     let QueueSetup { settings, is_configured, is_paused } = setup;
     let has_none = status.settings == QueueSettings::default().into() && !status.overview.is_configured;
     let is_untouched = has_none && status.overview.tasks == [0; 3];
-    // An import never ends a pause.
+    // An import can pause a queue, but never resumes one.
     let needs_pause = is_paused && !status.is_paused;
     let needs_settings = status.settings != settings || (is_configured && !status.overview.is_configured);
     let found = if !needs_pause && !needs_settings {
@@ -285,7 +288,7 @@ async fn add_counted(
 }
 
 async fn add_once(queue: &Handle<Queue>, origins: Vec<Origin>, records: Vec<QueueRecord>) -> Result {
-    // The queue skips known tasks by itself, but a full quota would refuse the command that brings them.
+    // The queue skips known tasks anyway, but filter them here because a full quota would reject the command.
     let known = queue.query(&HasOrigins { origins: origins.clone() }, Consistency::Linearizable).await?.1;
     let new = origins.into_iter().zip(records).zip(known).filter(|(_, is_known)| !is_known);
     let records = Vec::from_iter(new.map(|(record, _)| record));

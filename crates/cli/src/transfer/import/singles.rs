@@ -1,4 +1,4 @@
-//! Imports the resources that have one line: values, numbers, semaphores, latches and shards.
+//! Imports the resources that consist of a single line: values, counters, semaphores, latches and shards.
 
 use atomix::Consistency::Linearizable;
 use atomix::coordination::latch::{self, Latch};
@@ -48,7 +48,7 @@ async fn set_long(pass: &mut Pass<'_>, line: u64, wanted: i64) -> Result {
     } else {
         handle.query(&long::op::Get {}, Linearizable).await?.1
     };
-    // A number that a program has only opened is zero.
+    // A counter that an application opened but never changed is zero, so zero isn't a conflict.
     let is_untouched = held == 0 && (wanted != 0 || !pass.exists);
     let found = Found::of((!is_untouched).then_some(held), &wanted);
     if pass.decide(line, found) && found == Found::Other {
@@ -73,7 +73,7 @@ async fn count_down(pass: &mut Pass<'_>, line: u64, count: u64, left: u64) -> Re
     if pass.exists && (held.count, held.left) == (count, left) {
         pass.decide(line, Found::Same);
     } else if (held.count, held.left) != (count, count) {
-        // No operation raises the count of a latch.
+        // A latch can only count down, so even `--overwrite` can't reset one.
         pass.keep_existing(
             1,
             line,

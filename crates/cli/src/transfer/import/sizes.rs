@@ -1,4 +1,4 @@
-//! Finds a line that is too large for a command, before anything is written.
+//! Detects lines that are too large to fit in a command, before anything is written.
 
 use std::sync::Arc;
 
@@ -9,12 +9,13 @@ use atomix::{NotDone, ResourceError, Session};
 use super::input::Input;
 use crate::exit::{Result, bail};
 
-/// Size of the longest command that any cluster accepts.
+/// The largest command size that a cluster can be configured to accept.
 pub(super) const COMMAND_BYTES: usize = with_headroom(COMMAND_BYTES_MAX);
-/// Maximum bytes that a command has beside its record.
+/// An upper bound on the size of a command, not counting its record.
 const ENVELOPE_BYTES: usize = 40;
 
-/// Refuses a line that no cluster accepts. Parsing it could take a hundred times its size in memory.
+/// Rejects a line that is too large for any cluster. This check runs before parsing, which could use a
+/// hundred times the line's size in memory.
 pub(super) fn check_unparsed(line: &[u8], number: u64) -> Result {
     if line.len() > COMMAND_BYTES { check_maximum(least_bytes(line), number) } else { Ok(()) }
 }
@@ -29,7 +30,7 @@ fn check_maximum(bytes: usize, line: u64) -> Result {
     Ok(())
 }
 
-/// Refuses an input whose longest line this cluster does not accept.
+/// Rejects the input if its largest record is too large for this cluster.
 pub(super) async fn check(session: &Arc<dyn Session>, input: &Input) -> Result {
     let (bytes, line) = input.facts.longest;
     let bytes = bytes + ENVELOPE_BYTES;
@@ -37,7 +38,8 @@ pub(super) async fn check(session: &Arc<dyn Session>, input: &Input) -> Result {
         return Ok(());
     }
     check_maximum(bytes, line)?;
-    // No server tells its maximum. The leader checks the size first, so another refusal says nothing about it.
+    // Servers don't report their limit, so probe it with a no-op of the same size. The leader checks the size
+    // first, so any other rejection doesn't indicate a size problem.
     let path = input.any_path();
     let probe = format!("{path}/{}", "x".repeat(bytes - path.len()));
     if no_op(session, &probe).await == Err(ResourceError::NotDone(NotDone::TooLarge)) {
@@ -48,8 +50,10 @@ pub(super) async fn check(session: &Arc<dyn Session>, input: &Input) -> Result {
     Ok(())
 }
 
-/// Returns a lower bound on the stored size of some JSON. Each element, list and object takes a byte, and a string
-/// takes three for four characters even if it is Base64.
+/// Returns a lower bound on the stored size of some JSON.
+///
+/// Every element, list and object takes at least one byte. A string takes at least three bytes for every four
+/// characters, even if it is Base64 that will be decoded.
 fn least_bytes(json: &[u8]) -> usize {
     let [mut commas, mut lists, mut objects, mut longest] = [0_usize; 4];
     let mut rest = json.iter();
@@ -65,7 +69,7 @@ fn least_bytes(json: &[u8]) -> usize {
     commas.max(lists).max(objects).max(longest / 4 * 3)
 }
 
-/// Moves past the closing quote, and returns the length of the string. An escape counts as one byte.
+/// Advances past the closing quote and returns the string's length. An escape sequence counts as one byte.
 fn skip_string(rest: &mut std::slice::Iter<'_, u8>) -> usize {
     let mut length = 0;
     while let Some(byte) = rest.next().filter(|byte| **byte != b'"') {

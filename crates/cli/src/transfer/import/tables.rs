@@ -1,7 +1,7 @@
 //! Imports the entries of maps, sets and multimaps.
 //!
-//! Each entry is first written on the condition that its key is absent. So an entry that is there already keeps its
-//! version and its deadline, and a repeated import causes no events.
+//! Each entry is first written only if its key is absent. An identical entry that already exists therefore
+//! keeps its version and TTL, and repeating an import produces no events.
 
 use atomix::Consistency;
 use atomix::collections::legacy::map::{MapState, op as legacy};
@@ -20,7 +20,7 @@ enum Request {
     Overwrite,
 }
 
-/// The reply to a request that is in progress: the entry that the key had.
+/// The pending response to a request, which contains the key's previous entry.
 type Reply = LocalBoxFuture<'static, Result<Option<Entry>>>;
 
 pub(super) async fn import<T>(pass: &mut Pass<'_>) -> Result

@@ -1,4 +1,4 @@
-//! One attempt at a task: running the command, and reporting to the queue how it has ended.
+//! Makes one attempt at a task by running the command and reporting the result to the queue.
 
 use std::collections::BTreeSet;
 use std::future::pending;
@@ -21,18 +21,19 @@ use crate::output::stderr;
 use crate::output::text::shown;
 use crate::resources::tasks::forms::utc;
 
-/// Maximum size of a task that a command can get. Linux limits a variable and its name to 128 KiB.
+/// The maximum size of a task that can be passed to a command. Linux limits an environment variable,
+/// including its name, to 128 KiB.
 const TASK_BYTES: usize = 131_000;
-/// Maximum time between the signals with which a service manager stops the command and this process.
+/// How much later than the command this process may receive its signal when a service manager stops both.
 const SIGNAL_LAG: Duration = Duration::from_millis(250);
 /// How long a worker waits after it returned a task because its session was about to expire. Without a pause,
 /// it would take and return tasks as fast as it can until the session is renewed.
 const RENEWAL_PAUSE: Duration = Duration::from_millis(250);
-/// Probable reasons for the loss of a task.
+/// The likely reasons for losing a task, for use in an error message.
 const LOSS: &str = "the task exceeded the queue's --patience or --time-limit, the task was removed, or the \
     cluster was unreachable";
 
-/// What all attempts of a worker have in common.
+/// The settings that all of a worker's attempts share.
 pub(super) struct Attempts<'a> {
     pub(super) at: &'a At,
     pub(super) handler: &'a Handler,
@@ -41,25 +42,25 @@ pub(super) struct Attempts<'a> {
     is_alone: bool,
 }
 
-/// How an attempt has ended.
+/// The outcome of an attempt.
 pub(super) enum End {
-    /// The command's result counts. `error` describes a failure, and what follows from it.
+    /// The attempt counts. If it failed, `error` describes the failure and what happens to the task next.
     Exited {
         code: u8,
         error: Option<String>,
     },
-    /// A signal has prevented a result, and the attempt does not count. Has the exit code, unless this
-    /// process has ended the command.
+    /// A signal interrupted the attempt, so it doesn't count. Contains the command's exit code, unless this
+    /// process interrupted the command or never started it.
     Requeued(Option<u8>),
-    /// The command can't be started, and the attempt does not count. Has the exit code of the supervisor.
+    /// The command couldn't be started, so the attempt doesn't count. Contains the supervisor's exit code.
     NotStarted(u8),
-    /// No command can get the task. The attempt counts.
+    /// The task can't be passed to a command. The attempt counts as failed.
     Undeliverable(Failure),
     Lost(Failure),
 }
 
 impl<'a> Attempts<'a> {
-    /// Fails if the flags contradict each other.
+    /// Fails if the platform is unsupported or the flags contradict each other.
     pub(super) fn new(at: &'a At, handler: &'a Handler, is_alone: bool) -> Result<Self> {
         job::ensure_supported()?;
         let delayed = handler.retry_on.iter().chain(&handler.postpone_on).map(|(code, _)| code);
@@ -79,8 +80,8 @@ impl<'a> Attempts<'a> {
         })
     }
 
-    /// Runs the command for a task. Fails, and gives the task back, if the system refuses a process or a
-    /// file.
+    /// Runs the command for a task and reports the result. If a process or file that the attempt needs can't
+    /// be created, returns the task to the queue and fails.
     pub(super) async fn make(&self, task: TakenTask<Any>, mut shutdown: Shutdown) -> Result<End> {
         let path = &self.at.path;
         let id = task.attempt().id();
@@ -110,7 +111,7 @@ impl<'a> Attempts<'a> {
                 return Err(failure);
             }
             Ok((Ending::Lost, _)) => {
-                // The cluster may be out of reach, and an answer could take long.
+                // Don't wait for the response, because the cluster may be unreachable.
                 drop(task.fail("the worker stopped the command because the cluster was unreachable"));
                 return Ok(lost(&format!("and the command was stopped: {LOSS}")));
             }
@@ -125,7 +126,7 @@ impl<'a> Attempts<'a> {
         Ok(self.conclude(task, status, &last_words, &shutdown).await)
     }
 
-    /// Runs the command. Also returns the end of its standard error, if that is kept.
+    /// Runs the command. With `--keep-stderr`, also returns the end of its standard error.
     async fn run(
         &self,
         task: &TakenTask<Any>,
@@ -155,7 +156,7 @@ impl<'a> Attempts<'a> {
             ended = job::watch(&job, || task.valid_for(), task.lost(), async || shutdown.interrupt().await) => ended,
             never = extending => match never {},
         };
-        // This closes the last writer of the command's standard error.
+        // Close our copy of the standard error pipe, which is the last writer, so that `tail` sees EOF.
         drop(job);
         let last_words = match tail {
             Some(tail) => tail.text().await,
@@ -164,7 +165,8 @@ impl<'a> Attempts<'a> {
         Ok((ended.map_err(|error| job::unsupervised(&error))?, last_words))
     }
 
-    /// Reports a command that a signal has ended. A task with a single attempt must not run again.
+    /// Returns a task to the queue after a signal interrupted its command. A task that is allowed only one
+    /// attempt must not run again, so it fails instead.
     async fn interrupt(&self, task: TakenTask<Any>, code: Option<u8>, shutdown: &Shutdown) -> End {
         if task.attempt().is_last() && task.attempt().number() == 1 {
             let error = "a signal has ended the only attempt, so the task is dead";
@@ -175,7 +177,7 @@ impl<'a> Attempts<'a> {
         End::Requeued(code)
     }
 
-    /// Reports the result of a command that has exited.
+    /// Reports the result of a command that exited.
     async fn conclude(
         &self,
         task: TakenTask<Any>,
@@ -202,13 +204,14 @@ impl<'a> Attempts<'a> {
         End::Exited { code, error: Some(format!("{exit}; {sequel}")) }
     }
 
-    /// Returns whether a command has failed because it got the signal that stops this process.
+    /// Returns `true` if the command failed because it received the signal that is shutting down this
+    /// process.
     async fn has_died_of_shutdown(
         &self,
         Status { code, group_signal, .. }: Status,
         shutdown: &Shutdown,
     ) -> bool {
-        // Ctrl-C reaches only the command while it has the terminal.
+        // While the command is in the foreground, Ctrl-C reaches its process group but not this process.
         if self.is_alone && group_signal == Some(Signal::INT) {
             return true;
         }
@@ -217,7 +220,7 @@ impl<'a> Attempts<'a> {
         got_signal && timeout(SIGNAL_LAG, shutdown.begun()).await.is_ok()
     }
 
-    /// Returns the failure that an exit code stands for, and words for what follows from it.
+    /// Returns the failure to report for an exit code, and a description of what happens to the task next.
     fn failure(&self, code: u8, error: String, is_last: bool) -> (queue::Failure, String) {
         let delay = |rules: &[(u8, Duration)]| rules.iter().find(|rule| rule.0 == code).map(|rule| rule.1);
         if let Some(delay) = delay(&self.handler.postpone_on) {
@@ -240,7 +243,8 @@ impl<'a> Attempts<'a> {
         }
     }
 
-    /// Waits for a report. If it fails, the exit code of the command stays.
+    /// Waits for the queue to acknowledge a result. Errors are only printed, so that the command's exit code
+    /// is preserved.
     async fn report(&self, report: impl Future<Output = Result<bool, QueueError>>, shutdown: &Shutdown) {
         let path = &self.at.path;
         let reported = tokio::select! {
@@ -262,7 +266,7 @@ impl<'a> Attempts<'a> {
     }
 }
 
-/// Returns why no command can get a task.
+/// Returns the reason why a task can't be passed in environment variables, or `None` if it can.
 pub(super) fn undeliverable_reason(text: &str, attempt: Option<&Attempt>) -> Option<String> {
     if text.len() > TASK_BYTES || text.contains('\0') {
         return Some(format!(
@@ -275,8 +279,8 @@ pub(super) fn undeliverable_reason(text: &str, attempt: Option<&Attempt>) -> Opt
     Some(format!("has a zero byte in its {unfit}"))
 }
 
-/// Returns the variables of a command. Those without a value are removed, since this process may be the
-/// command of another task.
+/// Returns the command's environment variables. Those without a value are removed from the environment,
+/// because this process may have inherited them as the command of another task.
 pub(super) fn variables(
     text: String,
     number: u32,
@@ -301,7 +305,7 @@ fn headers(attempt: &Attempt) -> Option<String> {
     attempt.headers().next().map(|_| serde_json::Value::from_iter(attempt.headers()).to_string())
 }
 
-/// Returns the signal that an exit code stands for in shells.
+/// Returns the signal that a shell-style exit code (128 plus the signal number) represents.
 fn signal_of(code: u8) -> Option<Signal> {
     Signal::from_named_raw(code.checked_sub(128)?.into())
 }

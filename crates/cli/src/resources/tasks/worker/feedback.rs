@@ -1,4 +1,5 @@
-//! What a command tells its worker beside the exit code: that it makes progress, and why it has failed.
+//! Two ways for a command to communicate with its worker in addition to its exit code: a progress file, and
+//! the end of its standard error.
 
 use std::convert::Infallible;
 use std::fs;
@@ -15,16 +16,17 @@ use tokio::time::{sleep, timeout};
 
 use crate::output::stderr;
 
-/// Time between two looks at the file of a [`Progress`].
+/// How often a [`Progress`] checks its file.
 const POLL: Duration = Duration::from_millis(100);
-/// Maximum bytes that are kept of standard error. With the exit code, they fit into the error of a task.
+/// How many bytes of standard error to keep. Together with the exit code, they must fit in a task's error
+/// message.
 const TAIL_BYTES: usize = 900;
-/// Pause while the reader of standard error is behind.
+/// How long to pause copying when the reader of our standard error falls behind.
 const BACKLOG_PAUSE: Duration = Duration::from_millis(2);
-/// Maximum wait for the end of standard error. A process that has outlived the command may have it open.
+/// How long to wait for EOF on standard error. A process that outlived the command may still have it open.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// A file that the command touches to keep its task.
+/// A file that the command touches to extend its attempt.
 pub(super) struct Progress {
     pub(super) file: TempPath,
     extension: Duration,
@@ -33,18 +35,19 @@ pub(super) struct Progress {
 impl Progress {
     pub(super) fn new(extension: Duration) -> io::Result<Self> {
         let file = tempfile::Builder::new().prefix("atomix-progress-").tempfile()?;
-        // The first touch shows even if the file system has a coarse clock.
+        // Backdate the file, so that the first touch is visible even if the file system's timestamps are
+        // coarse.
         file.as_file().set_modified(SystemTime::UNIX_EPOCH)?;
         Ok(Progress { file: file.into_temp_path(), extension })
     }
 
-    /// Extends an attempt after each change of the file.
+    /// Extends the attempt whenever the file's modification time changes.
     pub(super) async fn follow(&self, attempt: &Attempt) -> Infallible {
         let mut extended_for = SystemTime::UNIX_EPOCH;
         loop {
             sleep(POLL).await;
             let Ok(touched) = fs::metadata(&self.file).and_then(|file| file.modified()) else { continue };
-            // After an error, the next look retries.
+            // If extending fails, the next iteration tries again.
             if touched != extended_for && attempt.extend(self.extension).await.is_ok() {
                 extended_for = touched;
             }
@@ -52,11 +55,11 @@ impl Progress {
     }
 }
 
-/// The end of a command's standard error. All of it still goes to the standard error of this process.
+/// Captures the end of a command's standard error, while copying all of it to our own standard error.
 pub(super) struct Tail(JoinHandle<Vec<u8>>);
 
 impl Tail {
-    /// Also returns the file to which the command writes.
+    /// Starts capturing. Also returns the pipe that the command should write to.
     pub(super) fn new() -> io::Result<(Self, OwnedFd)> {
         let (writer, mut reader) = pipe::pipe()?;
         let copying = tokio::spawn(async move {
@@ -66,7 +69,7 @@ impl Tail {
                 let _ = stderr::Writer.write_all(&buffer[..length]);
                 tail.extend_from_slice(&buffer[..length]);
                 tail.drain(..tail.len().saturating_sub(TAIL_BYTES));
-                // The command waits for a slow reader, as it would without this copy.
+                // Apply backpressure, so that a slow reader blocks the command as it would without us.
                 while stderr::backlog() > buffer.len() {
                     sleep(BACKLOG_PAUSE).await;
                 }
@@ -76,10 +79,11 @@ impl Tail {
         Ok((Tail(copying), writer.into_blocking_fd()?))
     }
 
-    /// Waits until all writers have closed the file, and returns the end of the text.
+    /// Waits for all writers to close the pipe, and returns the captured text. Returns an empty string if
+    /// that takes longer than `DRAIN_TIMEOUT`.
     pub(super) async fn text(self) -> String {
         let tail = timeout(DRAIN_TIMEOUT, self.0).await.ok().and_then(Result::ok).unwrap_or_default();
-        // The cut may have split a character.
+        // Truncating may have split the first character.
         String::from_utf8_lossy(&tail).trim_start_matches(char::REPLACEMENT_CHARACTER).trim().into()
     }
 }

@@ -1,5 +1,5 @@
-//! `atomix tasks run` while a server has an earlier version. It takes the task as an item of a plain queue.
-//! The last release that needs this is 0.1.1.
+//! The fallback for `atomix tasks run` when a server runs version 0.1.1 or older, which has no task queues.
+//! The task is taken as an item of a plain queue instead.
 
 use atomix::Atomix;
 use atomix::collections::DistributedQueue;
@@ -12,7 +12,7 @@ use crate::job::{self, Job};
 use crate::output::text::shown;
 use crate::signals::Signals;
 
-/// Returns whether the command line has no flag that needs later servers.
+/// Returns `true` if none of the flags require newer servers.
 pub(super) fn suffices(handler: &Handler) -> bool {
     let Handler { stop_timeout, dead_on, retry_on, postpone_on, extend, keep_stderr, job: _ } = handler;
     let has_rules = !dead_on.is_empty() || !retry_on.is_empty() || !postpone_on.is_empty();

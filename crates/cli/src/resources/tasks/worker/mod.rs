@@ -1,4 +1,5 @@
-//! `atomix tasks run` and `atomix tasks work`: taking tasks, one or many.
+//! `atomix tasks run`, which handles a single task, and `atomix tasks work`, which handles tasks until it is
+//! stopped.
 
 mod attempt;
 mod feedback;
@@ -28,9 +29,10 @@ use crate::output::stderr;
 use crate::resources::holders::announced;
 use crate::signals::Signals;
 
-/// Time before a worker asks again after an error.
+/// How long a worker waits before retrying after an error.
 const PAUSE: Duration = Duration::from_secs(1);
-/// Maximum time for which a worker begins no task beside one that may have ended other workers.
+/// The longest that a worker stops taking tasks after it receives a suspect task, which is one that may have
+/// crashed other workers.
 const QUARANTINE: Duration = Duration::from_secs(30);
 
 /// Runs `atomix tasks run`. Returns the exit code.
@@ -83,7 +85,7 @@ async fn take(tasks: &AnyTasks, wait: &WaitLimit) -> Result<Option<TakenTask<Any
 /// Runs `atomix tasks work`.
 pub(super) async fn work(at: &At, concurrency: usize, handler: &Handler, given: &TaskSettings) -> Result {
     let attempts = Attempts::new(at, handler, false)?;
-    // These signals are for the commands. They must not end an idle worker.
+    // These signals are meant for the commands. Catch them here so that they don't kill an idle worker.
     let _caught = Signals::to(&[Signal::USR1, Signal::USR2])?;
     let shutdown = Shutdown::of_work(Signals::to_pass_on(at.cluster.exit_with_stdin)?, handler.stop_timeout);
     let mut worker = Worker { attempts, concurrency, shutdown, given: Some(given), lost: RefCell::default() };
@@ -110,27 +112,28 @@ pub(super) async fn work(at: &At, concurrency: usize, handler: &Handler, given: 
     }
 }
 
-/// The state of `atomix tasks work` that outlasts a session.
+/// The state that `atomix tasks work` keeps across sessions.
 struct Worker<'a> {
     attempts: Attempts<'a>,
     concurrency: usize,
     shutdown: Shutdown,
-    /// The settings, until the queue was opened with them. Later sessions accept what an operator has
-    /// configured meanwhile.
+    /// The settings from the command line, or `None` once the queue has been opened with them. Later sessions
+    /// accept the queue's current settings, which an operator may have changed.
     given: Option<&'a TaskSettings>,
-    /// The attempts that this process has lost and outlived, each with the id of its task.
+    /// The task ID and number of each recent attempt that this process lost without crashing. The next
+    /// session reports them, so that the queue doesn't suspect those tasks of causing a crash.
     lost: RefCell<Vec<(Index, u32)>>,
 }
 
 impl Worker<'_> {
-    /// Does tasks in one session, until the shutdown or an error. In both cases, it waits for the commands
-    /// that run.
+    /// Handles tasks in one session until shutdown starts or an error occurs. Either way, waits for the
+    /// running commands before returning.
     async fn serve(&mut self, atomix: &Atomix) -> Result {
         job::check_granted_timeout(atomix, self.attempts.grace)?;
         let path = &self.attempts.at.path;
         let open = async {
             let tasks = settings::open(atomix, path, self.given.unwrap_or(&TaskSettings::default())).await?;
-            // Earlier servers refuse this, as they would refuse to hand out a task.
+            // Fail early on older servers, which reject this query and would also reject taking a task.
             tasks.get_by_key("").await?;
             Ok::<_, Failure>(tasks)
         };
@@ -146,7 +149,7 @@ impl Worker<'_> {
         result
     }
 
-    /// Starts an attempt whenever there is room and a task.
+    /// Starts an attempt whenever a task is available and the concurrency limit allows it.
     async fn take_all<F: Future<Output = Result>>(
         &self,
         atomix: &Atomix,
@@ -154,11 +157,12 @@ impl Worker<'_> {
         running: &mut FuturesUnordered<F>,
         attempt: impl Fn(TakenTask<Any>) -> F,
     ) -> Result {
-        // After a suspect task, no other is taken until this time, or until no command runs.
+        // After a suspect task, take no more tasks until this time or until all commands have finished.
         let mut quarantine = None;
         loop {
             let has_capacity = running.len() < self.concurrency && quarantine.is_none();
-            // The request begins at its first poll, and keeps its place while commands end.
+            // The request isn't sent until it is first polled. Keeping it outside the inner loop preserves
+            // its position among the waiting workers when a command finishes.
             let mut next = pin!(next_task(atomix, tasks));
             loop {
                 tokio::select! {
@@ -188,8 +192,8 @@ impl Worker<'_> {
         }
     }
 
-    /// Makes an attempt, and prints its end unless the task is done. Fails if other tasks would fare no
-    /// better.
+    /// Runs one attempt, and prints the outcome unless it succeeded. Returns an error only for problems that
+    /// would affect other tasks too.
     async fn attempt(&self, task: TakenTask<Any>) -> Result {
         let id = task.attempt().id();
         let number = task.attempt().number();
@@ -203,7 +207,7 @@ impl Worker<'_> {
             End::Undeliverable(failure) => failure.message,
             End::Lost(failure) => {
                 let mut lost = self.lost.borrow_mut();
-                // Only the last ones can have been lost with the session.
+                // At most `concurrency` attempts can be lost with a session, so keep only the newest.
                 if lost.len() >= self.concurrency {
                     lost.remove(0);
                 }
@@ -216,7 +220,7 @@ impl Worker<'_> {
     }
 }
 
-/// Waits for a task. Asks again after errors that can pass within the session.
+/// Waits for a task. Retries after temporary errors for as long as the session is open.
 async fn next_task(atomix: &Atomix, tasks: &AnyTasks) -> Result<TakenTask<Any>> {
     loop {
         let error = match tasks.take().await {

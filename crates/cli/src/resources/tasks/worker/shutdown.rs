@@ -1,4 +1,5 @@
-//! What signals mean to a worker: first it finishes its commands, then it ends them.
+//! Shuts a worker down in two phases. It first lets the running commands finish, and then terminates them
+//! after a second signal or the stop timeout.
 
 use std::future::pending;
 use std::time::Duration;
@@ -11,32 +12,32 @@ use crate::job::Interrupt;
 use crate::output::stderr;
 use crate::signals::Signals;
 
-/// Signals within this time count as one. `timeout` and `sudo` deliver a signal twice: to the process, and to
-/// its group.
+/// Signals that arrive within this time count as one. `timeout` and `sudo` deliver each signal twice, once to
+/// the process and once to its group.
 const DEBOUNCE: Duration = Duration::from_millis(50);
-/// Time that the cluster gets for a result after the time for commands is over.
+/// How much longer to wait for the cluster to acknowledge a result once the commands are being terminated.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug)]
 enum Phase {
     Working,
-    /// The worker takes no task, and its commands may finish.
+    /// The worker takes no new tasks, but lets its running commands finish.
     Finishing,
     Interrupting(Interrupt),
 }
 
-/// The progress of a worker's shutdown. Each clone gets each [`Interrupt`].
+/// Tracks the phase of a worker's shutdown. Each clone receives [`Interrupt`] requests independently.
 #[derive(Clone, Debug)]
 pub(super) struct Shutdown(watch::Receiver<Phase>);
 
 impl Shutdown {
-    /// Follows the signals to `tasks run`. Only SIGTERM lets its command finish: the command gets the other
-    /// signals.
+    /// Handles signals for `tasks run`. SIGTERM lets the command finish, while other signals are forwarded to
+    /// it.
     pub(super) fn of_run(signals: Signals, limit: Option<Duration>) -> Self {
         Shutdown::follow(signals, limit, |signal| signal == Signal::TERM)
     }
 
-    /// Follows the signals to `tasks work`. Each lets its commands finish.
+    /// Handles signals for `tasks work`. The first signal always lets the running commands finish.
     pub(super) fn of_work(signals: Signals, limit: Option<Duration>) -> Self {
         Shutdown::follow(signals, limit, |_| true)
     }
@@ -65,18 +66,19 @@ impl Shutdown {
         !matches!(*self.0.borrow(), Phase::Working)
     }
 
-    /// Resolves when the first signal has arrived.
+    /// Resolves once the first signal arrives.
     pub(super) async fn begun(&self) {
         let _ = self.0.clone().wait_for(|phase| !matches!(phase, Phase::Working)).await;
     }
 
-    /// Resolves when a report may no longer delay the stop, after the stop timeout or a second signal.
+    /// Resolves when the worker should stop waiting to report results, which is `REPORT_TIMEOUT` after the
+    /// stop timeout or a second signal.
     pub(super) async fn overdue(&self) {
         let _ = self.0.clone().wait_for(|phase| matches!(phase, Phase::Interrupting(Interrupt::End))).await;
         sleep(REPORT_TIMEOUT).await;
     }
 
-    /// Runs a future until the first signal.
+    /// Runs a future, but cancels it and returns `None` if shutdown starts first.
     pub(super) async fn unless_begun<T>(&self, future: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             biased;
@@ -85,7 +87,7 @@ impl Shutdown {
         }
     }
 
-    /// Waits for the next request to end a command. Cancel-safe.
+    /// Waits for the next request to terminate a command. Cancel-safe.
     pub(super) async fn interrupt(&mut self) -> Interrupt {
         while self.0.changed().await.is_ok() {
             if let Phase::Interrupting(interrupt) = *self.0.borrow_and_update() {
