@@ -35,7 +35,10 @@ pub struct WriteBatch {
     pub group: GroupId,
     /// The identity of the data directory. It is written only once, while the directory is still empty.
     pub identity: Option<Identity>,
-    /// The current cluster configuration, which is the latest one in the log or else the initial one.
+    /// The latest committed cluster configuration, or the initial one when the cluster forms. `None` leaves
+    /// the stored configuration unchanged.
+    ///
+    /// The log may contain a newer configuration that isn't committed yet.
     pub configuration: Option<Configuration>,
     /// A change to the index that the log must reach before the server votes again, after it lost part of its
     /// log.
