@@ -1,4 +1,4 @@
-//! The OpenAPI description, which the routes generate.
+//! Generates the OpenAPI document from the routes, and serves it.
 
 use std::sync::{Arc, OnceLock};
 
@@ -27,7 +27,7 @@ const CONDITIONS: [&str; 3] = ["If-Match", "If-None-Match", "Atomix-Fence"];
 #[openapi(components(schemas(ProblemBody)))]
 struct Common;
 
-/// The description as JSON. It is complete only after its own route is registered.
+/// The OpenAPI document as JSON. It is filled in last, because it also describes the route that serves it.
 #[derive(Clone, Default)]
 struct Description(Arc<OnceLock<Bytes>>);
 
@@ -39,7 +39,7 @@ async fn get_description(Extension(description): Extension<Description>) -> impl
     ([(CONTENT_TYPE, "application/json")], description.0.get().cloned().unwrap_or_default())
 }
 
-/// Returns the router of these routes, and of their description.
+/// Converts `routes` to a router, and adds the route that serves their OpenAPI document.
 pub(crate) fn serve(routes: Routes) -> Router<Arc<Shared>> {
     let description = Description::default();
     let own = Routes::with_openapi(Common::openapi()).routes(routes!(get_description));
@@ -49,7 +49,8 @@ pub(crate) fn serve(routes: Routes) -> Router<Arc<Shared>> {
     router.route_layer(from_fn_with_state(Arc::new(document), refuse_other_conditions))
 }
 
-/// Refuses a write with a condition that its route does not describe. The route would ignore it.
+/// Rejects a write that has a condition header that its route doesn't declare. The route would otherwise
+/// ignore the condition and write anyway.
 async fn refuse_other_conditions(
     State(document): State<Arc<Value>>,
     request: Request,
@@ -70,18 +71,18 @@ async fn refuse_other_conditions(
 fn takes(document: &Value, request: &Request, header: &str) -> bool {
     let matched =
         request.extensions().get::<MatchedPath>().map_or("", MatchedPath::as_str).replace("{*", "{");
-    // A program may nest the router below a prefix.
+    // Strip any prefix under which the application nested the router.
     let route = matched.rfind("/v1/").map_or("", |place| &matched[place..]);
     let parameters =
         document["paths"][route][request.method().as_str().to_lowercase()]["parameters"].as_array();
     parameters.is_some_and(|parameters| parameters.iter().any(|parameter| parameter["name"] == header))
 }
 
-/// Adds what all routes share.
+/// Completes the generated document with the parts that all routes share, and fixes up some of its schemas.
 fn completed(mut document: Value) -> Value {
     document["info"] =
         json!({ "title": "Atomix", "version": env!("CARGO_PKG_VERSION"), "description": SUMMARY });
-    // The address is relative to this document, because a program may nest the router.
+    // The URL is relative to this document, because an application may nest the router under a prefix.
     document["servers"] = json!([{ "url": ".." }]);
     document["components"]["securitySchemes"] = json!({ "token": { "type": "http", "scheme": "bearer" } });
     document["security"] = json!([{ "token": [] }, {}]);
@@ -99,14 +100,16 @@ fn completed(mut document: Value) -> Value {
         for operation in item.as_object_mut().into_iter().flat_map(Map::values_mut) {
             add_problems(&mut operation["responses"]);
         }
-        // OpenAPI has no notation for a parameter with slashes.
+        // OpenAPI has no syntax for a path parameter that contains slashes.
         paths.insert(path.replace("{*", "{"), item.take());
     }
     document["paths"] = paths.into();
     document
 }
 
-/// utoipa describes `Option<Data>` as exactly one of `Data` and `null`. That excludes `null`, which is both.
+/// Replaces `oneOf` with `anyOf` in the schemas of `Option<Data>`.
+///
+/// utoipa generates `oneOf` with the choices `Data` and `null`, which rejects `null` because it matches both.
 fn allow_null_data(schema: &mut Value) {
     let is_data = |choice: &Value| choice["$ref"] == "#/components/schemas/Data";
     match schema {
@@ -123,7 +126,10 @@ fn allow_null_data(schema: &mut Value) {
     }
 }
 
-/// utoipa describes a struct with a flattened part as `allOf`. Generated clients must keep the one released type.
+/// Merges the schema `part` into the schema `name`.
+///
+/// utoipa uses `allOf` for a struct with a flattened field, but generated clients must keep seeing the single
+/// type that was released.
 fn flatten(schemas: &mut Value, name: &str, part: &str) {
     let mut part = schemas.as_object_mut().and_then(|schemas| schemas.remove(part)).unwrap_or_default();
     let mut whole = schemas[name]["allOf"][1].take();
@@ -137,7 +143,7 @@ fn flatten(schemas: &mut Value, name: &str, part: &str) {
     schemas[name] = whole;
 }
 
-/// Gives each error the schema of a problem, also those that a route names itself.
+/// Adds generic 4XX and 5XX responses, and sets the body of every error response to the `Problem` schema.
 fn add_problems(responses: &mut Value) {
     responses["4XX"]["description"] = "The request was rejected. `detail` explains why.".into();
     responses["5XX"]["description"] =

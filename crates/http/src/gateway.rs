@@ -1,4 +1,4 @@
-//! The gateway: its settings, the state that its requests share, and its router.
+//! The gateway, its builder, and the state that its requests share.
 
 use std::fmt;
 use std::sync::Arc;
@@ -15,7 +15,8 @@ use crate::problem::{Code, Problem};
 use crate::request::{self, Hosts};
 use crate::{Limits, dashboard, data, description, holding, operators, queues};
 
-/// Routes with their description. Each route is registered once, so the two can't differ.
+/// A set of routes along with their OpenAPI descriptions. One registration provides both, so they can't get
+/// out of sync.
 pub(crate) type Routes = OpenApiRouter<Arc<Shared>>;
 
 /// The state that all requests share.
@@ -26,9 +27,9 @@ pub(crate) struct Shared {
     pub(crate) callers: Callers,
     pub(crate) sessions: holding::Sessions,
     pub(crate) events: Arc<Budget>,
-    /// Room for bodies that arrive, in bytes.
+    /// The memory budget for request bodies that are being received or handled, with one permit per byte.
     pub(crate) arriving: Semaphore,
-    /// Turns for the doctor, which opens several connections to each member.
+    /// Limits concurrent doctor runs, because each one opens several connections to every member.
     pub(crate) examinations: Semaphore,
     /// Whether [`Gateway::stop`] was called.
     pub(crate) is_stopping: watch::Sender<bool>,

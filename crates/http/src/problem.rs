@@ -1,4 +1,4 @@
-//! Errors, as `application/problem+json` (RFC 9457).
+//! Error responses, called *problems*, in the `application/problem+json` format (RFC 9457).
 
 use std::fmt::Display;
 
@@ -118,7 +118,7 @@ pub(crate) struct ProblemBody<'a> {
     detail: &'a str,
 }
 
-/// An error on its way to the caller.
+/// An error that will be returned to the caller.
 #[derive(Clone, Debug)]
 pub(crate) struct Problem {
     pub(crate) code: Code,
@@ -130,7 +130,8 @@ impl Problem {
         Problem { code, detail: detail.to_string() }
     }
 
-    /// Returns the problem of a wrong request. `detail` may repeat the caller's text, so it is shortened.
+    /// Returns the problem for an invalid request. `detail` is shortened, because it may quote the caller's
+    /// input.
     pub(crate) fn malformed(detail: impl Display) -> Self {
         Problem::new(Code::Malformed, brief(detail))
     }
@@ -139,7 +140,8 @@ impl Problem {
         Problem::new(Code::Unavailable, "this server is stopping: use another server")
     }
 
-    /// Returns the problem of a call that changes nothing. Its outcome is never in doubt.
+    /// Makes the problem's effect *not done*. Use this for operations that can't have changed anything that
+    /// the caller asked for, such as reads.
     pub(crate) fn of_read(self) -> Self {
         match self.code {
             Code::OutcomeUnknown => Problem { code: Code::Unavailable, ..self },
@@ -148,7 +150,7 @@ impl Problem {
         }
     }
 
-    /// Returns a response whose body also has these fields.
+    /// Returns the problem's response, with `fields` added to its JSON body.
     pub(crate) fn with_fields(self, fields: serde_json::Value) -> Response {
         let mut body = serde_json::json!(self.body());
         for (name, value) in fields.as_object().into_iter().flatten() {
@@ -184,7 +186,7 @@ impl IntoResponse for Problem {
     }
 }
 
-/// Each error of the library becomes a problem with the same effect.
+/// Converts a library error to a problem that reports the same effect.
 impl<E: Into<Error>> From<E> for Problem {
     fn from(error: E) -> Self {
         let error = error.into();
@@ -214,7 +216,7 @@ impl<E: Into<Error>> From<E> for Problem {
     }
 }
 
-/// Returns the code of an error that is *not done*.
+/// Returns the code for an error whose effect is *not done*.
 fn code_of(error: &ResourceError) -> Code {
     use NotDone::{TooFast, TooManyBytes, TooManyHandles, TooManyResources};
     match error {

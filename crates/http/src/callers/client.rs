@@ -1,4 +1,4 @@
-//! The client of a caller, with the resources that it has open.
+//! The Atomix client that acts for a caller, and its cache of open resource handles.
 
 use std::any::{Any, TypeId};
 use std::collections::HashMap;
@@ -15,9 +15,9 @@ use tokio::time::Instant;
 use crate::problem::{Code, Problem, Result};
 use crate::request::idempotency::is_replay;
 
-/// Time without a request after which a handle closes. Opening one costs a write.
+/// How long an unused handle is cached. Handles are cached because opening a resource costs a write.
 const IDLE: Duration = Duration::from_secs(10);
-/// Maximum number of idle handles of a caller. A further one closes the older half.
+/// The maximum number of idle handles per client. At the limit, the least recently used half is closed.
 const MAX_IDLE_HANDLES: usize = 512;
 
 pub(crate) struct Client {
@@ -37,7 +37,7 @@ impl CachedHandle {
     }
 }
 
-/// A handle that opens without a configuration.
+/// A handle whose resource can be opened with its default configuration.
 pub(crate) trait Plain:
     ResourceHandle<State: Resource<Configuration: Default + Sync>> + Clone + Send + Sync + 'static
 {
@@ -61,7 +61,7 @@ impl Client {
         *self.states.borrow() == ClientState::Ended
     }
 
-    /// Runs `call` with the resource at `path`, and creates that if there is none.
+    /// Runs `call` on the resource at `path`, creating the resource if it doesn't exist.
     pub(crate) async fn create<H: Plain, T, F>(&self, path: &str, call: impl Fn(H) -> F) -> Result<T>
     where
         F: Future<Output = Result<T>>,
@@ -69,7 +69,8 @@ impl Client {
         self.call(path, || async { Ok(self.atomix.get(path).await?) }, call).await
     }
 
-    /// Runs `call` with the resource at `path`. `None` if there is none: a read must not occupy the path.
+    /// Runs `call` on the resource at `path`, or returns `None` if the resource doesn't exist. Reads use this
+    /// method so that they don't create resources.
     pub(crate) async fn find<H: Plain, T, F>(&self, path: &str, call: impl Fn(H) -> F) -> Result<Option<T>>
     where
         F: Future<Output = Result<T>>,
@@ -77,7 +78,7 @@ impl Client {
         self.find_with(path, || async { Ok(self.atomix.get(path).await?) }, call).await
     }
 
-    /// As [`Client::find`], for a handle that `open` opens.
+    /// Like [`Client::find`], but uses `open` to open the handle.
     pub(crate) async fn find_with<H, T, O, F>(
         &self,
         path: &str,
@@ -104,8 +105,9 @@ impl Client {
         }
     }
 
-    /// Runs `call` with a handle that is kept, or that `open` opens. If the resource of a kept handle was
-    /// deleted, the call runs again with the present one.
+    /// Runs `call` with the cached handle for `path`, or with a new one from `open`.
+    ///
+    /// If the cached handle's resource was deleted, this opens the path again and retries the call.
     pub(crate) async fn call<H, T, O, F>(
         &self,
         path: &str,
@@ -122,7 +124,7 @@ impl Client {
             let is_kept = kept.is_some();
             let handle = match kept.take() {
                 Some(handle) => handle,
-                // An opening changes nothing that the caller has asked for, so its failure is *not done*.
+                // Opening a resource isn't the write that the caller asked for, so a failure is *not done*.
                 None => {
                     self.keep(path, open().await.map_err(|problem| self.explain(path, problem.of_read()))?)
                 }
@@ -135,7 +137,7 @@ impl Client {
         }
     }
 
-    /// Names the right that the caller lacks.
+    /// Rewrites a `Forbidden` problem to say which permission is missing at `path`, if a server reported it.
     pub(crate) fn explain(&self, path: &str, problem: Problem) -> Problem {
         match self.atomix.missing_right().filter(|_| problem.code == Code::Forbidden) {
             Some(missing) if missing.path() == path => Problem::new(Code::Forbidden, missing),
@@ -143,6 +145,7 @@ impl Client {
         }
     }
 
+    /// Returns the cached value with this type and name, and marks it as recently used.
     pub(crate) fn kept<T: Send + Sync + 'static>(&self, name: &str) -> Option<Arc<T>> {
         let mut all = self.kept.lock();
         let kept = all.get_mut(&(TypeId::of::<T>(), name.into()))?;
@@ -150,7 +153,8 @@ impl Client {
         kept.value.clone().downcast().ok()
     }
 
-    /// Keeps a value until it is idle. If another request was faster, returns the value of that one.
+    /// Caches a value until it becomes idle. If a concurrent request already cached one, returns that
+    /// instead.
     pub(crate) fn keep<T: Send + Sync + 'static>(&self, name: &str, value: T) -> Arc<T> {
         let value = Arc::new(value);
         let mut all = self.kept.lock();

@@ -1,4 +1,8 @@
-//! Callers, and their clients. All requests with one token or certificate share one client.
+//! Authenticates callers and manages the Atomix clients that act for them.
+//!
+//! A *caller* is identified by its access token or certificate, and all anonymous requests count as one
+//! caller. The gateway *admits* a caller once a server accepts its credentials. The caller's requests then
+//! normally share one client. See `sources` and `Caller::holding_client` for the exceptions.
 
 mod client;
 mod sources;
@@ -27,13 +31,13 @@ use crate::gateway::Shared;
 use crate::operators::Survey;
 use crate::problem::{Code, Problem, Result};
 
-/// Time for which the admission of a caller without a session counts.
+/// How long an admission remains valid for a caller that has no connected client.
 const ADMISSION: Duration = Duration::from_secs(2);
-/// Maximum wait for a server to admit a caller.
+/// How long to wait for a server to accept or reject a caller's credentials.
 const ADMISSION_TIMEOUT: Duration = Duration::from_secs(2);
-/// Maximum wait of an audited act for a client that reports its address.
+/// How long an audited operation waits for a dedicated client before it falls back to the shared one.
 const OWN_CLIENT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Time between two searches for idle callers and handles.
+/// How often idle callers and handles are cleaned up.
 const SWEEP: Duration = Duration::from_secs(1);
 
 /// The callers that the cluster has admitted.
@@ -51,7 +55,7 @@ impl Callers {
 struct CallerState {
     guest: Guest,
     transport: Arc<dyn Transport>,
-    /// When the servers were last asked about the caller.
+    /// When the servers were last asked to check the caller's credentials.
     admitted: Mutex<Instant>,
     client: OnDemand<Client>,
     holding_client: OnDemand<Client>,
@@ -59,7 +63,7 @@ struct CallerState {
     survey: OnceLock<Survey>,
 }
 
-/// The caller of a request. The cluster has admitted it, and checks its rights again at each operation.
+/// The admitted caller of a request. The cluster still checks the caller's permissions for each operation.
 #[derive(Clone)]
 pub(crate) struct Caller {
     pub(crate) shared: Arc<Shared>,
@@ -71,8 +75,9 @@ pub(crate) struct Caller {
 }
 
 impl Caller {
-    /// Refuses a caller that has no right at all. That needs no leader, so an operator sees the status of a
-    /// cluster without one.
+    /// Admits a caller, or rejects it if it has no permissions at all.
+    ///
+    /// Admission doesn't need a leader, so an operator can still read the status of a cluster that has none.
     pub(crate) async fn admit(
         shared: Arc<Shared>,
         guest: Guest,
@@ -82,7 +87,8 @@ impl Caller {
         shared.callers.sweeper.call_once(|| drop(tokio::spawn(sweep(Arc::downgrade(&shared)))));
         let known = shared.callers.pool.get(&guest, CallerState::admit(&shared, &guest)).await;
         let known = known.map_err(|Refusal(problem)| problem)?;
-        // While no server answers, a known caller stays admitted. It gets no data then.
+        // A known caller remains admitted if no server responds. This is safe because the servers still check
+        // each of its operations.
         if known.needs_admission(source)
             && let Err(denial @ Error::Denied(_)) = ask_servers(&shared, &known.transport).await
         {
@@ -94,29 +100,31 @@ impl Caller {
             && caller.known.sources.count(source)
             && let Some(place) = caller.known.sources.reserve(source)
         {
-            // Until it has connected, and if it fails, the requests use the shared client.
+            // Connect a dedicated client for this busy address in the background. Requests use the shared
+            // client in the meantime, or if connecting fails.
             let caller = caller.clone();
             tokio::spawn(async move { caller.connected(&place, Some(source)).await.is_ok() });
         }
         Ok(caller)
     }
 
-    /// Returns a text that only requests with the same token or certificate have. It contains the token.
+    /// Returns a key that identifies the caller's token or certificate. The key contains the token, so you
+    /// must not log it.
     pub(crate) fn identity(&self) -> String {
         self.known.guest.identity()
     }
 
-    /// Returns a transport with the caller's rights, for requests to single servers.
+    /// Returns a transport with the caller's credentials, for requests to individual servers.
     pub(crate) fn transport(&self) -> Arc<dyn Transport> {
         self.known.transport.clone()
     }
 
-    /// Returns the caller's connections to the single servers.
+    /// Returns the caller's status connections to the individual servers.
     pub(crate) fn survey(&self) -> &Survey {
         self.known.survey.get_or_init(|| Survey::new(self.transport(), self.shared.reception.servers()))
     }
 
-    /// Returns a builder for a further client with the caller's rights.
+    /// Returns a builder for an additional client with the caller's credentials.
     pub(crate) fn builder(&self) -> Result<AtomixBuilder> {
         let time = self.shared.limits.operation_time;
         Ok(self.shared.reception.builder(&self.known.guest)?.connect_timeout(time).operation_timeout(time))
@@ -133,7 +141,8 @@ impl Caller {
         })
     }
 
-    /// Returns the client that the caller's requests share. Opens a session if the last one has ended.
+    /// Returns the dedicated client of the request's address if there is one, or else the caller's shared
+    /// client. Opens a new session if necessary.
     pub(crate) async fn client(&self) -> Result<Arc<Client>> {
         match self.source.and_then(|source| self.known.sources.present(source)) {
             Some(own) => Ok(own),
@@ -141,19 +150,21 @@ impl Caller {
         }
     }
 
-    /// Returns a client for an act that the audit log records. It reports the address of this request.
+    /// Returns a client for an operation that appears in the audit log. If possible, the client reports this
+    /// request's address.
     pub(crate) async fn audited_client(&self) -> Result<Arc<Client>> {
         let Some(source) = self.source else { return self.client().await };
         let place = self.known.sources.reserve(source).unwrap_or_else(sources::new_client);
         match timeout(OWN_CLIENT_TIMEOUT, self.connected(&place, Some(source))).await {
             Ok(Ok(own)) => Ok(own),
-            // An operator must be able to act while the cluster takes no further connection or session.
+            // Fall back to the shared client, because an operator must be able to act even if the cluster
+            // accepts no more connections or sessions.
             _ => self.client().await,
         }
     }
 
-    /// Returns the client for the requests in delegated sessions. No other request of the caller can delay a renewal
-    /// there.
+    /// Returns the client for requests in delegated sessions. It is separate from the shared client so that
+    /// the caller's other requests can't delay a renewal.
     pub(crate) async fn holding_client(&self) -> Result<Arc<Client>> {
         self.connected(&self.known.holding_client, None).await
     }
@@ -172,7 +183,7 @@ impl Caller {
         place.get(self.shared.limits.operation_time, connect).await.map_err(|Refusal(problem)| problem)
     }
 
-    /// As [`Client::create`]. The write of `call` has the request's idempotency key.
+    /// Like [`Client::create`], but attaches the request's idempotency key to the write in `call`.
     pub(crate) async fn create<H: Plain + Keyable, T, F>(
         &self,
         path: &str,
@@ -184,7 +195,7 @@ impl Caller {
         self.client().await?.create(path, |handle| call(self.with_key(handle))).await
     }
 
-    /// As [`Client::find`]. The write of `call` has the request's idempotency key.
+    /// Like [`Client::find`], but attaches the request's idempotency key to the write in `call`.
     pub(crate) async fn find<H: Plain + Keyable, T, F>(
         &self,
         path: &str,
@@ -201,7 +212,7 @@ impl Caller {
     }
 }
 
-/// A problem that a pool can report too.
+/// A wrapper for `Problem` that can be converted from a `PoolError`, as the pool's methods require.
 struct Refusal(Problem);
 
 impl From<Problem> for Refusal {
@@ -262,9 +273,11 @@ impl CallerState {
         })
     }
 
-    /// Returns whether this request must ask the servers again. Other requests go on meanwhile.
+    /// Returns `true` if this request must check the caller's credentials again. Concurrent requests proceed
+    /// without waiting for that check.
     fn needs_admission(&self, source: Option<Source>) -> bool {
-        // The cluster ends the session of a client that loses its last right.
+        // A connected client shows that the caller still has access, because the cluster disconnects a client
+        // that loses its last permission.
         let shared = [&self.client, &self.holding_client].into_iter().filter_map(OnDemand::present);
         let is_connected = shared
             .chain(source.and_then(|source| self.sources.present(source)))
@@ -278,7 +291,8 @@ impl CallerState {
     }
 }
 
-/// Requests the status of all servers, and returns the first verdict. Each client with a rule may read it.
+/// Checks a caller's credentials by requesting the status of every server, which any permission allows. The
+/// first server to accept or deny the request decides.
 async fn ask_servers(shared: &Shared, transport: &Arc<dyn Transport>) -> Result<(), Error> {
     let servers = shared.reception.servers();
     let ask = |server| cluster_status_over(transport.clone(), server);
@@ -296,7 +310,7 @@ async fn ask_servers(shared: &Shared, transport: &Arc<dyn Transport>) -> Result<
     Err(failure)
 }
 
-/// Closes idle handles and sessions, for as long as the gateway exists.
+/// Periodically closes idle handles and sessions, until the gateway is dropped.
 async fn sweep(gateway: Weak<Shared>) {
     loop {
         sleep(SWEEP).await;

@@ -1,8 +1,8 @@
-//! The addresses from which one caller's requests come.
+//! Tracks the addresses that one caller's requests come from.
 //!
-//! Usually all of them share the caller's client, whose session shows the gateway's address. An address that is busy,
-//! or that manages the cluster, gets a client of its own. That one reports the address, so operators see it in the
-//! list of sessions and in the audit log.
+//! Requests normally use the caller's shared client, whose session shows the gateway's address. An address
+//! gets a dedicated client if it is busy or performs an audited operation. That client reports the address,
+//! so operators can see it in the session list and the audit log.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
@@ -14,16 +14,16 @@ use parking_lot::Mutex;
 
 use super::Client;
 
-/// Requests between two sweeps from which on an address is busy.
+/// An address is busy once it sends this many requests between two sweeps.
 const BUSY: u32 = 50;
-/// Maximum number of addresses of one caller with a client of their own.
+/// The maximum number of dedicated clients per caller.
 const OWN_CLIENTS: usize = 8;
-/// Maximum number of addresses of one caller whose requests are counted between two sweeps.
+/// The maximum number of addresses per caller whose requests are counted between two sweeps.
 const MAX_COUNTED_ADDRESSES: usize = 4_096;
-/// Number of sweeps after which an address that is no longer busy returns to the shared client.
+/// A dedicated client is dropped after this many sweeps in which its address didn't need it.
 const QUIET_SWEEPS: u32 = 30;
 
-/// Where a request has come from. The proxy's word is not verified.
+/// Where a request came from. The address from `X-Forwarded-For` isn't verified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Source {
     peer: IpAddr,
@@ -32,7 +32,7 @@ pub(crate) struct Source {
 
 impl Source {
     pub(crate) fn of(peer: SocketAddr, headers: &HeaderMap) -> Self {
-        // The nearest proxy has added the last address.
+        // Use the last address, which is the one that the nearest proxy added.
         let header = headers.get_all("x-forwarded-for").iter().next_back();
         let last = header.and_then(|list| list.to_str().ok()?.rsplit(',').next()?.trim().parse().ok());
         Source { peer: peer.ip().to_canonical(), forwarded_for: last }
@@ -51,14 +51,15 @@ pub(super) struct Sources(Mutex<Tables>);
 
 #[derive(Default)]
 struct Tables {
-    /// Requests since the last sweep.
+    /// The number of requests from each address since the last sweep.
     requests: HashMap<Source, u32>,
-    /// Each with the number of sweeps since it was last needed.
+    /// The dedicated clients, each with the number of sweeps since it was last reserved.
     clients: HashMap<Source, (OwnClient, u32)>,
 }
 
 impl Sources {
-    /// Counts a request. Returns `true` once between two sweeps if its address is busy.
+    /// Counts a request, and returns `true` if it is the one that makes its address busy in this sweep
+    /// interval.
     pub(super) fn count(&self, source: Source) -> bool {
         let requests = &mut self.0.lock().requests;
         if requests.len() >= MAX_COUNTED_ADDRESSES && !requests.contains_key(&source) {
@@ -69,12 +70,12 @@ impl Sources {
         *count == BUSY
     }
 
-    /// Returns the client of an address, if it has one that is connected.
+    /// Returns the dedicated client of an address, if it has one whose session hasn't ended.
     pub(super) fn present(&self, source: Source) -> Option<Arc<Client>> {
         self.0.lock().clients.get(&source)?.0.present()
     }
 
-    /// Returns the place for the client of an address. `None` if too many others have one.
+    /// Returns the slot for an address's dedicated client, or `None` if other addresses use all the slots.
     pub(super) fn reserve(&self, source: Source) -> Option<OwnClient> {
         let clients = &mut self.0.lock().clients;
         if clients.len() >= OWN_CLIENTS && !clients.contains_key(&source) {
@@ -85,7 +86,8 @@ impl Sources {
         Some(client.clone())
     }
 
-    /// Begins a new count, and returns the clients that stay.
+    /// Resets the request counts, drops the clients that are no longer needed, and returns the remaining
+    /// ones.
     pub(super) fn sweep(&self) -> Vec<OwnClient> {
         let Tables { requests, clients } = &mut *self.0.lock();
         requests.clear();

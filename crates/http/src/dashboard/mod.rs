@@ -1,4 +1,4 @@
-//! Serves the files of the dashboard, which are in the folder `dashboard/src` of this crate.
+//! Serves the dashboard's files, which are embedded from this crate's `dashboard/src` directory.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
@@ -18,7 +18,7 @@ macro_rules! files {
 }
 
 const PAGE: &str = include_str!("../../dashboard/src/index.html");
-/// Path and content of each file that the page loads.
+/// The path and content of each file that the page loads.
 const FILES: &[(&str, &str)] = files![
     "data/api.js",
     "data/catalog.js",
@@ -62,20 +62,21 @@ const FILES: &[(&str, &str)] = files![
     "styles/theme.css",
 ];
 
-/// No inline script or style runs, no text can become markup, and no other page can frame the buttons.
+/// The content security policy. It blocks inline scripts and styles, prevents strings from being interpreted
+/// as HTML, and prevents other pages from framing the dashboard.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
     connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
     require-trusted-types-for 'script'; trusted-types 'none'";
 const HEADERS: [(&str, &str); 6] = [
     ("content-security-policy", POLICY),
-    // A browser asks again each time, so it never mixes the files of two versions from its cache.
+    // Make browsers revalidate each file, so that they never mix cached files from two versions.
     ("cache-control", "no-cache"),
     ("x-content-type-options", "nosniff"),
     ("referrer-policy", "no-referrer"),
     ("cross-origin-opener-policy", "same-origin"),
     ("cross-origin-resource-policy", "same-origin"),
 ];
-/// The characters of a prefix that could mean something in HTML.
+/// The characters to percent-encode in a URL prefix so that it is safe to insert into HTML.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'%')
     .remove(b'-')
@@ -97,7 +98,8 @@ pub(crate) fn files() -> Router {
 }
 
 async fn page(OriginalUri(uri): OriginalUri, request: HeaderMap) -> Response {
-    // At `/prefix`, a browser looks for relative addresses beside the prefix, and not below it.
+    // If the page is served at `/prefix` without a trailing slash, a browser resolves relative URLs against
+    // the parent path, so they need the prefix added.
     let page = match uri.path().rsplit('/').next() {
         None | Some("") => PAGE.into(),
         Some(last) => {
@@ -111,7 +113,7 @@ fn respond(request: &HeaderMap, kind: &'static str, content: impl Hash + Into<Bo
     let mut hasher = DefaultHasher::new();
     content.hash(&mut hasher);
     let tag = format!("\"{:016x}\"", hasher.finish());
-    // A proxy that compresses makes the tag a weak one.
+    // Match on a substring, because a compressing proxy adds `W/` to make the tag weak.
     let known = request.get(IF_NONE_MATCH).and_then(|tags| tags.to_str().ok());
     if known.is_some_and(|tags| tags.contains(&tag)) {
         return (StatusCode::NOT_MODIFIED, HEADERS, [(ETAG, tag)]).into_response();

@@ -1,7 +1,7 @@
-//! Gives a value that was edited as JSON the types of the value that it replaces.
+//! Converts a value that was edited as JSON to the types of the value that it replaces.
 //!
-//! JSON has fewer types than a stored value. For example, bytes and a list of numbers look the same, and so do
-//! the map keys `7` and `"7"`. Without this step, reading a value and writing it back could change it.
+//! JSON has fewer types than a stored value. For example, bytes and a list of numbers look the same, and so
+//! do the map keys `7` and `"7"`. Without this step, reading a value and writing it back could change it.
 
 use std::collections::HashMap;
 
@@ -28,7 +28,7 @@ pub(super) fn replacing(stored: Option<Versioned<Any>>, edited: &Any, condition:
     }
 }
 
-/// Converts `new` to the types of `old`. `place` names this part of the value in an error.
+/// Converts `new` to the types of `old`. `place` describes this part of the value in error messages.
 fn conform(new: &Any, old: &Any, place: &str) -> Result<Any> {
     let converted = match (new, old) {
         (Any::List(new), Any::List(old)) => return conform_list(new, old, place),
@@ -60,8 +60,8 @@ fn conform(new: &Any, old: &Any, place: &str) -> Result<Any> {
     })
 }
 
-/// An element that was only moved stays as it was. Any other takes the type of the element at its position, or
-/// of the last element if the list grew.
+/// Converts a list. An element that is unchanged or only moved keeps its stored form. Any other element takes
+/// the type of the old element at its position, or of the last old element if the list grew.
 fn conform_list(new: &[Any], old: &[Any], place: &str) -> Result<Any> {
     let by_json: HashMap<String, &Any> = old.iter().map(|element| (element.to_string(), element)).collect();
     let place = format!("an element of {place}");
@@ -79,7 +79,8 @@ fn conform_list(new: &[Any], old: &[Any], place: &str) -> Result<Any> {
 fn conform_map(new: &[(Any, Any)], old: &[(Any, Any)]) -> Result<Any> {
     let by_name: HashMap<String, &(Any, Any)> =
         old.iter().map(|entry| (field_name(&entry.0), entry)).collect();
-    // A struct only has text keys. Other keys belong to a real map, whose new entries must match the rest.
+    // A struct only has string keys. Any other keys belong to a real map, whose new entries must have the
+    // same types as the existing ones.
     let example = old.first().filter(|_| old.iter().all(|(key, _)| !matches!(key, Any::Text(_))));
     let entries = new.iter().map(|(key, value)| {
         let name = field_name(key);

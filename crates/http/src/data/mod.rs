@@ -1,4 +1,5 @@
-//! Resources whose calls need no session of the caller.
+//! Routes for maps, values, numbers, topics and transactions, none of which require the caller to open a
+//! session.
 
 mod keep_types;
 mod maps;
@@ -61,7 +62,7 @@ struct Written {
     version: u64,
 }
 
-/// Answers a write that has set a value: 201 if there was none before.
+/// Returns the response to a write that set a value. The status is 201 if there was no previous value.
 fn written((version, had_value): (Version, bool)) -> Response {
     let status = if had_value { StatusCode::OK } else { StatusCode::CREATED };
     (status, entity_tag(version), Json(Written { version: version.index().0 })).into_response()
@@ -78,14 +79,15 @@ struct Lifetime {
 }
 
 impl Lifetime {
-    /// `None` if there is no value.
+    /// Converts a TTL, or returns `None` if the value doesn't exist.
     fn of(ttl: Ttl) -> Option<Self> {
         let ttl_ms = ttl.remaining().map(milliseconds);
         (ttl != Ttl::Absent).then_some(Lifetime { ttl_ms })
     }
 }
 
-/// Reads a time to live. Some systems take zero for "for ever", and others for "at once", so it is refused.
+/// Validates a TTL. Zero is rejected, because it means "never expire" in some systems and "expire
+/// immediately" in others.
 fn time_to_live(ttl_ms: Option<u64>) -> Result<Option<Duration>> {
     match ttl_ms {
         Some(0) => Err(Problem::malformed(

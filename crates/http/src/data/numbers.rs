@@ -1,4 +1,4 @@
-//! Numbers of 64 bits, which Rust programs know as `DistributedLong`.
+//! Routes for 64-bit integers, which are called `DistributedLong` in the Rust API.
 
 use atomix::{DistributedLong, ValueWatch};
 use axum::http::StatusCode;

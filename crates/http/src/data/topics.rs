@@ -1,4 +1,4 @@
-//! Topics.
+//! Routes for publishing and subscribing to topics.
 
 use atomix::resource::encoding::Any;
 use atomix::{Delivery, DistributedTopic, Messages};

@@ -1,4 +1,4 @@
-//! Values.
+//! Routes for `DistributedValue` resources.
 
 use atomix::resource::encoding::Any;
 use atomix::variables::value::op::When;

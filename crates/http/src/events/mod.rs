@@ -1,8 +1,9 @@
-//! Server-sent events, without silent gaps and with bounded memory.
+//! Streams server-sent events with bounded memory, and tells readers whenever they miss events.
 //!
-//! The readers of one caller and one resource share a [`Feed`]. Its task takes each event from the cluster at
-//! once, and appends it to a ring. A reader is only a position in that ring. So a reader that stands still
-//! holds up neither the cluster nor other readers, and costs no more than its connection.
+//! A *reader* is one open HTTP response. All readers with the same caller, resource and filter share a
+//! [`Feed`], which is one subscription in the cluster. The feed's task immediately appends each event to a
+//! buffer called the *ring*, and each reader only keeps a position in that ring. A stalled reader therefore
+//! delays neither the cluster nor other readers, and costs little more than its connection.
 
 mod reader;
 mod ring;
@@ -29,15 +30,17 @@ use self::ring::Ring;
 use crate::callers::Caller;
 use crate::problem::{Code, Problem, Result};
 
-/// Time between two comments on a stream without events. Proxies close silent connections.
+/// How often an idle stream sends a comment, which keeps proxies from closing the connection.
 const HEARTBEAT: Duration = Duration::from_secs(15);
-/// Readers don't learn of a shorter suspension. Each new session begins with one.
+/// Readers are only told about suspensions that last this long, because every new session starts out briefly
+/// suspended.
 const BRIEF_SUSPENSION: Duration = Duration::from_millis(500);
 
-/// An event of a resource.
+/// An event from a resource.
 pub(crate) struct Event {
     name: &'static str,
-    /// One line of JSON. So no text of a user can end the event, or begin another.
+    /// The payload, as a single line of JSON. Without line breaks, user data can't end the event or inject
+    /// another one.
     data: String,
 }
 
@@ -48,8 +51,8 @@ impl Event {
     }
 }
 
-/// Escapes the characters of JSON at which Python ends a line. `iter_lines` of requests and httpx would cut an
-/// event there.
+/// Escapes the characters that JSON allows in strings but Python treats as line breaks. Otherwise,
+/// `iter_lines` in requests and httpx would split an event at them.
 fn in_one_line(json: String) -> String {
     ['\u{85}', '\u{2028}', '\u{2029}'].into_iter().fold(json, |json, character| {
         if json.contains(character) {
@@ -60,7 +63,8 @@ fn in_one_line(json: String) -> String {
     })
 }
 
-/// Returns the problem of a source that has ended. In an open session, only a deletion ends one without a cause.
+/// Converts the error that ended a subscription to a problem. While the session is open, a subscription only
+/// ends without a cause if its resource was deleted.
 pub(crate) fn end_of(error: impl Into<Error>) -> Problem {
     match error.into() {
         Error::StreamEnded(StreamEnd::Ended) => ResourceError::Deleted.into(),
@@ -68,16 +72,16 @@ pub(crate) fn end_of(error: impl Into<Error>) -> Problem {
     }
 }
 
-/// What the events of a feed stand for.
+/// What a feed's events represent, which determines where a new reader starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Content {
-    /// Each is a change or a message. A new reader begins after the last one.
+    /// Each event is a change or a message. A new reader starts after the latest event.
     Changes,
-    /// Each is the whole state. A new reader begins with the last one.
+    /// Each event contains the whole state. A new reader starts with the latest event.
     States,
 }
 
-/// The position of a reader that connects again.
+/// The position from which a reconnecting reader wants to resume.
 #[derive(IntoParams)]
 #[into_params(parameter_in = Header)]
 pub(crate) struct Resume {
@@ -96,8 +100,10 @@ impl<S: Send + Sync> FromRequestParts<S> for Resume {
     }
 }
 
-/// Answers with a stream of events. `name` identifies resource and filter. `subscribe` runs only if the
-/// caller has no feed of that name.
+/// Responds with an event stream.
+///
+/// `name` identifies the resource and any filter. `subscribe` only runs if the caller has no live feed with
+/// that name.
 pub(crate) async fn stream<S>(
     caller: Caller,
     name: &str,
@@ -110,9 +116,10 @@ where
     let place = caller.shared.events.admit_reader()?;
     let client = caller.client().await?;
     let feed = match client.kept::<Feed>(name).filter(|feed| !feed.ring.lock().has_ended()) {
-        // A server that is cut off must not call its ring the present, nor trust an old token.
+        // Query the cluster before reusing a feed. A partitioned server must not present its buffered events
+        // as current, or accept a token that may have been revoked.
         Some(feed) => match client.atomix.sees_all_sessions().await {
-            // Servers up to 0.1.1 lack the query.
+            // Servers up to 0.1.1 don't support this query.
             Ok(_) | Err(Error::Resource(ResourceError::NotUnderstood { .. })) => feed,
             Err(error) => return Err(error.into()),
         },
@@ -129,7 +136,7 @@ where
     Ok(reader::respond(feed, resume.last.as_deref(), place, caller))
 }
 
-/// One subscription in the cluster, and its latest events.
+/// One subscription in the cluster, and a buffer of its recent events.
 struct Feed {
     ring: Arc<Mutex<Ring>>,
     task: AbortHandle,
@@ -152,7 +159,8 @@ impl Drop for Feed {
     }
 }
 
-/// Appends the events of `source` until it ends.
+/// Appends the events of `source` to the ring until `source` ends. Also tracks whether the session is
+/// suspended, and drops expired events.
 async fn fill(ring: Arc<Mutex<Ring>>, source: impl Stream<Item = Result<Event>>, atomix: Atomix) {
     let mut states = atomix.states();
     let mut source = pin!(source);
@@ -182,7 +190,8 @@ async fn fill(ring: Arc<Mutex<Ring>>, source: impl Stream<Item = Result<Event>>,
                     resume the stream"),
             },
         }
-        // A source with many events at hand would otherwise overrun the readers on this thread.
+        // Yield regularly. Otherwise, a burst of events could overflow the ring before the readers on this
+        // thread get to run.
         tokio::task::consume_budget().await;
     };
     let end = match atomix.session_end() {

@@ -1,4 +1,4 @@
-//! One reader of a feed: the body of its response.
+//! Produces the response body for one reader of a feed.
 
 use std::io;
 use std::sync::Arc;
@@ -17,18 +17,20 @@ use super::{Feed, HEARTBEAT};
 use crate::callers::Caller;
 use crate::problem::Problem;
 
-/// Maximum bytes that a reader copies at once. It holds no event of the ring, however large.
+/// The maximum number of bytes that a reader copies from the ring at a time. Readers don't hold references to
+/// events, so a stalled reader can't keep a large event in memory.
 const CHUNK_BYTES: usize = 8 << 10;
-/// The first line of a stream: a browser connects again after so many milliseconds.
+/// The first line of every stream, which tells browsers how many milliseconds to wait before reconnecting.
 const RETRY: &str = "retry: 1000\n";
 const HEADERS: [(HeaderName, &str); 2] = [
-    // Python's requests takes text without a charset as Latin-1.
+    // Without a charset, Python's requests library decodes the text as Latin-1.
     (CONTENT_TYPE, "text/event-stream; charset=utf-8"),
-    // nginx would otherwise hold events back until its buffer is full.
+    // Without this header, nginx would delay events until its buffer is full.
     (HeaderName::from_static("x-accel-buffering"), "no"),
 ];
 
-/// Returns the response of a reader that has last got the event with the id `last`.
+/// Returns the streaming response for a new reader. `last` is the ID of the last event that the reader
+/// received, if it is reconnecting.
 pub(super) fn respond(
     feed: Arc<Feed>,
     last: Option<&str>,
@@ -49,7 +51,7 @@ pub(super) fn respond(
     (HEADERS, Body::from_stream(chunks)).into_response()
 }
 
-/// Returns a stream that has only the event `end`, with this problem.
+/// Returns a stream that consists only of an `end` event with this problem.
 pub(crate) fn ended_stream(problem: &Problem) -> Response {
     (HEADERS, format!("{RETRY}{}", last_event(problem))).into_response()
 }
@@ -60,14 +62,14 @@ struct Reader {
     cursor: Cursor,
     changes: watch::Receiver<()>,
     is_stopping: watch::Receiver<bool>,
-    /// The caller keeps its session open.
+    /// The reader's stream permit, and its `Caller`, which keeps the session from being closed as idle.
     _held: (OwnedSemaphorePermit, Caller),
 }
 
-/// What a reader has got so far.
+/// A reader's progress through the feed.
 struct Cursor {
     position: u64,
-    /// Bytes of the event at `position`.
+    /// How many bytes of the event at `position` were already sent.
     offset: usize,
     is_suspended: bool,
     has_ended: bool,
@@ -99,12 +101,13 @@ impl Reader {
 }
 
 impl Cursor {
-    /// Returns the next bytes of the stream, or none if the reader has all.
+    /// Returns the next bytes of the stream, which are empty if the reader is up to date.
     fn read(&mut self, ring: &Ring) -> io::Result<Vec<u8>> {
         let mut chunk = Vec::new();
         if self.position < ring.next() && ring.get(self.position).is_none() {
             if self.offset > 0 {
-                // No further text could cancel the half event. A reader drops it when the connection breaks.
+                // The rest of a partly sent event is gone, and the protocol can't cancel an event. Break the
+                // connection, which makes the client discard the incomplete event.
                 self.has_ended = true;
                 return Err(io::Error::other("the client read a large event too slowly"));
             }
@@ -114,7 +117,7 @@ impl Cursor {
         while let Some(event) = ring.get(self.position) {
             let rest = &event.as_bytes()[self.offset..];
             if chunk.len() + rest.len() > CHUNK_BYTES {
-                // Only an event that is larger than a chunk is split.
+                // Only split an event if it is larger than a whole chunk.
                 if chunk.is_empty() {
                     chunk.extend_from_slice(&rest[..CHUNK_BYTES]);
                     self.offset += CHUNK_BYTES;

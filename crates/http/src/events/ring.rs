@@ -1,4 +1,4 @@
-//! The latest events of a feed, as the text that readers get.
+//! Buffers a feed's recent events, already formatted as server-sent events.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -12,14 +12,14 @@ use super::{Content, Event};
 use crate::Limits;
 use crate::problem::{Code, Problem, Result};
 
-/// Time for which a ring keeps an event for readers that are slow, or that connect again.
+/// How long a ring keeps an event for readers that are slow or are reconnecting.
 const RETENTION: Duration = Duration::from_secs(60);
-/// Bytes that an event takes beside its text.
+/// The estimated memory that an event uses in addition to its text, in bytes.
 const OVERHEAD: usize = 48;
-/// One ring may take this part of the budget.
+/// A single ring may use at most `1 / LARGEST_PART` of the budget.
 const LARGEST_PART: usize = 4;
 
-/// What all streams of a gateway may use.
+/// The limits on readers and memory that all event streams of a gateway share.
 #[derive(Debug)]
 pub(crate) struct Budget {
     readers: Arc<Semaphore>,
@@ -49,7 +49,8 @@ impl Budget {
         self.readers.clone().try_acquire_owned().map_err(|_| Problem::new(Code::Limit, refusal))
     }
 
-    /// Each ring keeps its newest event, so many rings can exceed the budget.
+    /// Rejects a new feed if the rings use more than twice the budget. They can exceed the budget because
+    /// each ring keeps its newest event regardless of size.
     pub(super) fn admit_feed(&self) -> Result<()> {
         if self.bytes.load(Ordering::Relaxed) / 2 <= self.max_bytes {
             return Ok(());
@@ -60,7 +61,8 @@ impl Budget {
         ))
     }
 
-    /// Returns the bytes that a ring may keep now. While the budget is used up, that is an equal part.
+    /// Returns how many bytes one ring may currently keep. While the budget is exceeded, it is divided
+    /// equally among the rings.
     fn allowance(&self) -> usize {
         let is_used_up = self.bytes.load(Ordering::Relaxed) > self.max_bytes;
         let parts = if is_used_up { self.rings.load(Ordering::Relaxed) } else { 1 };
@@ -68,18 +70,21 @@ impl Budget {
     }
 }
 
-/// Events have positions, which count from zero. The id of an event names the position after it.
+/// A feed's recent events.
+///
+/// Events have consecutive positions, starting at zero. An event's ID contains the position that follows the
+/// event, which is where a reader resumes.
 pub(super) struct Ring {
     budget: Arc<Budget>,
-    /// A random number, so that no id of another feed fits this one.
+    /// A random number that is part of every event ID, so that IDs from other feeds are never accepted.
     feed: u64,
     content: Content,
-    /// Position of the oldest event.
+    /// The position of the oldest buffered event.
     first: u64,
     events: VecDeque<(Instant, Box<str>)>,
     bytes: usize,
     is_suspended: bool,
-    /// The last event, once the source has ended.
+    /// The `end` event, which is set when the subscription ends.
     end: Option<String>,
     changed: watch::Sender<()>,
 }
@@ -101,7 +106,8 @@ impl Ring {
         self.changed.send_replace(());
     }
 
-    /// Drops the oldest events while the ring is too large. The newest one stays, so that each can be read.
+    /// Drops the oldest events until the ring fits its allowance. The newest event is always kept, so that
+    /// even a very large one can be delivered.
     fn trim(&mut self) {
         while self.events.len() > 1 && self.bytes > self.budget.allowance() {
             self.drop_oldest();
@@ -150,17 +156,18 @@ impl Ring {
         self.changed.subscribe()
     }
 
-    /// Returns the position of the next event.
+    /// Returns the position that the next event will have.
     pub(super) fn next(&self) -> u64 {
         self.first + self.events.len() as u64
     }
 
-    /// Returns the position at which a reader begins, also after a gap.
+    /// Returns the position at which a new reader starts. Readers also continue here after a gap.
     pub(super) fn beginning(&self) -> u64 {
         self.next() - u64::from(self.content == Content::States && !self.events.is_empty())
     }
 
-    /// Returns the position that an id names, unless events after it are gone.
+    /// Returns the position at which to resume after the event `id`. Returns `None` if the ID isn't from this
+    /// feed, or if later events were already dropped.
     pub(super) fn position_of(&self, id: &str) -> Option<u64> {
         let (feed, position) = id.trim().split_once('-')?;
         let position = position.parse().ok()?;
@@ -168,15 +175,15 @@ impl Ring {
         (u64::from_str_radix(feed, 16) == Ok(self.feed) && is_kept).then_some(position)
     }
 
-    /// Returns the text of an event. `None` if it is gone, or has not come yet.
+    /// Returns the text of the event at `position`, or `None` if it was dropped or hasn't arrived yet.
     pub(super) fn get(&self, position: u64) -> Option<&str> {
         let place = usize::try_from(position.checked_sub(self.first)?).ok()?;
         self.events.get(place).map(|(_, text)| &**text)
     }
 
-    /// Returns the text of an event after which a reader goes on at `position`.
+    /// Formats an event whose ID makes a reader resume at `position`.
     pub(super) fn text(&self, name: &str, data: &str, position: u64) -> String {
-        // The id comes last, so that a simple parser does not note it for an event that is cut off.
+        // Put the ID last, so that a simple parser doesn't record the ID of a truncated event.
         format!("event: {name}\ndata: {data}\nid: {:x}-{position}\n\n", self.feed)
     }
 }
@@ -188,7 +195,8 @@ impl Drop for Ring {
     }
 }
 
-/// Returns the event that ends a stream. It has no id, so a reader that connects again gets a gap.
+/// Formats the `end` event that closes a stream. The event has no ID, so a reader that reconnects to a new
+/// feed presents an ID from the old one and gets a `gap` event.
 pub(super) fn last_event(problem: &Problem) -> String {
     format!("event: end\ndata: {}\n\n", super::in_one_line(serde_json::json!(problem.body()).to_string()))
 }

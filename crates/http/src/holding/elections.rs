@@ -1,4 +1,4 @@
-//! Leader elections.
+//! Routes for leader elections.
 
 use atomix::DistributedLeaderElection as Election;
 use atomix::coordination::election::{LeaderWatch, LeaderWithData};

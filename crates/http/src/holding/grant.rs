@@ -1,4 +1,4 @@
-//! What a caller can ask for, what it gets, and how it gives that back.
+//! Types that describe what a caller requests, the grant that it receives, and how it ends that grant.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,13 +14,13 @@ use utoipa::ToSchema;
 use crate::request::Fence;
 use crate::request::json::Data;
 
-/// The grant that a caller asks for.
+/// The grant that a caller requests.
 #[derive(Clone)]
 pub(super) enum Wanted {
     Lock {
         is_shared: bool,
     },
-    /// `count` permits, of a semaphore that has `permits` in all.
+    /// `count` permits from a semaphore whose total is `permits`.
     Permits {
         permits: Option<u32>,
         count: u32,
@@ -52,13 +52,13 @@ impl Wanted {
         }
     }
 
-    /// Returns the idempotency key of a take.
+    /// Returns the idempotency key if this is a request to take an item or task.
     pub(super) fn key(&self) -> Option<String> {
         if let Wanted::Item { key } | Wanted::Task { key } = self { Some(key.clone()) } else { None }
     }
 }
 
-/// How a caller ends a grant. For a grant that is not taken from a queue, all are the same.
+/// How a caller ends a grant. The variants only differ for items and tasks.
 pub(super) enum Ending {
     Release,
     Done,
@@ -66,10 +66,10 @@ pub(super) enum Ending {
 }
 
 impl Ending {
-    /// The names of the endings, by their codes.
+    /// The name of each ending, indexed by its code.
     pub(super) const NAMES: [&str; 3] = ["released", "done", "failed"];
 
-    /// Returns the number under which a delegated session remembers the ending.
+    /// Returns the code that a delegated session stores to remember this ending.
     pub(super) fn code(&self) -> u8 {
         match self {
             Ending::Release => 0,
@@ -84,7 +84,7 @@ impl Ending {
 }
 
 /// What a grant gives.
-// Delegated sessions keep the number of a variant, so a new one goes to the end.
+// Delegated sessions store each variant's discriminant, so you must add new variants at the end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 #[schema(as = GrantKind)]
@@ -171,7 +171,7 @@ pub(super) struct Grant {
 }
 
 impl Grant {
-    /// Returns a grant without a validity, and with no more details than its fencing token.
+    /// Creates a grant with a `valid_for_ms` of zero and no optional fields other than the fencing token.
     pub(super) fn new(grant: u64, kind: Kind, path: &str, fence: Option<FencingToken>) -> Self {
         Grant {
             grant,
@@ -217,7 +217,8 @@ pub(super) struct LostGrant {
     pub(super) cause: Cause,
 }
 
-/// Returns a time that surely passes on one clock before `time` has passed on another.
+/// Shortens `time` to allow for clock drift. The result is guaranteed to elapse on any clock before `time`
+/// elapses on any other.
 pub(super) fn shorten_for_drift(time: Duration) -> Duration {
     time.mul_f64((1.0 - CLOCK_DRIFT) / (1.0 + CLOCK_DRIFT))
 }

@@ -1,4 +1,4 @@
-//! Membership groups.
+//! Routes for membership groups.
 
 use atomix::coordination::group::Status;
 use atomix::resource::encoding::Any;
@@ -79,7 +79,8 @@ async fn join_group(
     _: NoParams,
     Options(Joining { id, data }): Options<Joining>,
 ) -> Result<Json<Grant>, Rejection> {
-    // Other clients see a join, and it takes a persistent id from its member. Leaving does not undo that.
+    // A failed join may still have had an effect that leaving doesn't undo. Other clients may have seen it,
+    // and it may have taken a persistent ID from another member.
     let in_doubt = |problem: Problem| match problem.code {
         Code::Unavailable | Code::Unreadable => Problem::new(Code::OutcomeUnknown, problem.detail).into(),
         Code::SessionEnded | Code::Lost => Rejection::in_doubt(problem),

@@ -1,4 +1,4 @@
-//! Locks, exclusive and shared.
+//! Routes for exclusive and shared locks.
 
 use atomix::DistributedLock;
 use atomix::overview::{Participant, Role};

@@ -1,15 +1,19 @@
-//! Sessions of callers, and what they hold.
+//! Sessions for HTTP callers, and the locks, tasks and other things that they hold.
 //!
-//! An answer *promises* a validity. Until that has passed, no other client gets the grant, unless the caller gives
-//! it back.
+//! - A *grant* is something that a session holds: a lock, permits, a leadership, a group membership, a queue
+//!   item or a task.
+//! - A response *promises* a grant for `valid_for_ms`. Until then, no other client can get the grant unless
+//!   the caller releases it.
+//! - A *take* is a request for an item or task. It has an idempotency key, so that it can be retried.
+//! - A *report* tells the queue how an item or task ended.
 //!
-//! | module | job |
+//! | Module | Purpose |
 //! |---|---|
-//! | `delegated` | sessions that the cluster keeps |
-//! | `legacy` | bound sessions, which this gateway keeps until an upgrade from 0.1.2 is final |
-//! | `session_request`, `session_permits` | opening a session, and the way of a request to it |
-//! | `grant`, `refusals`, `rejection` | requests and answers |
-//! | the others | routes |
+//! | `delegated` | Sessions that the cluster stores |
+//! | `legacy` | Bound sessions, which one gateway stores until an upgrade from 0.1.2 is finished |
+//! | `session_request`, `session_permits` | Opening and limiting sessions, and dispatching requests |
+//! | `grant`, `refusals`, `rejection` | Request, response and error types |
+//! | All others | Routes |
 
 mod delegated;
 mod elections;
@@ -43,8 +47,10 @@ use crate::json::milliseconds;
 use crate::problem::{Code, Problem, Result};
 use crate::request::json::{self, Json};
 
-/// Maximum wait, as a multiple of the time to live. The wait counts towards the validity, and drift takes a
-/// tenth of both. So a grant arrives with at least half of the time to live.
+/// The maximum wait for a grant, as a multiple of the session's TTL.
+///
+/// The caller counts its validity from before the wait, and the allowance for clock drift removes about a
+/// tenth of the total. With this factor, a grant still has at least half a TTL left when it arrives.
 const WAIT_FACTOR: u32 = 4;
 
 pub(crate) fn routes() -> Routes {
@@ -70,7 +76,7 @@ struct Release {
     grant: Option<u64>,
 }
 
-/// Answers a request for a grant that another client may have.
+/// Handles a request for a lock, permits or a leadership, which another client may be holding.
 async fn contend(
     request: &SessionRequest,
     path: &str,
@@ -87,7 +93,7 @@ async fn contend(
     Ok(Json(grant.ok_or_else(held)?))
 }
 
-/// Answers a request to give a grant back, or to wait for it no more.
+/// Handles a request to release a grant or, if there is no grant number, to stop waiting for one.
 async fn release(
     request: &SessionRequest,
     kind: Kind,
@@ -101,7 +107,7 @@ async fn release(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// A body of JSON whose fields are all optional, so that it may be empty.
+/// Extracts a JSON body whose fields are all optional. An empty body is treated as `{}`.
 struct Options<T>(T);
 
 impl<T: DeserializeOwned> FromRequest<Arc<Shared>> for Options<T> {
@@ -112,11 +118,11 @@ impl<T: DeserializeOwned> FromRequest<Arc<Shared>> for Options<T> {
         let bytes = json::read(body, shared).await?;
         let body = match bytes.trim_ascii_start().first() {
             None => Body::from("{}"),
-            // Serde would also take a list for a struct.
+            // Serde would otherwise accept an array as a struct.
             Some(b'[') => return Err(Problem::malformed("the body must be a JSON object, or empty")),
             Some(_) => Body::from(bytes),
         };
-        // The description allows `null` for a body that is optional.
+        // The OpenAPI document allows `null` for an optional body, so treat that as `{}` too.
         let Json::<Option<T>>(options) = Json::from_request(Request::from_parts(parts, body), shared).await?;
         options.map_or_else(|| json::parse("the body", "{}"), Ok).map(Options)
     }

@@ -1,4 +1,4 @@
-//! The problems of sessions and their grants. Both kinds of sessions report them alike.
+//! Errors about sessions and grants, shared by delegated and bound sessions.
 
 use std::fmt::Display;
 
@@ -106,7 +106,7 @@ pub(super) fn forgotten(number: u64) -> Rejection {
     ))
 }
 
-/// Refuses a release with a number that a later `PUT` has replaced.
+/// Rejects a release whose grant number was replaced by a later `PUT`.
 pub(super) fn renumbered(newest: u64, path: &str) -> Rejection {
     let detail = format!(
         "the session still holds {path}, because a later `PUT` acquired it again with a new grant \
@@ -115,7 +115,7 @@ pub(super) fn renumbered(newest: u64, path: &str) -> Rejection {
     Rejection::still_held(newest, detail)
 }
 
-/// Refuses to end a wait that has got its grant.
+/// Rejects an attempt to stop waiting, because the session already holds the grant.
 pub(super) fn held(number: u64, path: &str) -> Rejection {
     Rejection::still_held(number, format!("this session holds {path}: to release it, add `?grant={number}`"))
 }

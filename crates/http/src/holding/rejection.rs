@@ -1,4 +1,4 @@
-//! Problems that tell more than their code.
+//! Error responses that need more information than a problem's code provides.
 
 use std::fmt::Display;
 
@@ -7,24 +7,25 @@ use serde_json::{Value, json};
 
 use crate::problem::{Code, Outcome, Problem};
 
-/// A problem, with fields that add to its body or replace those of its code.
+/// A problem, along with JSON fields that extend or override those in its body.
 pub(super) struct Rejection {
     problem: Problem,
     fields: Value,
 }
 
 impl Rejection {
-    /// Refuses a release, and names the number under which the session holds the grant.
+    /// Rejects a release, and reports the number under which the session still holds the grant.
     pub(super) fn still_held(grant: u64, detail: impl Display) -> Self {
         Rejection { problem: Problem::new(Code::Refused, detail), fields: json!({"grant": grant}) }
     }
 
-    /// Keeps the code, which tells the caller how to go on, but says that the effect is unknown.
+    /// Reports the effect as *unknown*, but keeps the problem's code, which tells the caller what to do next.
     pub(super) fn in_doubt(problem: Problem) -> Self {
         Rejection { problem, fields: json!({"effect": Outcome::Unknown}) }
     }
 
-    /// Returns the rejection of a request for a grant. The caller repeats it whether it has had an effect or not.
+    /// Converts the error from a request for a grant. An unknown outcome gets the code `Unavailable`, because
+    /// the caller should retry whether or not the request took effect.
     pub(super) fn of_request(problem: Problem) -> Self {
         if problem.code == Code::OutcomeUnknown {
             Rejection::in_doubt(problem.of_read())
@@ -33,7 +34,8 @@ impl Rejection {
         }
     }
 
-    /// Returns the rejection of a report. Only its session knew whether an earlier copy has counted.
+    /// Adjusts the error from a report. If the session can't be used, the effect is *unknown*, because only
+    /// the session knew whether an earlier attempt succeeded.
     pub(super) fn of_report(self) -> Self {
         match self.problem.code {
             Code::SessionEnded | Code::SessionElsewhere => Rejection::in_doubt(self.problem),

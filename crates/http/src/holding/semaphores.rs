@@ -1,4 +1,4 @@
-//! Semaphores.
+//! Routes for semaphores.
 
 use std::num::NonZeroU32;
 

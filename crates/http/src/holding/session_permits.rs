@@ -1,4 +1,4 @@
-//! The limits on the number of sessions.
+//! Limits how many sessions a gateway's callers can have, both in total and per account.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -11,16 +11,20 @@ use crate::Limits;
 use crate::callers::Caller;
 use crate::problem::Result;
 
-/// Maximum number of sessions that open at one time. Each needs a connection meanwhile.
+/// The maximum number of sessions that can be opening at the same time. Each one needs a connection while it
+/// opens.
 pub(super) const MAX_OPENINGS: usize = 64;
-/// Permits of a gateway that allows only few callers. The share of one account covers all openings.
+/// The number of permits to use if `Limits::callers` is lower. It lets a single account, which gets at least
+/// half of the permits, open `MAX_OPENINGS` sessions at a time.
 const MIN_PERMITS: usize = 2 * MAX_OPENINGS;
 
-/// The callers whose sessions count together: those with one token or certificate. Without either, those with one
-/// `program`, or else with one address.
+/// A group of callers whose sessions count toward the same limit.
+///
+/// Callers with the same token or certificate share an account. Anonymous callers are grouped by the
+/// `program` that they report, or else by their IP address.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct Account {
-    /// A digest that reveals no token.
+    /// A hash that identifies the account without revealing its token.
     pub(super) number: u64,
     is_anonymous: bool,
 }
@@ -38,14 +42,16 @@ impl Account {
         Account { number: u64::from_le_bytes(std::array::from_fn(|at| hash[at])), is_anonymous }
     }
 
-    /// Returns how many of `max` sessions the account may have, so that it can't lock the others out. An anonymous
-    /// one gets most of them, because it may stand for all callers behind a proxy.
+    /// Returns how many of the `max` sessions this account may use, so that it can't lock other accounts out.
+    ///
+    /// An anonymous account gets a larger share, because it may represent all the callers behind a proxy.
     pub(super) fn share_of(self, max: usize) -> usize {
         if self.is_anonymous { max - max / 8 } else { max.div_ceil(2) }
     }
 }
 
-/// The permits of all sessions that have a connection of this gateway: those that open, and bound ones.
+/// Counts the sessions that use one of this gateway's connections, which are the bound sessions and any that
+/// are still opening.
 pub(super) struct SessionPermits {
     max: usize,
     taken: Arc<Mutex<Taken>>,
@@ -57,7 +63,7 @@ struct Taken {
     by_account: HashMap<Account, usize>,
 }
 
-/// The permit of one session. Dropping it frees the permit.
+/// The permit for one session, which is released when dropped.
 pub(super) struct SessionPermit {
     taken: Arc<Mutex<Taken>>,
     pub(super) account: Account,

@@ -1,4 +1,4 @@
-//! Opens sessions, and leads each request to its kind of session.
+//! Opens sessions, and dispatches each request to the code for delegated or bound sessions.
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
@@ -27,28 +27,33 @@ use crate::problem::{Code, Problem, Result};
 use crate::request::single;
 
 const SESSION: HeaderName = HeaderName::from_static("atomix-session");
-/// Hexadecimal digits of an id.
+/// The number of hexadecimal digits in a session ID.
 const ID_DIGITS: usize = 48;
-/// The session timeout in the cluster, as a multiple of the time to live. A client sends a keep-alive after a
-/// third of its timeout, and loses a tenth to drift. So the validity of a bound session always covers a whole time to live.
+/// The session timeout in the cluster, as a multiple of the caller's TTL.
+///
+/// A client sends a keep-alive after a third of its timeout, and deducts a tenth for clock drift. With this
+/// factor, a bound session's remaining validity still covers a whole TTL.
 const TIMEOUT_FACTOR: u32 = 2;
-/// Timeout of the client's operations, which no session reaches. A report must get the cluster's answer
-/// however late, because a repetition asks for it. Each HTTP request has a timeout of its own.
+/// An effectively infinite operation timeout for a session's client.
+///
+/// A report must receive the cluster's response no matter how late, because the caller may retry and ask for
+/// it. Each HTTP request has a separate timeout.
 const NO_DEADLINE: Duration = Duration::from_secs(365 * 24 * 3_600);
 
-/// What a gateway keeps for the sessions of its callers.
+/// The gateway's state for its callers' sessions.
 pub(crate) struct Sessions {
-    /// A random number of this gateway.
+    /// A random number that identifies this gateway.
     pub(super) gateway: u64,
     permits: SessionPermits,
-    /// Lets a fleet that starts at once wait for its sessions.
+    /// Limits how many sessions open concurrently. If many callers start together, they wait here instead of
+    /// being rejected.
     openings: Semaphore,
-    /// The number of the next poll in a delegated session.
+    /// The number to use for the next poll in a delegated session.
     pub(super) next_poll: AtomicU64,
     bound: legacy::Table,
 }
 
-/// A new session in the cluster, with the rights of its caller.
+/// A newly connected client and its session, with the caller's permissions.
 pub(super) struct Connection {
     pub(super) atomix: Atomix,
     pub(super) cluster: Arc<dyn Session>,
@@ -56,7 +61,7 @@ pub(super) struct Connection {
     pub(super) permit: SessionPermit,
 }
 
-/// A session that is promised to its caller.
+/// A new session that has been promised to its caller.
 pub(super) struct Opened {
     pub(super) id: String,
     pub(super) number: u64,
@@ -80,7 +85,7 @@ impl Sessions {
         }
     }
 
-    /// Opens a delegated session, or a bound one if the cluster has no such sessions yet.
+    /// Opens a delegated session, or a bound one if the cluster doesn't support delegation yet.
     pub(super) async fn open(caller: &Caller, ttl: Duration, reported: &Introduction) -> Result<Opened> {
         let max_wait = caller.shared.limits.operation_time;
         let Ok(Ok(_turn)) = timeout(max_wait, caller.shared.sessions.openings.acquire()).await else {
@@ -105,7 +110,7 @@ impl Sessions {
         } else {
             caller.shared.sessions.bound.open(caller, connection).await
         };
-        // The caller has no id, so it can't use a session that was opened all the same.
+        // Any failure is *not done*. Even if the session was opened, the caller can't use it without the ID.
         opened.map_err(Problem::of_read)
     }
 }
@@ -127,7 +132,7 @@ impl Connection {
     }
 }
 
-/// The description of [`SessionRequest`].
+/// Describes the header that [`SessionRequest`] reads, for the OpenAPI document.
 #[derive(IntoParams)]
 #[into_params(parameter_in = Header)]
 #[expect(dead_code, reason = "only the description uses the field")]
@@ -137,7 +142,7 @@ pub(super) struct SessionHeader {
     session: String,
 }
 
-/// One request in a session.
+/// One HTTP request in the session that its `Atomix-Session` header identifies.
 pub(super) enum SessionRequest {
     Delegated(delegated::SessionRequest),
     Bound(legacy::SessionRequest),
@@ -169,7 +174,7 @@ impl<S: Send + Sync> FromRequestParts<S> for SessionRequest {
 }
 
 impl SessionRequest {
-    /// Promises the session and all its grants.
+    /// Renews the promises for the session and all of its grants.
     pub(super) async fn renew(&self) -> Result<Renewal> {
         match self {
             SessionRequest::Delegated(request) => request.renew().await,
@@ -177,7 +182,7 @@ impl SessionRequest {
         }
     }
 
-    /// Ends the session, and gives everything back.
+    /// Ends the session and releases everything that it holds.
     pub(super) async fn close(&self) -> Result<()> {
         match self {
             SessionRequest::Delegated(request) => request.close().await,
@@ -185,7 +190,8 @@ impl SessionRequest {
         }
     }
 
-    /// Returns a grant that the session has or gets. `None` if there was none in time.
+    /// Acquires a grant, or promises it again if the session already holds it. Returns `None` if none became
+    /// available in time.
     pub(super) async fn acquire(
         &self,
         path: &str,
@@ -198,7 +204,7 @@ impl SessionRequest {
         }
     }
 
-    /// Ends a request that waits.
+    /// Cancels a request that is still waiting.
     pub(super) async fn withdraw(&self, kind: Kind, path: &str) -> Result<(), Rejection> {
         match self {
             SessionRequest::Delegated(request) => request.withdraw(kind, path).await,
@@ -206,8 +212,8 @@ impl SessionRequest {
         }
     }
 
-    /// Gives a grant back, or reports the result of an item or a task. A release of a grant that is gone already is
-    /// no error.
+    /// Releases a grant, or reports the result of an item or task. A release succeeds even if the grant is
+    /// already gone.
     pub(super) async fn end(
         &self,
         kind: Kind,
@@ -222,7 +228,7 @@ impl SessionRequest {
         }
     }
 
-    /// Lets the session keep a task beyond the patience of its queue.
+    /// Extends a task's visibility timeout.
     pub(super) async fn extend(&self, path: &str, number: u64, by: Duration) -> Result<Grant> {
         match self {
             SessionRequest::Delegated(request) => request.extend(path, number, by).await,

@@ -1,4 +1,4 @@
-//! Opening, renewing and closing sessions.
+//! Routes for opening, renewing and closing sessions.
 
 use std::time::Duration;
 

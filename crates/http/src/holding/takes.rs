@@ -1,4 +1,4 @@
-//! Taking items and tasks, and reporting their results.
+//! Routes for taking items and tasks, and for reporting their results.
 
 use std::time::Duration;
 
@@ -32,7 +32,7 @@ pub(super) fn routes() -> Routes {
     items.merge(tasks.routes(routes!(release_task)).routes(routes!(extend_task)))
 }
 
-/// The name of a take.
+/// The idempotency key that identifies a take within its session.
 #[derive(IntoParams)]
 #[into_params(parameter_in = Header)]
 struct TakeKey {
@@ -95,7 +95,7 @@ async fn take(
     })
 }
 
-/// Answers a request that ends an item or a task.
+/// Handles a request that completes, fails or releases an item or task.
 async fn report(
     request: Result<SessionRequest>,
     kind: Kind,

@@ -1,4 +1,4 @@
-//! Clients, their sessions, and what they hold or wait for.
+//! JSON for clients, their sessions, and what they hold or wait for.
 
 use atomix::overview::{ClientInfo, Elapsed, Participant, Role, SessionSummary};
 use serde::Serialize;
@@ -128,7 +128,7 @@ impl From<SessionSummary> for SessionFacts {
     }
 }
 
-/// Returns the milliseconds of a duration, if anything is known of it.
+/// Converts a duration to milliseconds, or returns `None` if the duration is completely unknown.
 fn elapsed_ms(elapsed: Elapsed) -> Option<u64> {
     (elapsed != Elapsed::default()).then(|| milliseconds(elapsed.time))
 }

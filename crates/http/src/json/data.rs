@@ -1,4 +1,4 @@
-//! Keys and values of any type.
+//! Converts keys and values of any type to and from JSON.
 
 use atomix::json::restore_integers;
 use atomix::resource::encoding::Any;
@@ -12,18 +12,20 @@ use utoipa::ToSchema;
 #[schema(value_type = Value)]
 pub struct Data(pub Any);
 
-/// Also prints what JSON lacks, such as a map whose keys are lists.
+/// Serializes any stored value, including ones that JSON can't represent directly, such as a map whose keys
+/// are lists.
 impl Serialize for Data {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match RawValue::from_string(self.0.to_string()) {
             Ok(json) => json.serialize(serializer),
-            // Keys inside several levels of keys have no form in JSON.
+            // Map keys that are nested too deeply within other keys don't print as valid JSON, so fall back
+            // to a string.
             Err(_) => serializer.collect_str(&self.0),
         }
     }
 }
 
-/// Keeps integers of up to 128 bits.
+/// Deserializes any JSON value, preserving integers of up to 128 bits.
 impl<'de> Deserialize<'de> for Data {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let json = Box::<RawValue>::deserialize(deserializer)?;
@@ -33,11 +35,13 @@ impl<'de> Deserialize<'de> for Data {
     }
 }
 
-/// Returns the key that a user has probably meant: the text `key` is new, and the collection has what it spells
-/// in JSON. With both `7` and `"7"`, a program could no longer read the collection as one type.
+/// Returns the key that the user probably meant, if the string `key` is missing from a collection that
+/// contains its meaning as JSON.
+///
+/// If a collection had both `7` and `"7"`, an application could no longer read all of its keys as one type.
 ///
 /// # Errors
-/// Those of `contains`.
+/// Returns the error from `contains`, unless it only means that the collection can't have such a key.
 pub async fn twin_in<F>(key: &Any, contains: impl Fn(&Any) -> F) -> Result<Option<Any>, MapError>
 where
     F: Future<Output = Result<bool, MapError>>,
@@ -49,7 +53,7 @@ where
     };
     match contains(&twin).await {
         Ok(true) => Ok((!contains(key).await?).then_some(twin)),
-        // The collection can't have such a key.
+        // These errors mean that the collection can't contain such a key.
         Ok(false) | Err(MapError::Resource(ResourceError::Unencodable | ResourceError::Refused(_))) => {
             Ok(None)
         }

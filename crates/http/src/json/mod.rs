@@ -1,7 +1,10 @@
-//! The JSON that the HTTP API and the command line share. Where their released names differ, each adds its own.
+//! JSON types that the HTTP API and the command line share.
 //!
-//! A number of Atomix's own stays within [`MAX_EXACT`], or has its digits in a second field `…_text`. Log indexes
-//! stay within it. Ids and tokens of tasks are multiples of indexes, and exceed it after a restore.
+//! Where their released field names differ, each of them adds those fields itself.
+//!
+//! Every number that Atomix generates must either fit in [`MAX_EXACT`] or be repeated as a string in a
+//! `…_text` field. Log indexes fit. Task IDs and tokens are multiples of log indexes, and can be too large
+//! after a restore.
 
 mod clients;
 mod data;
@@ -21,10 +24,10 @@ pub use self::shards::{ShardStatus, shard_json};
 pub use self::spelling::Lookalike;
 pub use self::tasks::{TaskFacts, reason};
 
-/// Greatest integer that stays distinct in a parser that reads numbers as floats, such as JavaScript's.
+/// The largest integer that is safe in a JSON parser that reads numbers as floats, such as JavaScript's.
 pub const MAX_EXACT: u64 = (1 << f64::MANTISSA_DIGITS) - 1;
 
-/// Returns the whole milliseconds of a duration, up to [`MAX_EXACT`], which is 285,000 years.
+/// Converts a duration to whole milliseconds, capped at [`MAX_EXACT`] (about 285,000 years).
 #[must_use]
 pub fn milliseconds(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX).min(MAX_EXACT)

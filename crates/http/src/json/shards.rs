@@ -1,4 +1,4 @@
-//! Shards, and their members.
+//! JSON for shards and their members.
 
 use atomix::resource::encoding::{Any, decode_value};
 use atomix::shards::{Inspection, MemberStatus, Presence, ShardId};
@@ -92,7 +92,7 @@ impl From<&MemberStatus> for ShardMember {
     }
 }
 
-/// Returns the number or the name of a shard.
+/// Returns a shard's number or name as JSON.
 #[must_use]
 pub fn shard_json(shard: &ShardId) -> Value {
     match shard {

@@ -1,5 +1,5 @@
-//! Finds keys that were given with the wrong type. The number `7` and the text `"7"` are different keys, but they
-//! look the same in a listing.
+//! Finds keys that were given with the wrong type. The number `7` and the string `"7"` are different keys,
+//! but they look the same in a listing.
 
 use atomix::resource::encoding::Any;
 use atomix::resource::text::brief;
@@ -9,9 +9,10 @@ use serde::de::DeserializeOwned;
 
 use super::Data;
 
-/// What a collection contains in place of a missing key: one item, or the key and value of a multimap.
+/// What a collection contains instead of a missing key. This is either one item, or a multimap's key and
+/// value.
 ///
-/// The functions that look for one return `None` on errors, because a hint is no reason to fail a command.
+/// The search functions return `None` on errors, because failing to find a hint shouldn't fail a command.
 #[derive(Debug)]
 pub struct Lookalike(pub Vec<Any>);
 

@@ -1,4 +1,4 @@
-//! Tasks.
+//! JSON for tasks.
 
 use std::collections::BTreeMap;
 
@@ -69,7 +69,7 @@ impl From<&TaskInfo<Any>> for TaskFacts {
     }
 }
 
-/// Returns why a task has returned, in words.
+/// Describes why a task was returned to its queue.
 #[must_use]
 pub fn reason(returned: Option<Returned>) -> &'static str {
     match returned {

@@ -1,4 +1,4 @@
-//! The findings of `atomix doctor`, and the queues that have dead tasks.
+//! Routes that run the checks of `atomix doctor` and list the queues that have dead tasks.
 
 use atomix::resource::management::troubles;
 use serde::Serialize;

@@ -1,4 +1,4 @@
-//! What operators read and do.
+//! Routes with which operators inspect and manage the cluster.
 
 #[cfg(unix)]
 mod controls;
@@ -20,7 +20,7 @@ const PAGE_ROWS: usize = 1_000;
 const MAX_PAGE_ROWS: usize = 10_000;
 
 #[cfg_attr(not(unix), expect(unused_variables, reason = "only Unix has controls"))]
-/// Maximum number of examinations by the doctor at one time.
+/// The maximum number of concurrent doctor runs.
 pub(crate) const EXAMINATIONS: usize = 2;
 
 pub(crate) fn routes(shared: &Shared) -> Routes {
@@ -33,7 +33,7 @@ pub(crate) fn routes(shared: &Shared) -> Routes {
     routes
 }
 
-/// Reads the parameter `limit`.
+/// Validates the `limit` parameter and applies its default.
 fn page_rows(limit: Option<usize>) -> Result<usize> {
     match limit.unwrap_or(PAGE_ROWS) {
         rows @ 1..=MAX_PAGE_ROWS => Ok(rows),

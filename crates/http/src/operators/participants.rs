@@ -1,4 +1,4 @@
-//! Holders and waiters, and the revocation of grants.
+//! Routes for listing holders and waiters, and for revoking grants.
 
 use std::time::Duration;
 

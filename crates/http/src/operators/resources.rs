@@ -1,4 +1,4 @@
-//! Resources of any kind: their sizes, a look into sets and multimaps, and their deletion.
+//! Routes for listing and deleting resources of any type, and for sampling sets and multimaps.
 
 use atomix::overview::sizes_after;
 use atomix::resource::encoding::Any;
@@ -15,7 +15,7 @@ use crate::problem::{Code, Problem, Result};
 use crate::request::json::{Data, Json};
 use crate::request::{At, NoParams, Params};
 
-/// Maximum number of elements in a sample.
+/// The maximum number of elements in a sample.
 const SAMPLE: usize = 100;
 
 pub(super) fn routes() -> Routes {

@@ -1,4 +1,4 @@
-//! The sessions of all clients.
+//! Routes for listing, inspecting and ending the sessions of all clients.
 
 use atomix::SessionId;
 use atomix::overview::SessionSummary;

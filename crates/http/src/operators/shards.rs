@@ -1,4 +1,4 @@
-//! The owners of shards.
+//! The route that reports how shards are assigned.
 
 use atomix::DistributedShards;
 use atomix::resource::encoding::Any;

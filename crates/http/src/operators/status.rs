@@ -1,4 +1,4 @@
-//! The status of the cluster and of its members.
+//! Routes for the status of the cluster and its members.
 
 use std::collections::BTreeMap;
 
@@ -131,7 +131,7 @@ async fn get_cluster_status(caller: Caller, _: NoParams) -> Result<Json<ClusterS
 
 fn unanswered(readings: &BTreeMap<Address, Reading>) -> Problem {
     let failures = readings.iter().filter_map(|(address, reading)| Some((address, reading.as_ref().err()?)));
-    // The caller may have lost its rights since its admission.
+    // Prefer reporting a denial, since the caller may have lost its permissions after it was admitted.
     if let Some((_, denial)) = failures.clone().find(|(_, problem)| problem.code != Code::Unavailable) {
         return denial.clone();
     }
@@ -202,7 +202,7 @@ struct ClusterProbe {
 async fn probe_cluster(caller: Caller, _: NoParams) -> Result<Json<ClusterProbe>> {
     let client = caller.client().await?;
     let begun = Instant::now();
-    // This question is never denied, so it leaves no line in the leader's log.
+    // This query is never denied, so it doesn't make the leader log a denial.
     let manages = client.atomix.sees_all_sessions().await?;
     let read_micros = u64::try_from(begun.elapsed().as_micros()).unwrap_or(u64::MAX);
     caller.survey().set_may_manage(manages);

@@ -1,8 +1,8 @@
-//! Asks each server for its status, without a session or a leader.
+//! Polls each server for its status, which works without a session or a leader.
 //!
-//! A caller keeps one connection to each server, with at most one question on it. Requests share the answers.
-//! So the servers' load does not grow with the number of open dashboards, and a silent server delays no
-//! request for long.
+//! Each caller has one connection to each server, with at most one status query in flight. The caller's HTTP
+//! requests share the responses, so opening more dashboards doesn't add to the servers' load. An unresponsive
+//! server only delays a request briefly.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,38 +19,41 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::problem::{Code, Problem};
 
-/// Age of an answer from which on a request asks again.
+/// How long a server's response is reused before the server is queried again.
 const FRESH: Duration = Duration::from_millis(100);
-/// The same for a failure. Each new attempt also asks the other servers for a relay.
+/// How long a failure is reused before the server is queried again. This is longer than `FRESH` because each
+/// attempt also asks the other servers to relay the connection.
 const RETRY: Duration = Duration::from_secs(1);
-/// Maximum wait for an answer, if the one before can stand in for it.
+/// How long to wait for a response if a recent result can be used instead.
 const SHORT_WAIT: Duration = Duration::from_millis(100);
-/// Time without an answer after which a server counts as unreachable.
+/// A server is reported as unreachable if it doesn't respond within this time.
 const UNREACHABLE_AFTER: Duration = Duration::from_secs(1);
-/// Time without an answer after which the connection is given up.
+/// The connection is closed if the server doesn't respond within this time.
 const DISCONNECT_AFTER: Duration = Duration::from_secs(5);
 /// How long the cluster's name is cached. A rolling restart can change the name.
 const NAME_LIFETIME: Duration = Duration::from_secs(30);
 
-/// What a server has answered.
+/// A server's response to a status query.
 pub(super) struct Answer {
     pub(super) status: Status,
     pub(super) gauges: BTreeMap<String, u64>,
     pub(super) version: Option<String>,
-    /// The zones and next changes of all members, if this server leads and chooses their roles.
+    /// The zone and next planned role change of each member. Only a leader with automatic roles reports
+    /// these.
     pub(super) outlooks: Vec<Outlook>,
     pub(super) at: Instant,
 }
 
-/// An answer, or the reason why there is none.
+/// A server's response, or the reason why there is none.
 pub(super) type Reading = Result<Arc<Answer>, Problem>;
 
-/// The connections of one caller to the single servers.
+/// One caller's status connections to the individual servers.
 pub(crate) struct Survey {
     listed: Vec<Address>,
     client: Arc<StatusClient>,
     pollers: Mutex<BTreeMap<Address, Arc<Poller>>>,
-    /// A transport without relays, which would keep the servers' cluster name to themselves.
+    /// The transport without relays, for reading the cluster's name. A server reports the name only once per
+    /// connection, and the relaying transport would consume it.
     direct: Arc<dyn Transport>,
     name: Mutex<CachedName>,
 }
@@ -63,29 +66,31 @@ struct CachedName {
 
 struct StatusClient {
     transport: Arc<dyn Transport>,
-    /// Whether the caller may have the right to read versions. Servers log each denial, so one is enough.
+    /// Whether the caller might have the `manage` permission, which reading a server's setup requires. It is
+    /// cleared after one failure, because servers log every denial.
     may_manage: AtomicBool,
 }
 
-/// The questions to one address.
+/// Queries the status of the server at one address.
 #[derive(Default)]
 struct Poller {
     state: watch::Sender<PollerState>,
-    /// Empty during a question, and after a failure.
+    /// The idle connection. `None` while a query is using it, and after a failure.
     link: Mutex<Option<Link>>,
 }
 
 #[derive(Default)]
 struct PollerState {
-    /// The result of the last question, and its time.
+    /// The time and result of the last completed query.
     last: Option<(Instant, Reading)>,
-    /// The beginning of the open question.
+    /// When the query that is in flight started, if there is one.
     asking: Option<Instant>,
 }
 
 struct Link {
     link: StatusLink,
-    /// `None` until the server was asked. Its version can't change while the connection lasts.
+    /// The server's version, or `None` if it hasn't been requested yet. It can't change during a connection,
+    /// so it is cached here.
     version: Option<Option<String>>,
 }
 
@@ -112,12 +117,12 @@ impl Survey {
         self.name.lock().name.clone()
     }
 
-    /// Notes whether the caller has the right `manage` at `/`.
+    /// Records whether the caller has the `manage` permission at `/`.
     pub(super) fn set_may_manage(&self, may_manage: bool) {
         self.client.may_manage.store(may_manage, Ordering::Relaxed);
     }
 
-    /// Returns the readings of the listed servers, and of the members that the answers name.
+    /// Returns a reading for each listed server, and for each member that the newest response reports.
     pub(super) async fn read(&self) -> BTreeMap<Address, Reading> {
         let known = self.pollers.lock().keys().cloned().collect();
         let mut readings = self.read_at(known).await;
@@ -130,9 +135,10 @@ impl Survey {
         readings
     }
 
-    /// Returns the answer that knows most about the leader and the members.
+    /// Returns the response with the most recent view of the leader and the membership.
     pub(super) fn newest(&self, readings: &BTreeMap<Address, Reading>) -> Option<Arc<Answer>> {
-        // A member's address may lead to another cluster, so the listed servers decide which one is meant.
+        // A member's address may now belong to another cluster, so only consider responses from the same
+        // cluster as the listed servers.
         let mut listed = self.listed.iter().filter_map(|address| readings.get(address)?.as_ref().ok());
         let cluster = listed.find_map(|answer| answer.status.cluster);
         let answers = readings.values().flatten();
@@ -174,7 +180,8 @@ impl Poller {
     async fn ask(self: Arc<Self>, client: Arc<StatusClient>, address: Address) {
         let kept = self.link.lock().take();
         let asking = async {
-            // The server may have restarted since the last question.
+            // Try the existing connection first. If that fails, reconnect, since the server may have
+            // restarted.
             if let Some(link) = kept
                 && let Ok(answered) = link.ask(&client).await
             {
@@ -203,7 +210,7 @@ impl PollerState {
         self.asking.is_none() && self.last.as_ref().is_none_or(is_old)
     }
 
-    /// Returns the time until which a request waits for the open question.
+    /// Returns how long an HTTP request waits for the query in flight, as a deadline.
     fn deadline(&self) -> Instant {
         let Some(begun) = self.asking else { return Instant::now() };
         match &self.last {
@@ -224,7 +231,7 @@ impl PollerState {
 }
 
 impl Link {
-    /// Returns the answer, and this link if it is still open.
+    /// Queries the server. Returns its response, along with this connection if it is still open.
     async fn ask(mut self, client: &StatusClient) -> Result<(Answer, Option<Self>), Error> {
         let status = self.link.status().await?;
         let at = Instant::now();
@@ -239,7 +246,8 @@ impl Link {
                     self.version = Some(Some(setup.version));
                     outlooks = setup.outlooks;
                 }
-                // A server without a leader closes the connection, and names no denial.
+                // Treat any error as a denial, because a server without a leader closes the connection
+                // without giving a reason.
                 Err(_) => {
                     client.may_manage.store(false, Ordering::Relaxed);
                     is_open = false;

@@ -1,4 +1,4 @@
-//! Queues of items.
+//! Routes for pushing, popping and inspecting queue items.
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};

@@ -1,4 +1,4 @@
-//! Looking at tasks.
+//! Routes for inspecting tasks and schedules.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 

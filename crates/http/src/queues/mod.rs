@@ -1,7 +1,9 @@
-//! Queues and tasks, as far as they need no session. Each write is one command, so it can be repeated by a
-//! key.
+//! The queue and task routes that don't need a session. See `holding::takes` for the others.
 //!
-//! All handles open without settings, so an existing queue keeps its own.
+//! Each write is a single command, so it can be retried with an idempotency key. The exception is reviving or
+//! discarding all dead tasks, which doesn't accept a key.
+//!
+//! Handles are always opened without settings, so that an existing queue keeps the ones that it has.
 
 mod items;
 mod listing;

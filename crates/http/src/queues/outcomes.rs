@@ -1,4 +1,5 @@
-//! Waiting for the outcome of a task. The queue keeps it, so a caller can continue its wait at any server.
+//! The route that waits for a task's outcome. The queue stores the outcome, so a caller can continue waiting
+//! through any server.
 
 use std::time::Duration;
 
@@ -18,7 +19,8 @@ use crate::problem::{Code, Problem, Result};
 use crate::request::json::Json;
 use crate::request::{At, Params};
 
-/// Pauses between the reads of one wait. They grow, so a short task is noticed soon and a long one costs little.
+/// The first delay between two reads of the outcome. The delay then grows, so that a short task is noticed
+/// quickly and a long one causes little load.
 const FIRST_PAUSE: Duration = Duration::from_millis(2);
 const LONGEST_PAUSE: Duration = Duration::from_millis(500);
 

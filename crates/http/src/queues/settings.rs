@@ -1,4 +1,4 @@
-//! The settings of a task queue, and its pause.
+//! Routes for configuring, pausing and resuming a task queue.
 
 use std::num::{NonZeroU32, NonZeroU64};
 use std::time::Duration;
@@ -78,7 +78,8 @@ impl From<QueueSettings> for TaskSettings {
 
 impl From<TaskSettings> for QueueSettings {
     fn from(given: TaskSettings) -> Self {
-        // `Duration::MAX` is shown as `MAX_EXACT`. A caller that sends it back must not change the setting.
+        // Responses cap large settings at `MAX_EXACT`. Undo the cap, so that a caller that writes the
+        // settings back doesn't shorten a value such as `Duration::MAX`.
         let uncapped = |number: u64| if number == MAX_EXACT { u64::MAX } else { number };
         let time = |number: u64| Duration::from_millis(uncapped(number));
         let (first, longest) = QueueSettings::default().get_backoff();

@@ -1,4 +1,4 @@
-//! Adding, removing and reviving tasks.
+//! Routes for submitting, canceling, reviving and discarding tasks.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -120,7 +120,7 @@ struct Dead {
 }
 
 impl Dead {
-    /// Returns the id, or `None` for all tasks.
+    /// Returns the selected task's ID, or `None` if all dead tasks are selected.
     fn id(self, is_keyed: bool) -> Result<Option<u64>> {
         let id = one_id(self.id, self.id_text)?;
         if id.is_some() == (self.all == Some(true)) {
@@ -138,7 +138,7 @@ impl Dead {
     }
 }
 
-/// Returns the id that a request has in one of its two forms.
+/// Returns the task ID from either the `id` or the `id_text` parameter. Rejects a request that has both.
 pub(super) fn one_id(number: Option<u64>, text: Option<u64>) -> Result<Option<u64>> {
     if number.is_some() && text.is_some() {
         return Err(Problem::malformed("`id` and `id_text` can't be used together: send only `id_text`"));
@@ -159,7 +159,7 @@ struct SubmittedTask {
     is_new: bool,
 }
 
-/// Returns advice for a task that was not found, if its id looks like a rounded one.
+/// Returns a hint to append to a "not found" message if the task's ID may have been rounded.
 pub(super) fn rounding_hint(task: &Selector) -> &'static str {
     match task {
         Selector::Id(Index(id)) if *id > MAX_EXACT && id.is_multiple_of(2) => {

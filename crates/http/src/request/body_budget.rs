@@ -1,4 +1,4 @@
-//! Memory for a parsed body, which a request keeps until it is answered.
+//! Accounts for the memory of a parsed request body until the request is answered.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -18,7 +18,8 @@ impl BodyBudget {
         BodyBudget { shared, taken: AtomicUsize::new(0) }
     }
 
-    /// Reserves memory for the value of this JSON. A list of digits takes many times the bytes of its text.
+    /// Reserves the estimated memory for parsing `json`. The estimate counts elements as well as bytes,
+    /// because a list of small numbers takes many times more memory than its text.
     pub(super) fn take(&self, json: &[u8]) -> Result<()> {
         let elements = json.iter().filter(|byte| b",:[".contains(byte)).count();
         let bytes = (json.len() + elements * size_of::<Any>()).min(self.shared.limits.arriving_bytes);

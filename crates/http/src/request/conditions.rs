@@ -1,4 +1,4 @@
-//! The headers that make a write conditional: versions, and fencing tokens.
+//! Headers that make a request conditional on a version or a fencing token.
 
 use std::fmt;
 
@@ -15,12 +15,12 @@ use crate::problem::{Code, Problem, Result};
 
 pub(super) const FENCE: HeaderName = HeaderName::from_static("atomix-fence");
 
-/// Returns the header with a version.
+/// Returns the `ETag` header for a version.
 pub(crate) fn entity_tag(version: Version) -> [(HeaderName, String); 1] {
     [(ETAG, format!("\"{version}\""))]
 }
 
-/// What `If-Match` or `If-None-Match` demands of an entry.
+/// The condition that `If-Match` or `If-None-Match` places on a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Condition {
     None,
@@ -29,7 +29,7 @@ pub(crate) enum Condition {
     Version(Index),
 }
 
-/// The description of [`Condition`].
+/// Describes the headers that [`Condition`] reads, for the OpenAPI document.
 #[derive(IntoParams)]
 #[into_params(parameter_in = Header)]
 #[expect(dead_code, reason = "only the description uses the fields")]
@@ -43,12 +43,13 @@ pub(crate) struct ConditionHeaders {
 }
 
 impl Condition {
-    /// Returns whether a removal finds a value in a resource that does not exist: never.
+    /// Evaluates a removal from a resource that doesn't exist. Fails if the condition requires a value, and
+    /// otherwise returns `false` because nothing was removed.
     pub(crate) fn of_missing(self) -> Result<bool> {
         if matches!(self, Condition::None | Condition::Absent) { Ok(false) } else { Err(self.failed()) }
     }
 
-    /// Returns the problem of a write whose condition did not hold.
+    /// Returns the problem for a write whose condition wasn't met.
     pub(crate) fn failed(self) -> Problem {
         let cause = match self {
             Condition::Absent => "a value already exists",
@@ -78,7 +79,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Condition {
     }
 }
 
-/// What `If-Match` and `If-None-Match` demand of a read. Each is a list of tags, or `*`.
+/// The conditions that `If-Match` and `If-None-Match` place on a read. Each is a list of tags, or `*`.
 #[derive(IntoParams)]
 #[into_params(parameter_in = Header)]
 pub(crate) struct ReadCondition {
@@ -91,7 +92,7 @@ pub(crate) struct ReadCondition {
 }
 
 impl ReadCondition {
-    /// Answers a read that has found a value.
+    /// Returns the response to a read that found a value, or status 304 or 412 if the conditions call for it.
     pub(crate) fn answer(&self, version: Version, value: impl IntoResponse) -> Result<Response> {
         let index = version.index();
         let has =
@@ -123,16 +124,17 @@ impl<S: Send + Sync> FromRequestParts<S> for ReadCondition {
     }
 }
 
-/// Reads an `ETag`. Shells eat the quotes, and proxies that compress add `W/` or `-gzip`.
+/// Parses an `ETag` leniently, because shells strip the quotes and compressing proxies add `W/` or `-gzip`.
 fn version_in(tag: &str) -> Option<Index> {
     tag.trim().trim_start_matches("W/").trim_matches('"').trim_end_matches("-gzip").parse().ok().map(Index)
 }
 
-/// A fencing token, as the header `Atomix-Fence` and grants have it: the id of the lock, a dot, and the token.
+/// A fencing token in the format that grants and the `Atomix-Fence` header use: the lock's ID, a dot, and the
+/// token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Fence(pub(crate) FencingToken);
 
-/// The description of `Option<Fence>`.
+/// Describes the header that `Option<Fence>` reads, for the OpenAPI document.
 #[derive(IntoParams)]
 #[into_params(parameter_in = Header)]
 #[expect(dead_code, reason = "only the description uses the field")]
@@ -171,7 +173,7 @@ impl<S: Send + Sync> axum::extract::OptionalFromRequestParts<S> for Fence {
     }
 }
 
-/// Returns the text of a header that may occur once.
+/// Returns a header's trimmed value. Fails if the header is repeated or isn't ASCII.
 pub(crate) fn single<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Result<Option<&'a str>> {
     let mut values = headers.get_all(name).iter();
     match (values.next().map(|value| value.to_str()), values.next()) {

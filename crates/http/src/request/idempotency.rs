@@ -1,10 +1,13 @@
-//! The header `Idempotency-Key`: a write takes effect at most once, and each repeat gets the first answer.
+//! Implements the `Idempotency-Key` header, with which a write takes effect at most once and every retry gets
+//! the original response.
 //!
-//! The cluster keeps the receipts, so a repeat may come to any server. The handler runs for each repeat. Its
-//! write then gets the first reply from the receipt, and the handler makes the same response of it.
+//! The cluster stores the idempotency records, so a retry can go to any server. The handler runs again for
+//! each retry. Its write receives the original reply from the record, so the handler builds the same
+//! response.
 //!
-//! A handler can also answer without a receipt, for example after a transaction has failed. The gateway then
-//! closes the key, with the response as the note. Otherwise an earlier request could still take effect.
+//! A handler can also reach a final response without creating a record, for example if a transaction's
+//! condition isn't met. The gateway then *closes* the key by storing that response as the record's *note*.
+//! Otherwise, an earlier attempt that is still in flight could take effect later.
 
 use std::sync::Arc;
 
@@ -36,18 +39,20 @@ tokio::task_local! {
     static IS_REPLAY: bool;
 }
 
-/// Returns whether the present request must open its resource even if that is gone. Only a write at the
-/// resource's path gets the reply from the receipt.
+/// Returns `true` if the current request is being rerun to fetch the reply of an earlier write.
+///
+/// The handler must then open its resource even if that no longer exists, because only a write to the
+/// resource's path can retrieve the reply from the idempotency record.
 pub(crate) fn is_replay() -> bool {
     IS_REPLAY.try_get().unwrap_or(false)
 }
 
-/// What a request writes. A route without `{*path}` adds this to the extensions of its response.
+/// What a request writes to. A route without a `{*path}` parameter adds this to its response's extensions.
 #[derive(Clone)]
 pub(crate) enum Writes {
-    /// It needs no receipt, and a repeat runs again.
+    /// The request only reads, so it needs no idempotency record and a retry simply runs again.
     Nothing,
-    /// The resource at this path, and perhaps others.
+    /// The request writes to the resource at this path, and possibly to others.
     At(String),
 }
 
@@ -62,7 +67,8 @@ struct KeyHeader {
     key: Option<String>,
 }
 
-/// Lets the writes of these routes take a key. Each must make at most one command or transaction.
+/// Adds support for idempotency keys to the writes in `routes`. Each of their handlers must send at most one
+/// command or transaction.
 pub(crate) fn repeatable(mut routes: Routes, shared: &Arc<Shared>) -> Routes {
     for item in routes.get_openapi_mut().paths.paths.values_mut() {
         for write in [&mut item.put, &mut item.post, &mut item.delete, &mut item.patch].into_iter().flatten()
@@ -74,13 +80,15 @@ pub(crate) fn repeatable(mut routes: Routes, shared: &Arc<Shared>) -> Routes {
     routes.route_layer(from_fn_with_state(shared.clone(), with_key))
 }
 
-/// Returns whether a request is a write with a key.
+/// Returns `true` if a request is a write with an idempotency key.
 pub(super) fn is_keyed<B>(request: &axum::http::Request<B>) -> bool {
     !request.method().is_safe() && request.headers().contains_key(KEY)
 }
 
-/// Answers a request about whose key the cluster has not decided. It may be a repeat, so *not done* could be
-/// wrong. Only a request that is wrong in itself is *not done* at each server.
+/// Returns the error response for a keyed request that failed before the cluster ruled on its key.
+///
+/// The request may be a retry of a write that succeeded, so its effect is reported as *unknown*. Only a
+/// malformed or oversized request remains *not done*, because earlier attempts would have failed too.
 pub(super) fn undecided(problem: Problem) -> Response {
     if problem.code.effect() != Outcome::NotDone || matches!(problem.code, Code::Malformed | Code::TooLarge) {
         return problem.into_response();
@@ -97,7 +105,7 @@ async fn with_key(State(shared): State<Arc<Shared>>, request: Request, next: Nex
     if !is_keyed(&request) {
         return next.run(request).await;
     }
-    // The box keeps the future of a request without a key small.
+    // Box the future so that requests without a key don't pay for its size.
     Box::pin(answer(&shared, request, next)).await.unwrap_or_else(undecided)
 }
 
@@ -106,14 +114,14 @@ async fn answer(shared: &Shared, request: Request, next: Next) -> Result<Respons
     let mut caller = Caller::from_request_parts(&mut parts, &()).await?;
     let key = key_of(&parts)?.to_owned();
     let body = Bytes::from(json::read(body, shared).await?);
-    // The body counts once, also if the handler runs twice or reads none.
+    // Charge the body to the budget here, exactly once, because the handler may run twice or not read it.
     if let Some(budget) = parts.extensions.remove::<Arc<BodyBudget>>() {
         budget.take(&body)?;
     }
     let keyed = keyed_request(&caller, &key, &parts, &body);
     caller.keyed = Some(keyed.clone());
     parts.extensions.insert(caller.clone());
-    // The second run follows if the key turns out to have the receipt of a write.
+    // The handler only runs a second time if closing the key reveals that an earlier attempt already wrote.
     for is_replay in [false, true] {
         let run = next.clone().run(Request::from_parts(parts.clone(), Body::from(body.clone())));
         let mut response = IS_REPLAY.scope(is_replay, run).await;
@@ -123,7 +131,8 @@ async fn answer(shared: &Shared, request: Request, next: Next) -> Result<Respons
             (None, writes) => {
                 if let Some(problem) = response.extensions().get::<Problem>()
                     && !is_final(problem.code)
-                    // The size of a transaction depends on its reads, so an earlier attempt may have fitted.
+                    // A transaction's size depends on the results of its reads, so an earlier attempt may
+                    // have fit.
                     && (problem.code != Code::TooLarge || writes.is_none())
                 {
                     return Err(problem.clone());
@@ -149,12 +158,13 @@ async fn answer(shared: &Shared, request: Request, next: Next) -> Result<Respons
     ))
 }
 
-/// Returns whether a problem is the answer to a request, and no reason to repeat it.
+/// Returns `true` if a problem is the request's final result, which retries with the same key should also
+/// get.
 fn is_final(code: Code) -> bool {
     matches!(code, Code::NotFound | Code::ConditionFailed | Code::Refused | Code::Fenced | Code::WrongKind)
 }
 
-/// Returns the answer that follows from a finding. `None` if the handler must run again.
+/// Returns the response for what the cluster found under the key, or `None` if the handler must run again.
 fn conclusion(finding: Finding, response: Response) -> Option<Result<Response>> {
     let replayed = |response| ([(REPLAYED, "true")], response).into_response();
     Some(match finding {
@@ -197,14 +207,15 @@ fn key_of(parts: &Parts) -> Result<&str> {
 fn keyed_request(caller: &Caller, key: &str, parts: &Parts, body: &[u8]) -> KeyedRequest {
     let [if_match, if_none_match, fence] = [IF_MATCH, IF_NONE_MATCH, FENCE]
         .map(|name| parts.headers.get(name).map_or(&[][..], HeaderValue::as_bytes));
-    // The path lacks the prefix under which a program has nested the router.
+    // This path excludes any prefix under which the application nested the router.
     let [method, path, query] =
         [parts.method.as_str(), parts.uri.path(), parts.uri.query().unwrap_or_default()].map(str::as_bytes);
     let request = [method, path, query, if_match, if_none_match, fence, body];
     KeyedRequest::new(&[caller.identity().as_bytes(), key.as_bytes()], &request)
 }
 
-/// Encodes a response: two bytes of status, and the body. Gateways of other versions read this form.
+/// Encodes a response as a note, which consists of the status in two big-endian bytes followed by the body.
+/// You must not change this format, because gateways of other versions read it.
 async fn note_of(response: Response) -> Result<Bytes> {
     let status = response.status().as_u16().to_be_bytes();
     let body = to_bytes(response.into_body(), NOTE_BYTES - status.len()).await;

@@ -1,4 +1,4 @@
-//! JSON in bodies of requests and responses.
+//! Reads and writes JSON bodies.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -22,7 +22,8 @@ use crate::gateway::Shared;
 pub(crate) use crate::json::Data;
 use crate::problem::{Code, Problem, Result};
 
-/// A body of JSON. In a request, its `Content-Type` does not count, because `curl -d` sends that of a form.
+/// A JSON request or response body. A request's `Content-Type` is ignored, because `curl -d` labels its data
+/// as a form.
 pub(crate) struct Json<T>(pub(crate) T);
 
 impl<T: DeserializeOwned> FromRequest<Arc<Shared>> for Json<T> {
@@ -51,7 +52,8 @@ impl<T: Serialize> IntoResponse for Json<T> {
     }
 }
 
-/// Parses JSON. Refuses what would be stored as something else than was written.
+/// Parses JSON, and rejects input that couldn't be stored faithfully, such as duplicate keys or integers with
+/// more than 128 bits.
 pub(crate) fn parse<T: DeserializeOwned>(what: &str, text: &str) -> Result<T> {
     if has_long_number(text)
         && let Some(integer) = too_long_integer(text)
@@ -74,9 +76,10 @@ pub(crate) fn parse<T: DeserializeOwned>(what: &str, text: &str) -> Result<T> {
     Ok(parsed)
 }
 
-/// Parses JSON, and takes `1500.0` where an integer belongs, as JSON Schema does. Floats in data stay floats.
+/// Parses JSON, accepting a number like `1500.0` where an integer is expected, as JSON Schema does. Floats in
+/// user data remain floats.
 fn with_whole_numbers<T: DeserializeOwned>(text: &str) -> serde_json::Result<T> {
-    /// No body has more fields that are integers.
+    /// An upper bound on the number of integer fields in a request body.
     const INTEGERS: usize = 32;
     let mut text = Cow::Borrowed(text);
     for _ in 0..INTEGERS {
@@ -84,7 +87,8 @@ fn with_whole_numbers<T: DeserializeOwned>(text: &str) -> serde_json::Result<T> 
             Err(error) if error.is_data() => error,
             parsed => return parsed,
         };
-        // The error is reported right behind the value that does not fit.
+        // The error's position is just after the mismatched value. If that value is a whole number, rewrite
+        // it as an integer and try again.
         let line: usize = text.split_inclusive('\n').take(error.line().saturating_sub(1)).map(str::len).sum();
         let Some((head, rest)) = text.split_at_checked(line + error.column()) else { return Err(error) };
         let before = head.trim_end_matches(|c: char| c.is_ascii_digit() || ".eE+-".contains(c));
@@ -97,7 +101,7 @@ fn with_whole_numbers<T: DeserializeOwned>(text: &str) -> serde_json::Result<T> 
     serde_json::from_str(&text)
 }
 
-/// Reads a body within the gateway's limits.
+/// Reads a request body, enforcing the gateway's limits on size, total memory and time.
 pub(crate) async fn read(body: Body, shared: &Shared) -> Result<Vec<u8>> {
     let limits = &shared.limits;
     let too_large = |bytes: u64| {

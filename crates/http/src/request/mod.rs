@@ -1,4 +1,4 @@
-//! What every request passes, and the parts that routes take from it.
+//! The middleware that every API request goes through, and the extractors that the handlers use.
 
 mod body_budget;
 mod conditions;
@@ -47,7 +47,8 @@ pub struct Peer {
     pub certificate: Option<Arc<str>>,
 }
 
-/// Refuses other origins, and callers without any right. Gives each other request its [`Caller`].
+/// Authenticates a request and attaches its [`Caller`]. Rejects requests from other origins, and callers that
+/// have no permissions.
 pub(crate) async fn admit(State(shared): State<Arc<Shared>>, request: Request, next: Next) -> Response {
     let is_read = request.method().is_safe();
     let budget = Arc::new(BodyBudget::new(shared.clone()));
@@ -70,7 +71,7 @@ pub(crate) async fn admit(State(shared): State<Arc<Shared>>, request: Request, n
     response
 }
 
-/// Refuses a host name that another origin may have bound to this address.
+/// Rejects requests for unknown host names, which protects against DNS rebinding.
 pub(crate) async fn check_host(State(shared): State<Arc<Shared>>, request: Request, next: Next) -> Response {
     match shared.hosts.check_host(&request) {
         Ok(()) => next.run(request).await,
@@ -87,7 +88,8 @@ async fn with_caller(shared: Arc<Shared>, mut request: Request) -> Result<Reques
     let mut peer = request.extensions().get::<Peer>().cloned().unwrap_or_default();
     peer.address = peer.address.or_else(|| Some(request.extensions().get::<ConnectInfo<SocketAddr>>()?.0));
     let guest = guest(&request, &peer)?;
-    // A stream resumes without a gap only through the client that has served it, so it stays with the shared one.
+    // Event streams always use the caller's shared client, because a stream can only resume without a gap
+    // through the client that served it.
     let is_stream = request.uri().path().split('/').nth(3) == Some("events");
     let source = peer
         .address
@@ -98,14 +100,14 @@ async fn with_caller(shared: Arc<Shared>, mut request: Request) -> Result<Reques
     Ok(request)
 }
 
-/// Returns whether `Authorization` has a login that browsers send by themselves. A proxy has asked for it, and
-/// has passed it on.
+/// Returns `true` if an `Authorization` header uses a scheme that browsers send automatically. Such
+/// credentials are meant for a proxy that requested and then forwarded them, so the gateway ignores them.
 fn is_for_a_proxy(header: &HeaderValue) -> bool {
     let scheme = header.as_bytes().trim_ascii().split(|byte| *byte == b' ').next().unwrap_or_default();
     ["basic", "digest", "negotiate", "ntlm"].iter().any(|known| scheme.eq_ignore_ascii_case(known.as_bytes()))
 }
 
-/// As in the cluster, a token takes the place of a certificate.
+/// Extracts the caller's credentials. As in the cluster, an access token takes precedence over a certificate.
 fn guest(request: &Request, peer: &Peer) -> Result<Guest> {
     let mut shown = request.headers().get_all(AUTHORIZATION).iter().filter(|header| !is_for_a_proxy(header));
     let Some(header) = shown.next() else {

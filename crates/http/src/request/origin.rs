@@ -1,4 +1,5 @@
-//! Keeps web pages of other origins out. A browser would give them its network, and its certificates.
+//! Rejects requests from web pages of other origins. Such a page could otherwise use the browser's network
+//! access and client certificates to call the API.
 
 use std::net::IpAddr;
 
@@ -9,22 +10,25 @@ use axum::http::header::{AUTHORIZATION, HOST, ORIGIN, REFERER, USER_AGENT};
 use super::Peer;
 use crate::problem::{Code, Problem, Result};
 
-/// The host names under which the gateway answers.
+/// The host names that the gateway accepts, in addition to IP addresses and `localhost`.
 #[derive(Debug, Default)]
 pub(crate) struct Hosts(Vec<Authority>);
 
 impl Hosts {
-    /// Adds a name. People also write it with a scheme, a port or a slash.
+    /// Adds a host name, which may include a scheme, a port or a trailing slash.
     pub(crate) fn add(&mut self, name: &str) {
         let name = name.trim();
         let authority = name.split_once("://").map_or(name, |(_, rest)| rest);
         self.0.push(Authority::parse(authority.trim_end_matches('/')));
     }
 
-    /// A page whose name was bound to this address counts as the same origin. Only `Host` gives it away.
+    /// Rejects a plain HTTP request for an unknown host name.
+    ///
+    /// After DNS rebinding, a browser treats an attacker's page as same-origin. Only the `Host` header
+    /// reveals the attack.
     pub(super) fn check_host(&self, request: &Request) -> Result<()> {
         let is_https = request.extensions().get::<Peer>().is_some_and(|peer| peer.is_https);
-        // Browsers always send a host.
+        // A request without a host can't come from a browser. With HTTPS, the caller verified the name.
         let Some(authority) = authority(request).filter(|_| !is_https) else { return Ok(()) };
         let host = Authority::parse(authority).host;
         if host.parse::<IpAddr>().is_ok()
@@ -41,7 +45,10 @@ impl Hosts {
         ))
     }
 
-    /// Programs send none of these headers, and pages can't set them.
+    /// Rejects a request that a page from another origin made.
+    ///
+    /// The check relies on headers that browsers add and that pages can't forge. Other HTTP clients normally
+    /// don't send them.
     pub(super) fn check_origin(&self, request: &Request) -> Result<()> {
         let headers = request.headers();
         let page = headers.get(ORIGIN).or(headers.get(REFERER)).map(|url| url.to_str().unwrap_or_default());
@@ -66,7 +73,7 @@ impl Hosts {
         Err(Problem::new(Code::ForeignOrigin, detail))
     }
 
-    /// Returns whether the page at `url` has the origin that `host`, the header of its request, names.
+    /// Returns `true` if the page at `url` has the origin that the request's `Host` header identifies.
     fn is_own(&self, url: &str, host: &str) -> bool {
         let Some((scheme, rest)) = url.split_once("://") else { return false };
         let page = Authority::parse(rest.split('/').next().unwrap_or_default());
@@ -74,21 +81,24 @@ impl Hosts {
         let default_port = if scheme.eq_ignore_ascii_case("https") { "443" } else { "80" };
         let has_same_port =
             page.port.as_deref().unwrap_or(default_port) == own.port.as_deref().unwrap_or(default_port);
-        // A proxy may drop the port. Then only the operator knows at which one it listens.
+        // A proxy may remove the port from `Host`. In that case, accept a port that the operator configured.
         let has_named_port = own.port.is_none() && self.0.contains(&page);
         page.host == own.host && (has_same_port || has_named_port)
     }
 }
 
-/// Over plain HTTP beyond loopback, a page can send a GET that does not name its origin. The page can't read
-/// the answer, but a stream would open a resource.
+/// Returns `true` if a request for an event stream may come from a page of another origin.
 ///
-/// A page of another origin can't add a header to such a request. Its browser would first ask with `OPTIONS`
-/// and `Origin`, which the gateway refuses.
+/// Over plain HTTP to a non-loopback address, a page can send a GET request that doesn't reveal its origin.
+/// The page can't read the response, but a stream would still open a resource.
+///
+/// A cross-origin page can't add headers to such a request, because the browser would first send a preflight
+/// request with `Origin`, which the gateway rejects. An added header therefore shows that the request is
+/// safe.
 fn may_be_foreign_stream(request: &Request) -> bool {
     let headers = request.headers();
     let is_browser = headers.get(USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"Mozilla/"));
-    // Android's WebView adds this header by itself, with the name of its app, which has a dot.
+    // Android's WebView adds this header automatically. Its value is then an app name, which contains a dot.
     let is_from_page = headers.get("x-requested-with").is_some_and(|value| !value.as_bytes().contains(&b'.'));
     let has_token = headers.get(AUTHORIZATION).is_some_and(|header| !super::is_for_a_proxy(header));
     let has_added_header = has_token || is_from_page;
@@ -103,7 +113,7 @@ fn authority(request: &Request) -> Option<&str> {
 /// A host and its port.
 #[derive(Debug, PartialEq, Eq)]
 struct Authority {
-    /// In lower case, without brackets and without a final dot.
+    /// The host in lowercase, without brackets or a trailing dot.
     host: String,
     port: Option<String>,
 }

@@ -1,4 +1,4 @@
-//! The path of a resource, and the parameters of a query.
+//! Extractors for the resource path and the query parameters.
 
 use atomix::ResourceError;
 use atomix::resource::is_valid_path;
@@ -12,7 +12,7 @@ use utoipa::IntoParams;
 
 use crate::problem::{Problem, Result};
 
-/// The resource that a route names as `{*path}`.
+/// The resource path from a route's `{*path}` parameter.
 #[derive(IntoParams)]
 #[into_params(names("path"), parameter_in = Path)]
 pub(crate) struct At(
@@ -26,21 +26,23 @@ impl<S: Send + Sync> FromRequestParts<S> for At {
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self> {
         let params = RawPathParams::from_request_parts(parts, state).await.map_err(Problem::malformed)?;
-        // The routes of a program that nests the router may have parameters before this one.
+        // Use the last parameter, because an application that nests the router may have parameters in its
+        // prefix.
         let written = params.iter().last().map_or("", |(_, value)| value);
         let path = format!("/{}", written.strip_prefix('/').unwrap_or(written));
         if is_valid_path(&path) { Ok(At(path)) } else { Err(ResourceError::BadPath(path).into()) }
     }
 }
 
-/// The parameters of a query. `T` should deny unknown fields, so that a misspelled one is not ignored.
+/// Extracts the query parameters. `T` should deny unknown fields, so that a misspelled parameter isn't
+/// ignored.
 pub(crate) struct Params<T>(pub(crate) T);
 
 impl<S: Send + Sync, T: DeserializeOwned> FromRequestParts<S> for Params<T> {
     type Rejection = Problem;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self> {
-        // The parser would replace such bytes, so that different keys became one.
+        // The query parser replaces invalid UTF-8, which could turn different keys into the same one.
         if !is_text(parts.uri.query().unwrap_or_default()) {
             return Err(Problem::malformed(
                 "the query string is not UTF-8: encode parameters as UTF-8 before percent-encoding them",
@@ -54,15 +56,17 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequestParts<S> for Params<T> {
     }
 }
 
-/// Returns the integer that a number stands for. Programs that compute a time also write `1500.0` or `1e3`.
+/// Parses an integer. Also accepts forms like `1500.0` and `1e3`, which applications often produce when they
+/// compute a duration.
 pub(crate) fn whole_number(text: &str) -> Option<i128> {
-    /// Above this, a float may have been rounded.
+    /// A float of this magnitude or more may have been rounded.
     const EXACT: f64 = (1_u64 << f64::MANTISSA_DIGITS) as f64;
     let float = || text.parse::<f64>().ok().filter(|float| float.fract() == 0.0 && float.abs() < EXACT);
     text.parse().ok().or_else(|| float().map(|float| float as i128))
 }
 
-/// One parameter of a query, as the usual languages write it.
+/// A deserializer for one query parameter. It accepts the forms that common languages produce, such as `True`
+/// and `1500.0`.
 struct Parameter<'a> {
     name: &'a str,
     text: &'a str,
@@ -137,7 +141,7 @@ impl<'de> Deserializer<'de> for Parameter<'_> {
     }
 }
 
-/// Refuses each parameter, for a route that has none.
+/// An extractor that rejects all query parameters, for routes that have none.
 pub(crate) type NoParams = Params<Nothing>;
 
 #[derive(Deserialize)]

@@ -1,4 +1,4 @@
-//! The form in which a request is refused.
+//! Chooses the form of an error response based on the type of request.
 
 use axum::http::Request;
 use axum::http::header::ACCEPT;
@@ -8,13 +8,14 @@ use super::idempotency;
 use crate::events;
 use crate::problem::{Code, Problem};
 
-/// What the refusal of a request must allow for.
+/// The form that an error response must have for a particular request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RefusalForm {
     Plain,
-    /// An earlier request with the same idempotency key may have been done.
+    /// The request has an idempotency key, so an earlier attempt may have taken effect.
     Keyed,
-    /// A browser's `EventSource` gives up at each status but 200. It connects again after a stream has ended.
+    /// The request is for an event stream. A browser's `EventSource` gives up on any status other than 200,
+    /// but reconnects when a stream ends, so temporary errors are sent as an `end` event.
     EventSource,
 }
 
@@ -31,7 +32,7 @@ impl RefusalForm {
         }
     }
 
-    /// Refuses a request that has changed nothing in the cluster.
+    /// Returns the error response for a request that didn't change anything in the cluster.
     pub(crate) fn refuse(self, problem: Problem) -> Response {
         match self {
             RefusalForm::Keyed => idempotency::undecided(problem),

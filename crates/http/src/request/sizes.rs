@@ -1,4 +1,5 @@
-//! The numbers in the refusal of a command that is too large. The library's error has none.
+//! Tracks the current request's body size and the command size limit, so that a "too large" error can report
+//! them. The library's error contains neither.
 
 use std::cell::Cell;
 
@@ -11,17 +12,17 @@ struct Sizes {
     max_command: usize,
 }
 
-/// Answers one request of a gateway whose commands may have this many bytes.
+/// Runs the future that handles one request, with `max_command` as the limit to report.
 pub(super) fn scope<F: Future>(max_command: usize, answer: F) -> impl Future<Output = F::Output> {
     SIZES.scope(Sizes { body: Cell::new(0), max_command }, answer)
 }
 
-/// Records the length of the present request's body.
+/// Records the size of the current request's body.
 pub(super) fn note_body(bytes: usize) {
     _ = SIZES.try_with(|sizes| sizes.body.set(bytes));
 }
 
-/// Returns size, limit and remedy. `None` outside a request.
+/// Returns a message with the body's size, the limit and a remedy, or `None` outside a request.
 pub(crate) fn advice() -> Option<String> {
     let advice = SIZES.try_with(|sizes| {
         format!(

@@ -1,4 +1,4 @@
-//! What one connection is doing, and the time by which that must end.
+//! Tracks which phase a connection is in, and the deadline for that phase.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,27 +11,27 @@ use super::Context;
 use super::connection_table::{ConnectionClass, Overloaded};
 use super::meters::Limit;
 
-/// Maximum time in which a caller takes no byte while the server stops.
+/// How long a write can be blocked while the server is shutting down.
 const WRITE_TIME_AT_STOP: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
-    /// No byte of the first request has arrived.
+    /// The connection is waiting for the first byte of its first request.
     AwaitingFirstByte(Instant),
-    /// No byte of a later request has arrived.
+    /// The connection is waiting for the first byte of another request.
     Idle(Instant),
-    /// A part of a request's head has arrived.
+    /// Part of a request's head (its request line and headers) has arrived.
     Head(Instant),
-    /// The router has a request, or its body produces the response.
+    /// The router is handling a request, or the response body is still being produced.
     Answering,
-    /// The response is complete, and a part of it is still in a buffer.
+    /// The response is complete, but part of it is still buffered.
     Flushing,
 }
 
-/// The state of one connection. Its socket, its requests and its task share it.
+/// The state of one connection, shared by its socket wrapper, its requests and its task.
 pub(super) struct Activity {
     pub(super) context: Arc<Context>,
-    /// Tells the connection to give way to a new one.
+    /// Signals that the connection was evicted and must close.
     pub(super) replaced: Arc<Notify>,
     state: Mutex<State>,
     _permit: OwnedSemaphorePermit,
@@ -40,11 +40,11 @@ pub(super) struct Activity {
 pub(super) struct State {
     pub(super) phase: Phase,
     class: ConnectionClass,
-    /// Since when the socket takes no bytes.
+    /// When the socket stopped accepting writes, if it is currently blocked.
     pub(super) blocked: Option<Instant>,
-    /// Bytes that a response's body has produced since the buffers were last empty.
+    /// The number of bytes that the response body produced since the buffers were last empty.
     pub(super) buffered: usize,
-    /// Whether a response's body waits for empty buffers.
+    /// Whether the response body is waiting for the buffers to be flushed.
     pub(super) is_body_paused: bool,
 }
 
@@ -76,7 +76,7 @@ impl Activity {
         self.state.lock()
     }
 
-    /// Notes that the connection has no request from now on.
+    /// Enters a phase in which the connection has no request, and can therefore be evicted.
     pub(super) fn wait(&self, state: &mut State, phase: fn(Instant) -> Phase) {
         state.phase = phase(Instant::now());
         state.class = self.context.connections.wait(Some(state.class), &self.replaced);
@@ -86,8 +86,8 @@ impl Activity {
         let mut state = self.state();
         state.phase = Phase::Answering;
         let connections = &self.context.connections;
-        // A probe that does not count as a request can't crowd out other probes, even if its caller does not
-        // read.
+        // A probe doesn't count as a request, so its connection can still be evicted. A caller that never
+        // reads its response therefore can't lock out other probes.
         state.class = if is_probe {
             connections.wait(Some(state.class), &self.replaced)
         } else {
@@ -96,7 +96,8 @@ impl Activity {
         Ok(())
     }
 
-    /// Returns the time at which the connection ends unless it makes progress. A handler has no such time.
+    /// Returns when the connection will be closed unless it makes progress. There is no deadline during a
+    /// request unless a write is blocked.
     pub(super) fn deadline(&self, is_stopping: bool) -> Option<Instant> {
         let limits = &self.context.limits;
         let state = self.state();

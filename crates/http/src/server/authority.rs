@@ -1,30 +1,32 @@
-//! Overwrites an invalid `:authority` in the bytes of HTTP/2, before the library `h2` reads them.
+//! Overwrites invalid `:authority` headers in the raw HTTP/2 stream before the `h2` crate reads them.
 //!
-//! Some of etcd's clients send their whole target there: `A:1,B:2` from gRPC's C core, and `#initially=[A:1]`
-//! from the Go client 3.5.0. etcd ignores the field, but `h2` resets the call, and has no option against that.
+//! Some etcd clients send their whole target in that header, such as `A:1,B:2` from gRPC's C core, or
+//! `#initially=[A:1]` from version 3.5.0 of the Go client. etcd ignores the header, but `h2` resets the
+//! stream and can't be configured not to.
 //!
-//! The new value takes the same bytes, so frames keep their lengths. It is never longer than the decoded old one,
-//! so the server's table of headers evicts no entry that the caller still refers to (RFC 7541, section 4).
-//! Valid requests stay as they are, and so does all that this module can't parse: `h2` judges it.
+//! The replacement has the same encoded length, so frame lengths don't change. It is also never longer than
+//! the decoded original, so the server's HPACK table can't evict an entry that the caller still refers to
+//! (RFC 7541, section 4). Valid requests are left unchanged, and anything that this module can't parse is
+//! left for `h2` to handle.
 
 use std::borrow::Cow;
 use std::ops::Range;
 
 use axum::http::uri::Authority;
 
-/// Maximum payload of a frame. `h2` refuses a longer one at its head.
+/// The maximum size of a frame's payload. `h2` rejects a larger frame as soon as it reads the frame header.
 pub(super) const FRAME_BYTES: u32 = 16 << 10;
 const FRAME_HEAD: usize = 9;
-/// The type of frame that begins a request, and two of its flags.
+/// The type of the frame that starts a request. `PADDED` and `PRIORITY` are two of its flags.
 const HEADERS: u8 = 1;
 const PADDED: u8 = 0x08;
 const PRIORITY: u8 = 0x20;
-/// Index of `:authority` in the static table of headers.
+/// The index of `:authority` in HPACK's static table.
 const AUTHORITY: usize = 1;
-/// Flag in the first byte of a compressed string.
+/// The bit in a string's first byte that marks the string as Huffman-coded.
 const HUFFMAN: u8 = 0x80;
-/// The characters with Huffman codes of 0 to 15 bits, in the order of their codes (RFC 7541, appendix B).
-/// Addresses have no others.
+/// The characters whose Huffman codes have at most 15 bits, indexed by code length and sorted by code (RFC
+/// 7541, appendix B). Addresses only use these characters.
 const CHARACTERS: [&[u8]; 16] = [
     b"",
     b"",
@@ -44,8 +46,11 @@ const CHARACTERS: [&[u8]; 16] = [
     b"<`{",
 ];
 
-/// Repairs the frames from the offset `next` on. Returns the offset of the first frame that needs more bytes.
-/// That may lie beyond the end, because only a frame with headers must be complete.
+/// Repairs the frames that start at offset `next`, and returns the offset of the first frame that needs more
+/// bytes.
+///
+/// The result may be past the end of `bytes`, because only `HEADERS` frames have to be complete. Other frames
+/// are skipped based on their length.
 pub(super) fn repair(bytes: &mut [u8], mut next: usize) -> usize {
     while let Some(&[high, middle, low, kind, flags, ..]) = bytes.get(next..next + FRAME_HEAD) {
         let length = u32::from_be_bytes([0, high, middle, low]);
@@ -62,7 +67,7 @@ pub(super) fn repair(bytes: &mut [u8], mut next: usize) -> usize {
     next
 }
 
-/// Returns the place of an authority that must and can be overwritten.
+/// Returns the location of the frame's authority, if it is invalid and can be overwritten safely.
 fn find_invalid(payload: &[u8], flags: u8) -> Option<Literal> {
     let mut fields = Fields { bytes: payload, next: 0 };
     if flags & PADDED != 0 {
@@ -78,14 +83,15 @@ fn find_invalid(payload: &[u8], flags: u8) -> Option<Literal> {
     (fits_the_table && Authority::try_from(&text[..]).is_err()).then_some(value)
 }
 
-/// A cursor in compressed headers. Its methods return `None` at the end of the bytes.
+/// A cursor over an HPACK header block. Its methods return `None` if they run out of bytes.
 struct Fields<'a> {
     bytes: &'a [u8],
     next: usize,
 }
 
 impl Fields<'_> {
-    /// Finds an authority that is written out. One from the table was repaired when it entered the table.
+    /// Finds an authority with a literal value. An indexed one was already repaired when it entered the
+    /// table.
     fn authority(&mut self) -> Option<Literal> {
         loop {
             let (mask, has_value) = match *self.bytes.get(self.next)? {
@@ -115,7 +121,7 @@ impl Fields<'_> {
         Some(byte)
     }
 
-    /// Reads a number that begins in the bits of `mask`.
+    /// Reads an HPACK integer whose prefix is in the bits of `mask`.
     fn integer(&mut self, mask: u8) -> Option<usize> {
         let mut number = usize::from(self.byte()? & mask);
         if number < usize::from(mask) {
@@ -140,22 +146,24 @@ impl Fields<'_> {
     }
 }
 
-/// The place of a string in a frame's payload.
+/// The location of a string literal in a frame's payload.
 struct Literal {
-    /// Offset of its flag and length.
+    /// The offset of the byte that contains the Huffman flag and the start of the length.
     head: usize,
     body: Range<usize>,
 }
 
 impl Literal {
-    /// Decodes the string. `None` if it is compressed, and has other characters than [`CHARACTERS`].
+    /// Decodes the string. Returns `None` if it is Huffman-coded and has a character that isn't in
+    /// [`CHARACTERS`].
     fn text<'a>(&self, payload: &'a [u8]) -> Option<Cow<'a, [u8]>> {
         let body = &payload[self.body.clone()];
         if payload[self.head] & HUFFMAN == 0 {
             return Some(Cow::Borrowed(body));
         }
         let mut text = Vec::new();
-        // Codes of one length are consecutive numbers, and longer codes begin with the numbers after them.
+        // The code is canonical: codes of the same length are consecutive numbers, and the numbers after them
+        // are prefixes of longer codes. `rank` counts from the first code of the current length.
         let mut length = 0_usize;
         let mut rank = 0_usize;
         for bit in body.iter().flat_map(|&byte| (0..8_u8).rev().map(move |shift| (byte >> shift) & 1_u8)) {

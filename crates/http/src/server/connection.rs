@@ -1,4 +1,4 @@
-//! The life of one connection.
+//! Serves one connection, from the TLS handshake until it closes.
 
 use std::future::poll_fn;
 use std::net::SocketAddr;
@@ -21,26 +21,26 @@ use super::{handshake, refusal};
 use crate::Peer;
 use crate::problem::{Code, Problem};
 
-/// Smallest buffer that hyper accepts.
+/// The smallest buffer size that hyper accepts.
 const MIN_BUFFER: usize = 8 << 10;
-/// Maximum time for which a jump of the wall clock can hide the end of a certificate.
+/// How often to check the wall clock, so that a clock jump can't hide a certificate's expiry for long.
 const CLOCK_CHECK: Duration = Duration::from_secs(10);
-/// Time before the end of a caller's certificate in which its connection only finishes a request.
+/// A connection stops accepting new requests this long before the caller's certificate expires.
 const CERTIFICATE_DRAIN_TIME: Duration = Duration::from_secs(60);
 
 type Connection = http1::Connection<TokioIo<Wire>, Service>;
 
-/// Why a connection ends.
+/// Why a connection ended.
 enum End {
-    /// hyper has finished with it.
+    /// hyper finished serving the connection.
     Finished(hyper::Result<()>),
-    /// It has made no progress in time.
+    /// The connection missed its deadline.
     Late,
-    /// The server stops, and the connection has no request.
+    /// The server is stopping or the certificate is about to expire, and no request is in progress.
     Stopped,
 }
 
-/// Serves a connection until it ends, or has to give way.
+/// Serves a connection until it ends or is evicted.
 pub(super) async fn serve(socket: TcpStream, address: SocketAddr, activity: Activity) {
     let activity = Arc::new(activity);
     tokio::select! {
@@ -56,7 +56,7 @@ async fn establish(socket: TcpStream, address: SocketAddr, activity: &Arc<Activi
     let Some(https) = &context.https else {
         return serve_requests(Box::new(socket), peer, None, activity).await;
     };
-    // The future of a handshake is large, and a connection needs it only at first.
+    // Box the handshake's future, which is large and is only needed at the start of the connection.
     let accepting = Box::pin(handshake::accept(socket, address, https, context));
     let mut is_stopping = context.is_stopping.clone();
     let stream = tokio::select! {
@@ -81,14 +81,15 @@ async fn establish(socket: TcpStream, address: SocketAddr, activity: &Arc<Activi
     }
 }
 
-/// Waits for a time of the wall clock.
+/// Waits until the wall clock reaches `end`.
 pub(super) async fn reach(end: SystemTime) {
     while let Ok(rest) = end.duration_since(SystemTime::now()) {
         sleep(rest.min(CLOCK_CHECK)).await;
     }
 }
 
-/// After `last_request`, the connection takes no further request.
+/// Serves the requests on an established connection. No new requests are accepted after the time
+/// `last_request`.
 async fn serve_requests(
     stream: Box<dyn Stream>,
     peer: Peer,
@@ -99,7 +100,7 @@ async fn serve_requests(
     let stream = if activity.context.has_http2 {
         match super::http2::detect(stream, activity).await {
             Some((stream, true)) => {
-                // Boxed, so that connections with HTTP/1.1 stay small.
+                // Box the future so that HTTP/1.1 connections don't pay for its size.
                 return Box::pin(super::http2::serve_requests(stream, peer, last_request, activity)).await;
             }
             Some((stream, false)) => stream,
@@ -113,9 +114,11 @@ async fn serve_requests(
     let wire = Wire { stream, activity: activity.clone(), owes_refusal: false };
     let mut connection = http1::Builder::new()
         .keep_alive(!has_one_request)
-        // Otherwise the end of a caller's bytes cancels its request, so that no wait outlives its caller.
+        // On a keep-alive connection, treat EOF as a disconnect and cancel the request, so that a long poll
+        // doesn't outlive its caller.
         .half_close(has_one_request)
-        // `drive` enforces `head_time` instead. Hyper's timer would also count the time between two requests.
+        // `drive` enforces `head_time` instead, because hyper's timer would also count the idle time between
+        // requests.
         .header_read_timeout(None)
         .max_header_size(limits.head_bytes)
         .max_buf_size(limits.head_bytes.max(MIN_BUFFER))
@@ -144,13 +147,14 @@ async fn serve_requests(
         }
         (End::Late, Phase::Answering | Phase::Flushing) => return meters.refused(Limit::WriteTime),
         (End::Finished(Err(_)) | End::Stopped, _) => return,
-        // An idle caller would take a refusal for the response to its next request.
+        // Close without sending an error, which an idle caller would mistake for the response to its next
+        // request.
         (End::Finished(Ok(())) | End::Late, _) => return refusal::close(&mut *stream).await,
     };
     refusal::refuse(&mut *stream, &problem).await;
 }
 
-/// Lets hyper work until the connection ends.
+/// Polls the hyper connection until it ends, while enforcing deadlines and graceful shutdown.
 async fn drive(connection: &mut Connection, last_request: Option<SystemTime>, activity: &Activity) -> End {
     let mut signal = activity.context.is_stopping.clone();
     let mut stop = pin!(async {
@@ -176,7 +180,8 @@ async fn drive(connection: &mut Connection, last_request: Option<SystemTime>, ac
             Pin::new(&mut *connection).graceful_shutdown();
         }
         let Some(deadline) = activity.deadline(is_stopping) else { return Poll::Pending };
-        // Most requests move the deadline back, so the timer is set again only after it has fired.
+        // Most requests move the deadline later. In that case, let the timer fire before resetting it, which
+        // avoids a reset for every request.
         if deadline < timer.deadline() {
             timer.as_mut().reset(deadline);
         }

@@ -1,4 +1,7 @@
-//! Decides which connection gives way to a new one, and whether a request is admitted.
+//! Enforces the limits on requests and handshakes, and chooses which connection to evict for a new one.
+//!
+//! Only connections without a request can be evicted. They are evicted in the order in which they started to
+//! wait.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,7 +11,7 @@ use tokio::sync::Notify;
 
 use super::ConnectionLimits;
 
-/// What a connection counts as. A number is its position in the order in which connections give way.
+/// How a connection counts toward the limits. The number is its position in the eviction order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ConnectionClass {
     Handshake(u64),
@@ -16,11 +19,11 @@ pub(super) enum ConnectionClass {
     Request,
 }
 
-/// The refusal of a request at the limit of concurrent requests.
+/// The error for a request that exceeds the limit on concurrent requests.
 #[derive(Debug)]
 pub(super) struct Overloaded;
 
-/// The classes of all connections of a server.
+/// Tracks the class of each of a server's connections.
 pub(super) struct ConnectionTable {
     pub(super) max_connections: usize,
     pub(super) max_requests: usize,
@@ -28,7 +31,7 @@ pub(super) struct ConnectionTable {
     table: Mutex<Table>,
 }
 
-/// Each connection without a request has a signal here, which closes it.
+/// The connections by class. Each one that can be evicted has a signal that closes it.
 #[derive(Default)]
 struct Table {
     handshakes: BTreeMap<u64, Arc<Notify>>,
@@ -38,7 +41,7 @@ struct Table {
 }
 
 impl Table {
-    /// Returns `false` if the connection has had to give way.
+    /// Removes a connection from its class. Returns `false` if the connection was already evicted.
     fn leave(&mut self, class: ConnectionClass) -> bool {
         match class {
             ConnectionClass::Handshake(position) => self.handshakes.remove(&position).is_some(),
@@ -71,7 +74,7 @@ impl ConnectionTable {
         }
     }
 
-    /// Closes the connection that has been without a request for longest.
+    /// Evicts the connection that has gone the longest without a request.
     pub(super) fn evict_oldest(&self) {
         let mut table = self.table.lock();
         let first = |signals: &BTreeMap<u64, _>| signals.keys().next().copied().unwrap_or(u64::MAX);
@@ -82,7 +85,8 @@ impl ConnectionTable {
         }
     }
 
-    /// Returns the class of a new connection with TLS, and whether another handshake has had to give way.
+    /// Registers a new TLS connection. Returns its class, and whether another handshake was evicted to make
+    /// space for it.
     pub(super) fn begin_handshake(&self, signal: &Arc<Notify>) -> (ConnectionClass, bool) {
         let mut table = self.table.lock();
         let has_replaced =
@@ -92,7 +96,7 @@ impl ConnectionTable {
         (ConnectionClass::Handshake(position), has_replaced)
     }
 
-    /// Returns the class of a connection that waits for a request from now on.
+    /// Moves a connection to the `Waiting` class, at the end of the eviction order.
     pub(super) fn wait(&self, former: Option<ConnectionClass>, signal: &Arc<Notify>) -> ConnectionClass {
         let mut table = self.table.lock();
         let position = table.position();
@@ -102,14 +106,14 @@ impl ConnectionTable {
         ConnectionClass::Waiting(position)
     }
 
-    /// Returns the class of a connection with a request. After a refusal, it keeps its former class.
+    /// Moves a connection to the `Request` class. If the request is rejected, the connection keeps its class.
     pub(super) fn begin_request(&self, former: ConnectionClass) -> Result<ConnectionClass, Overloaded> {
         if former == ConnectionClass::Request {
             return Ok(former);
         }
         let mut table = self.table.lock();
         let has_capacity = table.requests < self.max_requests;
-        // A connection that is about to close must not begin work whose answer it can't send.
+        // An evicted connection is about to close, so it must not start a request that it couldn't answer.
         if !has_capacity || !table.leave(former) {
             return Err(Overloaded);
         }

@@ -1,4 +1,4 @@
-//! The TLS handshake of a connection.
+//! Performs a connection's TLS handshake.
 
 use std::io;
 use std::net::SocketAddr;
@@ -13,14 +13,16 @@ use tokio_rustls::server::TlsStream;
 use super::{Context, Https, refusal};
 use crate::problem::Problem;
 
-/// Maximum number of handshakes that read files and sign at one time. A handshake that waits for its caller takes no turn.
+/// The maximum number of handshakes that can load certificates and sign at the same time. Handshakes that are
+/// waiting for their callers don't count.
 pub(super) const MAX_CONCURRENT: usize = 2;
-/// First byte of a TLS handshake.
+/// The first byte of a TLS handshake.
 const HANDSHAKE_RECORD: u8 = 0x16;
-/// Maximum bytes of a response that wait for the socket after their encryption.
+/// The maximum number of encrypted response bytes that are buffered for the socket.
 const BUFFERED_BYTES: usize = 16 << 10;
 
-/// Returns the encrypted stream. A failure concerns only the caller, which has got an alert or a refusal.
+/// Performs the handshake and returns the encrypted stream, or `None` if it fails. A rejected caller receives
+/// a TLS alert, or an HTTP error if it sent plain HTTP.
 pub(super) async fn accept(
     mut socket: TcpStream,
     address: SocketAddr,
@@ -42,7 +44,7 @@ pub(super) async fn accept(
     let certificates = https.clone();
     let has_http2 = context.has_http2;
     let signed = spawn_blocking(move || {
-        // The thread goes on if the connection is closed, so it keeps the turn.
+        // Move the permit into the blocking task, which keeps running even if the connection is closed.
         let _turn = turn;
         let mut config = certificates.server_config().ok()?;
         if has_http2 {
@@ -57,7 +59,8 @@ pub(super) async fn accept(
             if let Some(cause) = cause_of(&error) {
                 https.note_failure(&address.to_string(), cause);
             }
-            // In TLS 1.3 the caller sends its request before it learns of the refusal.
+            // In TLS 1.3, the caller sends its request before it learns that it was rejected. Drain that
+            // request so that a reset doesn't discard the alert.
             refusal::close(&mut socket).await;
             None
         }

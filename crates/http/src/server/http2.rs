@@ -1,4 +1,4 @@
-//! Connections that speak HTTP/2, beside those with HTTP/1.1 at the same address.
+//! Serves HTTP/2 connections on the same address as HTTP/1.1.
 
 use std::convert::Infallible;
 use std::error::Error as _;
@@ -28,20 +28,24 @@ use super::service::{is_probe, overloaded};
 use super::wire::Stream;
 use crate::Peer;
 
-/// The bytes with which a caller begins HTTP/2.
+/// The bytes that start every HTTP/2 connection.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-/// Maximum number of requests of one connection at a time. A caller may also cancel so many at once.
+/// The maximum number of concurrent requests per connection. A caller may also cancel this many at once.
 const MAX_STREAMS: u32 = 16_384;
-/// Bytes that a caller may send ahead for one request, and for all requests of its connection.
+/// The flow-control window for one request, in bytes. `CONNECTION_WINDOW` covers all requests on a
+/// connection.
 const STREAM_WINDOW: u32 = 1 << 20;
 const CONNECTION_WINDOW: u32 = 4 << 20;
-/// Bytes of one response that may wait for the socket.
+/// The maximum number of bytes that are buffered for one response.
 const BUFFERED_BYTES: usize = 64 << 10;
-/// Silence after which the server sends a ping. The caller must answer within the limit `write_time`.
+/// The server sends a ping after receiving nothing for this long. The caller must respond within
+/// `write_time`.
 const PING: Duration = Duration::from_secs(60);
 
-/// Reads as many bytes as it takes to tell the protocol. Returns the stream with all its bytes, and whether
-/// it speaks HTTP/2. `None` if the caller has left or is too slow, or if the server stops.
+/// Reads just enough to detect the protocol. Returns a stream that replays those bytes, and whether the
+/// caller uses HTTP/2.
+///
+/// Returns `None` if the caller disconnects or is too slow, or if the server is stopping.
 pub(super) async fn detect(
     mut stream: Box<dyn Stream>,
     activity: &Activity,
@@ -65,7 +69,7 @@ pub(super) async fn detect(
     Some((Box::new(Inspected { held, cleared: filled, stream, is_http2 }), is_http2))
 }
 
-/// Serves a connection until it ends. After `last_request`, it takes no further request.
+/// Serves an HTTP/2 connection until it ends. No new requests are accepted after the time `last_request`.
 pub(super) async fn serve_requests(
     stream: Box<dyn Stream>,
     peer: Peer,
@@ -73,9 +77,9 @@ pub(super) async fn serve_requests(
     activity: &Arc<Activity>,
 ) {
     let context = &activity.context;
-    // The connection may carry streams at any time, so it never gives way to another one. But strangers must
-    // not occupy all permits: without a certificate, a connection keeps its permit after a call that has
-    // succeeded.
+    // An HTTP/2 connection may carry streams at any time, so it counts as one request and can't be evicted.
+    // However, unauthenticated callers must not be able to take all the permits. A TLS connection without a
+    // client certificate therefore remains evictable until one of its calls succeeds.
     let is_stranger = peer.is_https && peer.certificate.is_none();
     let has_capacity = || is_stranger || activity.begin_request(false).is_ok();
     has_capacity();
@@ -92,7 +96,8 @@ pub(super) async fn serve_requests(
             Either::Right(std::future::ready(Ok(overloaded(activity, &request))))
         };
         let context = context.clone();
-        // A request's task may outlast its connection, and must not keep the connection's permit.
+        // Use a weak reference, because a request's task may outlive its connection and must not keep the
+        // connection's permit.
         let on_trial = (is_stranger && !is_probe).then(|| Arc::downgrade(activity));
         async move {
             let response = routed.await?;
@@ -100,7 +105,7 @@ pub(super) async fn serve_requests(
                 && response.status().is_success()
                 && response.headers().get("grpc-status").is_none_or(|code| code == "0")
             {
-                // At the limit of requests, it goes on giving way.
+                // If the server is at its request limit, the connection remains evictable.
                 _ = activity.begin_request(false);
             }
             context.meters.answered(response.status(), begin.elapsed());
@@ -135,23 +140,26 @@ pub(super) async fn serve_requests(
         Some(()) = OptionFuture::from(last_request.map(reach)) => {}
     }
     connection.as_mut().graceful_shutdown();
-    // A failure concerns only the caller.
+    // An error only affects this caller, so ignore it.
     _ = connection.await;
 }
 
-/// Returns whether a connection has ended at `stream_errors`, or at one of hyper's own limits for a caller's
-/// frames. They have one error, and only its text tells it from others.
+/// Returns `true` if a connection was closed for exceeding `stream_errors` or one of hyper's own frame
+/// limits.
+///
+/// These limits all produce the same error, which can only be recognized by its message.
 fn is_excessive_load(error: &hyper::Error) -> bool {
     error.source().is_some_and(|cause| {
         cause.to_string().starts_with("connection error detected: detected excessive load")
     })
 }
 
-/// A stream that the server reads before hyper does: its first bytes, and in HTTP/2 each [`authority`].
+/// A stream whose bytes the server inspects before hyper sees them, in order to detect the protocol and to
+/// repair each HTTP/2 [`authority`].
 struct Inspected {
-    /// Bytes that were read, and that hyper does not have yet.
+    /// Bytes that were read from the stream but not yet passed to hyper.
     held: BytesMut,
-    /// Number of next bytes that hyper may have. They need not have arrived.
+    /// How many upcoming bytes can be passed on without further inspection. They may not have arrived yet.
     cleared: usize,
     stream: Box<dyn Stream>,
     is_http2: bool,
@@ -172,7 +180,8 @@ impl AsyncRead for Inspected {
                 return Poll::Ready(Ok(()));
             }
             if this.held.is_empty() {
-                // The bytes stay in hyper's buffer, except for a frame whose head or headers are incomplete.
+                // Repair the bytes in place in hyper's buffer. Only hold back a trailing frame whose frame
+                // header or header block is incomplete.
                 let next = authority::repair(arrived, this.cleared);
                 let length = next.min(arrived.len());
                 this.held.extend_from_slice(&arrived[length..]);
@@ -192,7 +201,7 @@ impl AsyncRead for Inspected {
         this.held.advance(length);
         this.cleared -= length;
         if this.held.is_empty() {
-            // An idle connection keeps no buffer.
+            // Free the buffer, so that an idle connection doesn't keep it.
             this.held = BytesMut::new();
         }
         Poll::Ready(Ok(()))
@@ -216,8 +225,8 @@ impl AsyncWrite for Inspected {
         Pin::new(&mut self.stream).poll_write_vectored(context, parts)
     }
 
-    /// With vectored writes, HTTP/2 makes a system call for each frame from 256 bytes on. Without them, it
-    /// gathers frames of up to 1 KiB.
+    /// Disables vectored writes for HTTP/2. With them, `h2` makes a system call for every frame of 256 bytes
+    /// or more. Without them, it batches frames of up to 1 KiB.
     fn is_write_vectored(&self) -> bool {
         !self.is_http2 && self.stream.is_write_vectored()
     }

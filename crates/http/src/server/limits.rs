@@ -60,7 +60,8 @@ impl Default for ConnectionLimits {
             handshake_time: Duration::from_secs(10),
             head_bytes: 64 << 10,
             head_time: Duration::from_secs(10),
-            // Load balancers usually keep an idle connection for 60 s. They must be the first to close it.
+            // Load balancers usually keep an idle connection for 60 seconds, and they should be the ones to
+            // close it.
             idle_time: Duration::from_secs(120),
             write_time: Duration::from_secs(60),
             stream_errors: 4_096,

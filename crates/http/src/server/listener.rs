@@ -1,4 +1,4 @@
-//! Accepts connections, and ends them when the server stops.
+//! Accepts connections, and closes them when the server stops.
 
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
@@ -16,15 +16,16 @@ use super::activity::Activity;
 use super::meters::Limit;
 use super::{Context, connection};
 
-/// Connections that may wait in the kernel. After a restart, all callers return at once.
+/// The size of the kernel's accept queue. It is large because all callers reconnect together after a restart.
 const BACKLOG: i32 = 4_096;
-/// Time between two attempts to accept a connection, for example without a free file descriptor.
+/// How long to wait after `accept` fails, for example because no file descriptor is free.
 const PAUSE: Duration = Duration::from_millis(100);
-/// Minimum time between two warnings.
+/// The minimum time between two warnings about `accept` failures.
 const WARNING_PAUSE: Duration = Duration::from_secs(10);
-/// Silence after which the kernel asks whether the caller's machine still exists.
+/// How long a connection can be idle before the kernel sends TCP keep-alive probes.
 const KEEP_ALIVE: Duration = Duration::from_secs(30);
-/// Unsent bytes at which a socket takes no more. Bytes on their way don't count, so it limits no rate.
+/// A socket stops accepting writes when it has this many unsent bytes. Bytes in flight don't count, so this
+/// doesn't limit throughput.
 #[cfg(any(target_os = "linux", target_os = "android"))]
 const UNSENT_BYTES: u32 = 16 << 10;
 
@@ -34,7 +35,7 @@ pub(super) fn prepare(listener: std::net::TcpListener) -> io::Result<TcpListener
     TcpListener::from_std(listener)
 }
 
-/// Serves until the server stops, and its connections have ended.
+/// Accepts connections until the server stops, and then waits up to `stop_time` for them to finish.
 pub(super) async fn serve(listener: TcpListener, context: Arc<Context>) {
     let permits = Arc::new(Semaphore::new(context.connections.max_connections));
     let mut is_stopping = context.is_stopping.clone();
@@ -73,11 +74,11 @@ async fn accept(
     loop {
         match listener.accept().await {
             Ok((socket, address)) => {
-                // A socket without these options still works.
+                // The socket still works without these options, so ignore errors.
                 _ = tune(&socket);
                 return (socket, address);
             }
-            // The caller has left already.
+            // The caller already disconnected.
             Err(error) if error.kind() == ErrorKind::ConnectionAborted => {}
             Err(error) => {
                 if warned.is_none_or(|at| at.elapsed() >= WARNING_PAUSE) {
@@ -100,13 +101,13 @@ fn tune(socket: &TcpStream) -> io::Result<()> {
     socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEP_ALIVE).with_interval(KEEP_ALIVE / 3))
 }
 
-/// Returns the permit for a new connection. If there is none, a connection without a request gives way.
+/// Acquires the permit for a new connection. If none is free, evicts a connection that has no request.
 async fn acquire_permit(permits: &Arc<Semaphore>, context: &Context) -> Option<OwnedSemaphorePermit> {
     if let Ok(free) = permits.clone().try_acquire_owned() {
         return Some(free);
     }
     context.meters.refused(Limit::Connections);
-    // Requests never occupy all permits, so this wait is short.
+    // Requests can never hold all the permits, so there is a connection to evict and the wait is short.
     context.connections.evict_oldest();
     permits.clone().acquire_owned().await.ok()
 }

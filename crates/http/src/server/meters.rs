@@ -1,4 +1,4 @@
-//! The metrics of a server. `docs/reference/metrics.md` lists them.
+//! The HTTP server's metrics, which are documented in `docs/reference/metrics.md`.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ const DURATION: &str = "atomix_http_request_seconds";
 const CONNECTIONS: &str = "atomix_http_connections";
 const REFUSALS: &str = "atomix_http_refusals_total";
 
-/// A limit at which the server refuses a request, or closes a connection.
+/// A limit that can make the server reject a request or close a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Limit {
     Connections,
@@ -24,7 +24,7 @@ pub(super) enum Limit {
     Http2,
 }
 
-/// The labels, in the order of [`Limit`].
+/// The values of the `limit` label, in the order of [`Limit`]'s variants.
 const LIMITS: [&str; 8] = [
     "connections",
     "requests",

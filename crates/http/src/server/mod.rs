@@ -55,10 +55,10 @@ use crate::problem::{Code, Problem};
 use crate::request::RefusalForm;
 use crate::{Gateway, request};
 
-/// Answers a request with these headers while the server is at its limit of requests.
+/// Builds the response to a request that is rejected at the request limit, given the request's headers.
 type Refusal = fn(&HeaderMap) -> Response;
 
-/// What all connections of a server share.
+/// The state that all connections of a server share.
 struct Context {
     router: Router,
     https: Option<Https>,
@@ -67,7 +67,7 @@ struct Context {
     probes: Vec<String>,
     refusal: Option<Refusal>,
     connections: ConnectionTable,
-    /// Turns for the work of a TLS handshake.
+    /// Limits how many TLS handshakes do their expensive work at the same time.
     signing: Arc<Semaphore>,
     meters: Meters,
     is_stopping: watch::Receiver<bool>,
@@ -131,7 +131,7 @@ impl Server {
     /// in-flight requests have been answered, or after [`ConnectionLimits::stop_time`].
     pub fn stop(self) -> impl Future<Output = ()> + Send {
         drop(self.stopper);
-        // The task fails only if its runtime has ended, which has closed all connections.
+        // The task can only fail if its runtime shut down, which also closed all connections.
         async { _ = self.task.await }
     }
 }
@@ -205,8 +205,7 @@ impl ServerBuilder {
         self
     }
 
-    /// Sets the answer to a request that exceeds the limit of requests, for a router with its own form of
-    /// errors.
+    /// Sets the response to requests that exceed the request limit, for a router with a custom error format.
     #[doc(hidden)]
     pub fn refusal(mut self, refusal: Refusal) -> Self {
         self.refusal = Some(refusal);
@@ -238,7 +237,7 @@ impl ServerBuilder {
         let is_https = https.is_some();
         let is_stopping = watch::Sender::new(false);
         let context = Context {
-            // This turns handlers into routes once, instead of at each request.
+            // `with_state` converts the handlers to routes once, instead of on every request.
             router: router.with_state(()),
             https,
             has_http2,

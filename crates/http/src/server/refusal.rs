@@ -1,4 +1,4 @@
-//! Ends a connection so that the caller can read the last response.
+//! Closes a connection in a way that lets the caller read the last response.
 
 use std::time::Duration;
 
@@ -8,12 +8,12 @@ use tokio::time::timeout;
 use super::wire::Stream;
 use crate::problem::{PROBLEM_JSON, Problem};
 
-/// Maximum time for which the server drops the rest of a refused request.
+/// The maximum time to spend on sending an error response, and again on discarding the rest of the request.
 const LINGER: Duration = Duration::from_secs(5);
-/// Time without a byte after which the caller counts as finished.
+/// The caller is assumed to have finished sending if nothing arrives for this long.
 const QUIET: Duration = Duration::from_millis(500);
 
-/// Sends a problem in the place of a response that hyper can't send, and closes the connection.
+/// Writes an error response directly to the stream, bypassing hyper, and then closes the connection.
 pub(super) async fn refuse(stream: &mut dyn Stream, problem: &Problem) {
     let body = serde_json::json!(problem.body());
     let text = format!("{body}\n");
@@ -28,8 +28,10 @@ pub(super) async fn refuse(stream: &mut dyn Stream, problem: &Problem) {
     }
 }
 
-/// Closes the sending half, and drops what still arrives. A socket that is closed with unread bytes resets
-/// its connection, and a caller that is still sending would not get the response.
+/// Shuts down the write half, and discards whatever the caller is still sending.
+///
+/// Closing a socket that has unread data resets the connection, which could keep the caller from receiving
+/// the response.
 pub(super) async fn close(stream: &mut dyn Stream) {
     let draining = async {
         if stream.shutdown().await.is_ok() {

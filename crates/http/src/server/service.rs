@@ -22,7 +22,8 @@ use crate::Peer;
 use crate::problem::{Code, Problem};
 use crate::request::RefusalForm;
 
-/// Bytes in the buffers at which a body pauses. So a reader that stands still holds about one chunk.
+/// A response body pauses when this many bytes are buffered, so a stalled reader only ties up about one
+/// chunk.
 const BUFFERED_BYTES: usize = 4 << 10;
 
 pub(super) struct Service {
@@ -44,7 +45,7 @@ impl hyper::service::Service<Request<Incoming>> for Service {
             if let Some(address) = self.peer.address {
                 request.extensions_mut().insert(ConnectInfo(address));
             }
-            // A router is always ready.
+            // A router is always ready, so there is no need to call `poll_ready`.
             activity.context.router.clone().call(request)
         });
         Box::pin(async move {
@@ -75,7 +76,7 @@ pub(super) fn overloaded(activity: &Activity, request: &Request<Incoming>) -> Re
     RefusalForm::of(request).refuse(Problem::new(Code::Limit, detail))
 }
 
-/// The body of a response. It produces bytes only as fast as the socket takes them.
+/// A response body that only produces data as fast as the socket accepts it.
 pub(super) struct Answer {
     body: Body,
     activity: Arc<Activity>,
@@ -91,7 +92,7 @@ impl hyper::body::Body for Answer {
     ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
         let mut state = self.activity.state();
         if state.buffered >= BUFFERED_BYTES {
-            // The wire wakes this task after the flush.
+            // `Wire::poll_flush` wakes this task once the buffers are empty.
             state.is_body_paused = true;
             return Poll::Pending;
         }

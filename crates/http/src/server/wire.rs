@@ -1,4 +1,4 @@
-//! The byte stream of a connection, as hyper sees it. It notes the connection's progress.
+//! Wraps the byte stream that hyper uses, in order to track the connection's progress.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -18,7 +18,8 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 pub(super) struct Wire {
     pub(super) stream: Box<dyn Stream>,
     pub(super) activity: Arc<Activity>,
-    /// Whether hyper has answered a head that it can't read. That answer has no body, so it is not sent.
+    /// Whether hyper tried to reject a request head that it couldn't parse. hyper's response has no body, so
+    /// it is discarded and the server must send its own.
     pub(super) owes_refusal: bool,
 }
 
@@ -64,7 +65,8 @@ impl AsyncWrite for Wire {
         true
     }
 
-    /// hyper calls this when its own buffer is empty.
+    /// Flushes the stream. hyper only calls this when its own buffer is empty, so success means that nothing
+    /// is buffered anymore.
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let flushed = Pin::new(&mut self.stream).poll_flush(context);
         let mut state = self.activity.state();

@@ -3,13 +3,13 @@
 use atomix::Index;
 use atomix::resource::encoding::Any;
 
-/// Named fields: an object in JSON.
+/// A list of named fields, which becomes a JSON object.
 type Row = Vec<(&'static str, Any)>;
 
 /// The result of one part.
 #[derive(Debug)]
 pub enum Answer {
-    /// The part has no result, or has found nothing. A stored `null` is a row.
+    /// The part has no result, or found nothing. A stored `null` is a row instead.
     Nothing,
     /// One row.
     One(Row),
@@ -54,24 +54,24 @@ fn object(row: Row) -> Any {
     Any::Map(row.into_iter().map(|(name, value)| (Any::Text(name.into()), value)).collect())
 }
 
-/// Returns the results of a list of parts as JSON.
+/// Converts the results of several parts to a JSON array.
 pub(crate) fn list(answers: &[Answer]) -> Any {
     Any::List(answers.iter().map(Answer::to_json).collect())
 }
 
-/// The results of a transaction that was done.
+/// The results of a committed transaction.
 #[derive(Debug)]
 pub struct Report {
-    /// Version of all its writes. `None` if it has no effects.
+    /// The version shared by all of the transaction's writes, or `None` if it has no effects.
     pub version: Option<Index>,
-    /// Results of the list `read`.
+    /// The results of the `read` list.
     pub reads: Vec<Answer>,
-    /// Results of the list `then`.
+    /// The results of the `then` list.
     pub effects: Vec<Answer>,
 }
 
 impl Report {
-    /// Returns the object with `done`, `version`, `read` and `then`.
+    /// Returns a JSON object with the fields `done`, `version`, `read` and `then`.
     #[must_use]
     pub fn to_json(&self) -> Any {
         object(vec![

@@ -1,15 +1,17 @@
-//! The equality of a stored value and one that a user has typed.
+//! Compares a stored value with one that a user wrote as JSON.
 
 use atomix::resource::encoding::Any;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use super::answer::integer;
 
-/// Up to this size, a float holds each integer.
+/// An `f64` can represent every integer up to this magnitude.
 const EXACT: f64 = (1_u64 << f64::MANTISSA_DIGITS) as f64;
 
-/// A value in a normal form. The library compares a stored value after decoding it as the handle's type. So
-/// with this type, values are equal if their JSON is: the order of fields does not count, and `1.0` is `1`.
+/// A value that is normalized for comparison, so that field order doesn't matter and `1.0` equals `1`.
+///
+/// The library decodes a stored value into the handle's type before it compares the value. A handle with this
+/// type therefore treats values as equal if their JSON is equivalent.
 #[derive(Debug, PartialEq, Serialize)]
 #[serde(transparent)]
 pub(super) struct Compared(Any);
@@ -29,7 +31,8 @@ impl<'de> Deserialize<'de> for Compared {
 fn normal(value: Any) -> Any {
     match value {
         Any::Some(_) => Any::Null,
-        // The user knows the digits that are printed, which differ from those of the widened float.
+        // Convert through the printed digits, which are what the user sees. Widening the float would produce
+        // different digits.
         Any::F32(number) => normal(Any::F64(number.to_string().parse().unwrap_or(number.into()))),
         Any::F64(number) if number.fract() == 0.0 && number.abs() <= EXACT => integer(number as i64),
         Any::Bytes(bytes) => Any::List(bytes.iter().copied().map(integer).collect()),

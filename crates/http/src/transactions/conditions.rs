@@ -1,4 +1,4 @@
-//! The operations of the list `if`.
+//! The operations in a transaction's `if` list.
 
 use atomix::resource::encoding::Any;
 use atomix::{FencingToken, Index, Transaction, Version};

@@ -1,4 +1,4 @@
-//! The operations of the list `then`.
+//! The operations in a transaction's `then` list.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use super::plan::{Operation, op};
 
 type Ttl = Option<Duration>;
 
-/// Returns the result of an effect, after the commit.
+/// A function that returns an effect's result once the transaction has committed.
 pub(super) type DeferredAnswer = Box<dyn Fn() -> Result<Answer, TransactionError> + Send + Sync>;
 
 pub(super) enum Effect {
@@ -105,13 +105,13 @@ fn cancel(part: &Fields<'_>) -> Parsed<Effect> {
     }
 }
 
-/// Checks the key of a task.
+/// Validates a task's key or group name.
 ///
 /// # Errors
-/// The cause.
+/// Returns a message if `text` is empty or too long.
 pub fn task_key(text: &str) -> Result<String, String> {
     match text.len() {
-        // An unset variable of a script would give all its tasks the same key.
+        // An empty key usually comes from an unset script variable, and would give all tasks the same key.
         0 => Err("it is empty".into()),
         1..=NAME_BYTES => Ok(text.into()),
         _ => Err(format!("a key or a group can have at most {NAME_BYTES} bytes")),

@@ -1,4 +1,4 @@
-//! The fields of one part, and their types.
+//! Parses the fields of one part of a transaction.
 
 use std::fmt::Display;
 use std::ops::RangeInclusive;
@@ -9,30 +9,31 @@ use atomix::resource::encoding::Any;
 use atomix::resource::text::shortened;
 use atomix::{Index, Version};
 
-/// Maximum number of typos between a misspelled name and the one that a message proposes.
+/// The maximum edit distance at which an error message suggests a known name for a misspelled one.
 const MAX_TYPOS: usize = 2;
 
-/// Characters of a text that a message repeats.
+/// How many characters of the user's input an error message quotes.
 const SHOWN: usize = 100;
 
-/// The error has cause and remedy.
+/// The result of parsing. The error is a message that explains the problem and how to fix it.
 pub(super) type Parsed<T> = Result<T, String>;
 
-/// Returns the beginning of a user's text, for a message.
+/// Shortens the user's input for quoting in an error message.
 pub(super) fn excerpt(text: &str) -> String {
     shortened(text, SHOWN, 0)
 }
 
-/// Parses `50ms`, `5s`, `2m`, `1h` or `7d`, or several of them with descending units, such as `1h30m`.
+/// Parses a duration such as `50ms`, `5s`, `2m`, `1h` or `7d`. Units can be combined in descending order, as
+/// in `1h30m`.
 ///
 /// # Errors
-/// The cause and the remedy.
+/// Returns a message that explains why `text` isn't a valid duration.
 pub fn duration(text: &str) -> Result<Duration, String> {
     const UNITS: [(&str, u64); 5] =
         [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
     let text = text.trim();
     let names = "ms, s, m, h or d";
-    // Each search goes on behind the previous unit, so `30m1h` and `1s1s` are refused.
+    // Each search continues after the previous unit, so `30m1h` and `1s1s` are rejected.
     let mut units = UNITS.into_iter();
     let mut milliseconds = 0_u64;
     let mut rest = text;
@@ -57,7 +58,7 @@ pub fn duration(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// Returns the fields of a JSON object, in their order and with repetitions.
+/// Returns the fields of a JSON object in their original order, including any duplicates.
 pub(super) fn object(json: &Any) -> Option<Vec<(&str, &Any)>> {
     let Any::Map(entries) = json else { return None };
     let mut fields = Vec::new();
@@ -68,7 +69,8 @@ pub(super) fn object(json: &Any) -> Option<Vec<(&str, &Any)>> {
     Some(fields)
 }
 
-/// Returns the end of the message for a name that is none of the known ones.
+/// Returns the end of the error message for an unknown name. It suggests a similar name if there is one, and
+/// otherwise lists all known names.
 pub(super) fn unknown(noun: &str, name: &str, known: &[&str]) -> String {
     let name = excerpt(name);
     let slips = |known: &str| strsim::damerau_levenshtein(&name.to_lowercase(), known);
@@ -86,7 +88,7 @@ impl Fields<'_> {
         self.get(name).is_ok()
     }
 
-    /// Parses a field, unless it is left out.
+    /// Parses an optional field, returning `None` if it is omitted.
     pub(super) fn optional<'s, T>(
         &'s self,
         name: &str,
@@ -103,7 +105,7 @@ impl Fields<'_> {
         self.get("value").cloned()
     }
 
-    /// Returns the value of a `long`.
+    /// Returns the `value` field of a `long` operation.
     pub(super) fn number(&self) -> Parsed<i64> {
         self.integer("value", i64::MIN..=i64::MAX)
     }
@@ -141,7 +143,7 @@ impl Fields<'_> {
         }
     }
 
-    /// Returns the fields of an object whose values are texts.
+    /// Parses a field that must be an object with string values.
     pub(super) fn texts(&self, name: &str) -> Parsed<Vec<(&str, &str)>> {
         let json = self.get(name)?;
         let not_texts = || wrong(name, json, "an object with string values");
@@ -157,7 +159,8 @@ impl Fields<'_> {
         duration(&excerpt(&self.literal(name)?)).map_err(|problem| format!("\"{name}\": {problem}"))
     }
 
-    /// Takes digits in quotes too, because that is how scripts pass their variables.
+    /// Parses an integer field. Quoted numbers are accepted too, because scripts often pass their variables
+    /// that way.
     pub(super) fn integer<T: FromStr + Display>(&self, name: &str, range: RangeInclusive<T>) -> Parsed<T> {
         let json = self.get(name)?;
         let wanted = || format!("a whole number from {} to {}", range.start(), range.end());
@@ -165,7 +168,7 @@ impl Fields<'_> {
         number.and_then(|number| number.to_string().parse().ok()).ok_or_else(|| wrong(name, json, &wanted()))
     }
 
-    /// Returns a field as the user has typed it, without the quotes of a text.
+    /// Returns a field's value as text, without the quotes if it is a string.
     fn literal(&self, name: &str) -> Parsed<String> {
         Ok(match self.get(name)? {
             Any::Text(text) => text.clone(),

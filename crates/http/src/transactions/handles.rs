@@ -1,7 +1,8 @@
-//! The open resources of a transaction.
+//! Opens the resources that a transaction uses.
 //!
-//! A path without a resource is opened too. Otherwise the servers could not check that it is still empty at
-//! the commit. They remove such a resource with the session, unless the transaction has written it.
+//! A resource that doesn't exist yet is opened too, because the servers otherwise couldn't check at commit
+//! time that it is still empty. They remove such a resource when the session ends, unless the transaction
+//! wrote to it.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +24,7 @@ use super::plan::Place;
 use crate::callers::{Client, Plain};
 use crate::request::idempotency::is_replay;
 
-/// The handle that an operation needs.
+/// The type of handle that an operation needs.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Kind {
     Map,
@@ -35,7 +36,8 @@ pub(super) enum Kind {
     Long,
     Queue,
     Tasks,
-    /// A task queue, in a cluster whose transactions can complete the tasks of callers.
+    /// A task queue in which the transaction completes a task. The cluster must support doing that for a
+    /// delegated session.
     TakenTasks,
     Topic,
     LockGrants,
@@ -59,7 +61,7 @@ pub struct Handles {
     pub(super) queues: ByPath<DistributedQueue<Any>>,
     pub(super) tasks: ByPath<DistributedTaskQueue<Any>>,
     pub(super) topics: ByPath<DistributedTopic<Any>>,
-    /// Tokens that name the resource at each path, and lack their number.
+    /// A fencing token for each path, in which only the resource's ID is filled in.
     pub(super) grants: ByPath<FencingToken>,
 }
 
@@ -70,21 +72,21 @@ impl std::fmt::Debug for Handles {
 }
 
 impl Handles {
-    /// Opens the resource of a part. Returns `false` if the part is about a grant of a path without a
-    /// resource.
+    /// Opens the resource that a part uses. Returns `false` if the part requires a grant from a resource that
+    /// doesn't exist.
     ///
     /// # Errors
-    /// As [`Atomix::get`].
+    /// Returns the same errors as [`Atomix::get`].
     pub async fn open(&mut self, atomix: &Atomix, place: &Place) -> Result<bool, Error> {
         self.open_from(Source { atomix, client: None }, place).await
     }
 
-    /// As [`Handles::open`], with the handles that a caller's client keeps.
+    /// Like [`Handles::open`], but uses the client's cache of handles.
     pub(crate) async fn open_kept(&mut self, client: &Client, place: &Place) -> Result<bool, Error> {
         self.open_from(Source { atomix: &client.atomix, client: Some(client) }, place).await
     }
 
-    /// Makes a client drop the handle that it keeps for a part.
+    /// Removes a part's handle from the client's cache.
     pub(crate) fn forget(client: &Client, Place { kind, path, .. }: &Place) {
         match kind {
             Kind::Map => client.forget::<DistributedMap<Any, Any>>(path),
@@ -97,7 +99,8 @@ impl Handles {
             Kind::Queue => client.forget::<DistributedQueue<Any>>(path),
             Kind::Tasks | Kind::TakenTasks => client.forget::<DistributedTaskQueue<Any>>(path),
             Kind::Topic => client.forget::<DistributedTopic<Any>>(path),
-            // The token of a deleted lock only fails as not held, so these are not kept.
+            // These handles are never cached. A token for a deleted lock just fails as "not held", so a stale
+            // handle would go unnoticed.
             Kind::LockGrants | Kind::ElectionGrants | Kind::ShardGrants | Kind::TaskGrants => {}
         }
     }
@@ -122,7 +125,8 @@ impl Handles {
             }
             Kind::Topic => source.open(path, &mut self.topics).await?,
             _ if atomix.exists(path).await?.is_none() => {
-                // An idle lock is removed. The receipt of the first request answers all the same.
+                // An idle lock may have been removed since the original request. A replay can use a
+                // placeholder token, because its result comes from the idempotency record.
                 if !is_replay() {
                     return Ok(false);
                 }
@@ -139,15 +143,15 @@ impl Handles {
     }
 }
 
-/// Where handles come from.
+/// Opens handles, optionally through a cache.
 #[derive(Clone, Copy)]
 struct Source<'a> {
     atomix: &'a Atomix,
-    /// Keeps handles between requests, because an opening costs a write.
+    /// The client that caches handles between requests, since opening a resource costs a write.
     client: Option<&'a Client>,
 }
 
-/// A client keeps this once it knows that transactions can complete tasks.
+/// A marker that a client caches once it knows that transactions can complete tasks in this cluster.
 struct HasCompletions;
 
 impl Source<'_> {
@@ -182,7 +186,8 @@ impl Source<'_> {
     }
 }
 
-/// Returns a token without its number. It has the id of the resource, of which jobs know only the path.
+/// Returns a fencing token that contains only the resource's ID. Users identify the resource by its path, so
+/// the ID has to be looked up.
 async fn blank_token<R: Resource<Configuration: Default>>(
     atomix: &Atomix,
     path: &str,

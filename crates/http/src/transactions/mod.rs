@@ -1,12 +1,15 @@
-//! Transactions that are written as JSON. `POST /v1/transactions` and `atomix txn` share this module.
+//! Parses and runs transactions that are written as JSON, for both `POST /v1/transactions` and `atomix txn`.
 //!
-//! | module | content |
+//! A transaction has up to three lists of *parts*: conditions (`if`), reads (`read`) and writes (`then`),
+//! which are also called *effects*.
+//!
+//! | Module | Purpose |
 //! |---|---|
-//! | `plan`, `fields` | from JSON to parts, and the fields of one part |
-//! | `conditions`, `reads`, `effects` | the operations of each list, and their calls of the library |
-//! | `handles`, `compared` | the open resources, and the equality of values |
-//! | `answer` | the results |
-//! | `warnings` | parts that are valid but probably mistaken |
+//! | `plan`, `fields` | Parsing the parts and their fields |
+//! | `conditions`, `reads`, `effects` | The operations in each list, and their library calls |
+//! | `handles`, `compared` | Opening resources and comparing values |
+//! | `answer` | The results |
+//! | `warnings` | Finding parts that are valid but probably mistaken |
 
 mod answer;
 mod compared;
@@ -29,11 +32,12 @@ pub(crate) use self::plan::Form;
 pub(crate) use self::plan::forms;
 pub use self::plan::{Place, Plan, operation_names};
 
-/// Adds the parts in the order of [`Plan::places`], and commits them. `before_commit` gets the results of the
-/// reads, and may add further parts.
+/// Makes one attempt to commit a transaction, adding its parts in the order of [`Plan::places`].
+///
+/// `before_commit` receives the results of the reads, and may add more parts.
 ///
 /// # Errors
-/// As [`Transaction::commit`].
+/// Returns the same errors as [`Transaction::commit`].
 pub async fn attempt(
     handles: &Handles,
     plan: &Plan,
@@ -43,7 +47,7 @@ pub async fn attempt(
     for (place, condition) in &plan.conditions {
         condition.add(handles, &place.path, &txn);
     }
-    // The reads begin before the effects are added, so they show the state before the transaction.
+    // Start the reads before adding the effects, so that they see the state before the transaction.
     let reads = Vec::from_iter(plan.reads.iter().map(|(place, read)| read.begin(handles, &place.path, &txn)));
     let results =
         Vec::from_iter(plan.effects.iter().map(|(place, effect)| effect.add(handles, &place.path, &txn)));

@@ -1,5 +1,7 @@
-//! The parts of a transaction, as the user has written them. Nothing in the JSON is ignored: a condition that
-//! is dropped would let the effects happen without it.
+//! Parses a transaction's JSON into its parts.
+//!
+//! Unknown and duplicate fields are always rejected, because silently ignoring a condition would let the
+//! writes happen without it.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -19,16 +21,16 @@ const IF: &str = "if";
 const READ: &str = "read";
 const THEN: &str = "then";
 
-/// What a part can have as its `op`.
+/// An operation that a part can name in its `op` field.
 pub(super) struct Operation<T> {
     name: &'static str,
     kind: Kind,
-    /// Its fields beside `op` and `path`.
+    /// The operation's fields, other than `op` and `path`.
     fields: &'static [&'static str],
     parse: fn(&Fields<'_>) -> Parsed<T>,
 }
 
-/// Makes a row of a table of operations.
+/// Creates an entry for a table of operations.
 pub(super) const fn op<T>(
     name: &'static str,
     kind: Kind,
@@ -38,14 +40,14 @@ pub(super) const fn op<T>(
     Operation { name, kind, fields, parse }
 }
 
-/// Where a part stands in the JSON, and which resource it uses.
+/// A part's position in the JSON, and the resource that it uses.
 #[derive(Debug)]
 pub struct Place {
-    /// Such as `if[1]`.
+    /// The part's list and index, such as `if[1]`.
     pub name: String,
     operation: &'static str,
     pub(super) kind: Kind,
-    /// Path of the resource.
+    /// The path of the resource.
     pub path: String,
 }
 
@@ -61,7 +63,7 @@ impl fmt::Display for Place {
     }
 }
 
-/// A transaction that has been parsed.
+/// A parsed transaction.
 pub struct Plan {
     pub(super) conditions: Vec<(Place, Condition)>,
     pub(super) reads: Vec<(Place, Read)>,
@@ -78,7 +80,7 @@ impl Plan {
     /// Parses a transaction.
     ///
     /// # Errors
-    /// The wrong part, and the remedy.
+    /// Returns a message that identifies the invalid part and says how to fix it.
     pub fn parse(json: &Any) -> Result<Self, String> {
         let lists = object(json).filter(|lists| !lists.is_empty()).ok_or(
             "a transaction must be an object with the lists \"if\", \"read\" or \"then\": see `atomix txn \
@@ -101,10 +103,10 @@ impl Plan {
         Ok(plan)
     }
 
-    /// Checks the number of parts.
+    /// Checks that the transaction doesn't have too many parts.
     ///
     /// # Errors
-    /// The first part beyond the limit, and the remedy.
+    /// Returns a message that identifies the first part over the limit.
     pub fn check_length(&self) -> Result<(), String> {
         match self.places().nth(MOST_PARTS) {
             Some(place) => {
@@ -114,21 +116,22 @@ impl Plan {
         }
     }
 
-    /// Returns the first part of the list `then`. `None` if the transaction changes nothing.
+    /// Returns the first part in the `then` list, or `None` if the transaction doesn't write.
     #[must_use]
     pub fn first_effect(&self) -> Option<&Place> {
         self.effects.first().map(|(place, _)| place)
     }
 
-    /// Returns the conditions, the reads and the effects, in this order.
+    /// Returns the places of the conditions, the reads and the effects, in that order.
     pub fn places(&self) -> impl Iterator<Item = &Place> {
         let conditions = self.conditions.iter().map(|(place, _)| place);
         let reads = self.reads.iter().map(|(place, _)| place);
         conditions.chain(reads).chain(self.effects.iter().map(|(place, _)| place))
     }
 
-    /// Returns the place of a part of the library. Each further page of a long list is a part after all
-    /// others.
+    /// Maps a part number from a library error back to its place in the JSON.
+    ///
+    /// Each additional page of a long read is numbered after all other parts, so those are matched by path.
     #[must_use]
     pub fn place_of(&self, part: &Part) -> Option<&Place> {
         let has_page = |(place, read): &&(Place, Read)| read.has_pages() && part.path() == Some(&place.path);
@@ -137,7 +140,7 @@ impl Plan {
     }
 }
 
-/// The queue would report the second completion of a task as its loss.
+/// Rejects a transaction that completes the same task twice, which the queue would report as a lost task.
 fn refuse_repeated_tasks(effects: &[(Place, Effect)]) -> Parsed<()> {
     let mut completed = BTreeSet::new();
     for (place, effect) in effects {
@@ -206,13 +209,13 @@ fn names<T>(table: &[Operation<T>]) -> Vec<&'static str> {
     table.iter().map(|operation| operation.name).collect()
 }
 
-/// The name of an operation, and its fields beside `op` and `path`.
+/// An operation's name and its fields other than `op` and `path`, for generating the OpenAPI schema.
 pub(crate) struct Form {
     pub(crate) name: &'static str,
     pub(crate) fields: &'static [&'static str],
 }
 
-/// Returns each list with its operations.
+/// Returns the name of each list, along with the operations that it allows.
 pub(crate) fn forms() -> [(&'static str, Vec<Form>); 3] {
     fn of<T>(table: &[Operation<T>]) -> Vec<Form> {
         table.iter().map(|operation| Form { name: operation.name, fields: operation.fields }).collect()

@@ -1,4 +1,4 @@
-//! The operations of the list `read`.
+//! The operations in a transaction's `read` list.
 
 use atomix::collections::map::Prefix;
 use atomix::resource::encoding::Any;
@@ -39,12 +39,13 @@ pub(super) const READS: &[Operation<Read>] = &[
 ];
 
 impl Read {
-    /// Returns whether the result can need several replies.
+    /// Returns `true` if the result may span several pages.
     pub(super) fn has_pages(&self) -> bool {
         matches!(self, MapList(_) | SetList | MultiMapGet(_))
     }
 
-    /// Adds exactly one part to a transaction. The future adds one for each further page.
+    /// Starts the read, which adds exactly one part to the transaction. The returned future adds another part
+    /// for each additional page.
     pub(super) fn begin<'a>(
         &'a self,
         handles: &'a Handles,

@@ -1,4 +1,4 @@
-//! Parts of a transaction that are valid but probably don't do what their author meant.
+//! Finds parts of a transaction that are valid but probably don't do what their author meant.
 
 use atomix::resource::encoding::Any;
 use futures_util::future::join_all;

@@ -1,4 +1,4 @@
-//! Maps: single entries.
+//! Routes for individual map entries.
 
 mod ranges;
 mod spelling;

@@ -1,4 +1,4 @@
-//! Maps: pages of entries, and their changes.
+//! Routes for listing, clearing and watching a map's entries.
 
 use std::ops::Bound;
 
@@ -24,7 +24,7 @@ use crate::request::{At, Fence, FenceHeader, Params};
 
 const PAGE_ENTRIES: u64 = 100;
 const MAX_PAGE_ENTRIES: u64 = 10_000;
-/// A page ends after the entry with which it reaches this many bytes.
+/// A page ends as soon as its entries reach this many bytes of JSON.
 const PAGE_BYTES: usize = 1 << 20;
 
 pub(super) fn routes() -> Routes {
@@ -98,7 +98,7 @@ impl Range {
     }
 }
 
-/// Returns the range of the texts that begin with `prefix`. Keys sort by the bytes of their UTF-8.
+/// Returns the range of the strings that start with `prefix`. Keys are sorted by their UTF-8 bytes.
 fn bounds_of(prefix: &str) -> Bounds {
     let mut above = prefix.trim_end_matches(char::MAX).to_owned();
     let high = match above.pop().and_then(|last| (last..=char::MAX).nth(1)) {
@@ -108,7 +108,8 @@ fn bounds_of(prefix: &str) -> Bounds {
     (Bound::Included(Any::Text(prefix.into())), high)
 }
 
-/// The last key of a page, as hexadecimal digits. Its JSON would not tell all keys apart.
+/// Page cursors. A cursor is the page's last key in its stored encoding, written in hexadecimal. JSON
+/// wouldn't work, because different keys can have the same JSON.
 mod cursor {
     use atomix::resource::encoding::{Any, decode_value, encode_value};
 
@@ -155,10 +156,10 @@ async fn list_entries(caller: Caller, At(path): At, Params(range): Params<Range>
 }
 
 async fn read_page(map: Map, range: &Range, bounds: Bounds, limit: u64) -> Result<EntryPage> {
-    // A prefix without an upper bound reaches the keys that are no text.
+    // If a prefix has no upper bound, its range also includes non-string keys, which must be skipped.
     let skips_keys = range.prefix.is_some() && bounds.1 == Bound::Unbounded;
     let entries = range_versioned(&map.with_consistency(consistency(range.consistency)), bounds);
-    // One more entry shows whether a page follows.
+    // Read one extra entry to find out whether there is another page.
     let entries = if skips_keys { entries } else { entries.limit(limit + 1) };
     let mut entries = if range.backwards == Some(true) { entries.backwards() } else { entries };
     let mut page = EntryPage::default();

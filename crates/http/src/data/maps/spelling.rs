@@ -1,4 +1,6 @@
-//! Keys that a map has only in another spelling. In a query, the number `7` and the text `"7"` look alike.
+//! Detects requests that use the wrong type for a map key.
+//!
+//! In a query string, the number `7` and the string `"7"` look the same, so it is easy to forget `json_key`.
 
 use atomix::Consistency;
 use atomix::resource::encoding::Any;
@@ -13,8 +15,9 @@ use crate::callers::Caller;
 use crate::json::{Data, twin_in};
 use crate::problem::{Code, Problem, Result};
 
-/// Refuses a text that the map lacks, if the map has what the text spells in JSON. It is for a write without
-/// `json_key`, which would otherwise succeed with the wrong key.
+/// Rejects a new string key if the map contains the key that the string means as JSON.
+///
+/// This protects writes that omit `json_key`, which would otherwise succeed with the wrong key.
 pub(super) async fn reject_lookalike(map: &Map, path: &str, key: &Any) -> Result<()> {
     let Some(twin) = twin_in(key, |key| map.contains_key(key)).await? else { return Ok(()) };
     let (key, twin) = (brief(key), brief(twin));
@@ -26,33 +29,34 @@ pub(super) async fn reject_lookalike(map: &Map, path: &str, key: &Any) -> Result
     Err(Problem::new(Code::Refused, detail))
 }
 
-/// Returns the problem of a key without a value.
+/// Returns the `NotFound` problem for a missing key, with a hint if one applies.
 pub(super) async fn absent(caller: &Caller, path: &str, key: &Any) -> Problem {
     let problem = Problem::new(Code::NotFound, format!("{path} has no key {}", brief(key)));
     with_hint(caller, path, key, problem).await
 }
 
-/// Names the other spelling of a key, if its absence may have caused the problem.
+/// Adds a hint about the key's other type, if the problem may have been caused by a missing key.
 pub(super) async fn with_hint(caller: &Caller, path: &str, key: &Any, problem: Problem) -> Problem {
     if !matches!(problem.code, Code::NotFound | Code::ConditionFailed) {
         return problem;
     }
-    // The box keeps the future of a request that succeeds small.
+    // Box the future so that successful requests don't pay for its size.
     match Box::pin(hint(caller, path, key)).await {
         Some(hint) => Problem::new(problem.code, format!("{}; {hint}", problem.detail)),
         None => problem,
     }
 }
 
-/// Begins the events of a misspelled key with a comment. The watch is valid, because the text may be added later.
+/// Starts an event stream with a comment that warns about the key's type. The watch isn't rejected, because
+/// the string key may still be added later.
 pub(super) fn with_comment(events: Response) -> Response {
     const COMMENT: &[u8] = b": the map has this key only as JSON: to watch that key, send `json_key=true`\n";
     let comment = stream::iter([Ok::<_, axum::Error>(Bytes::from_static(COMMENT))]);
     events.map(|body| Body::from_stream(comment.chain(body.into_data_stream())))
 }
 
-/// Names the spelling in which the map has a missing key. Returns `None` also after an error, because the request
-/// has its answer already.
+/// Returns a hint if the map contains `key` only with another type. Errors are ignored, because the request's
+/// outcome is already decided.
 pub(super) async fn hint(caller: &Caller, path: &str, key: &Any) -> Option<String> {
     let (other, remedy) = match key {
         Any::Text(text) => (serde_json::from_str::<Data>(text).ok()?.0, "add `json_key=true` to the request"),
@@ -60,7 +64,7 @@ pub(super) async fn hint(caller: &Caller, path: &str, key: &Any) -> Option<Strin
     };
     let other = &other;
     let has_only_other = |map: Map| async move {
-        // Such a read sees at least the state that has answered the request.
+        // A sequential read is enough, because it sees at least the state that the request saw.
         let map = map.with_consistency(Consistency::Sequential);
         if !map.contains_key(other).await? {
             return Ok(false);

@@ -1,4 +1,4 @@
-//! Transactions, with the JSON of `atomix txn`.
+//! The route for transactions, which accepts the same JSON as `atomix txn`.
 
 mod schema;
 
@@ -44,13 +44,13 @@ struct TransactionResult {
     then: Data,
 }
 
-/// The end of a transaction that the cluster has decided.
+/// The outcome of a transaction: either it committed, or the given part's requirement wasn't met.
 enum Outcome<'a> {
     Done(Report),
     Unmet(&'a Place),
 }
 
-/// A transaction, with the headers of its request.
+/// A transaction, along with the fencing token and idempotency key from the request's headers.
 struct Run<'a> {
     plan: &'a Plan,
     fence: Option<Fence>,
@@ -106,7 +106,8 @@ fn parse(json: &Any) -> Result<Plan> {
 
 fn done(report: &Report, keyed: Option<&KeyedRequest>) -> Response {
     let read = match keyed.and_then(KeyedRequest::finding) {
-        // The reads of this request show the state after the effects.
+        // Return the original reads from the idempotency record. This request's own reads ran after the
+        // original writes, so they may differ.
         Some(Finding::Replayed(note)) => serde_json::from_slice(&note).ok(),
         _ => RawValue::from_string(list(&report.reads).to_string()).ok(),
     };
@@ -114,7 +115,7 @@ fn done(report: &Report, keyed: Option<&KeyedRequest>) -> Response {
     Json(TransactionResult { done: true, version, read, then: Data(list(&report.effects)) }).into_response()
 }
 
-/// Names a part in its problem.
+/// Prefixes a problem's message with the part of the transaction that caused it.
 fn blame(place: &Place, problem: Problem) -> Problem {
     if problem.code == Code::NeedsUpgrade && place.completes_task() {
         let remedy = "completing a task in a transaction requires Atomix 0.1.4 or later: upgrade all servers, \
@@ -129,7 +130,7 @@ impl<'a> Run<'a> {
         let client = caller.client().await?;
         let give_up = Instant::now() + caller.shared.limits.operation_time;
         match self.with_handles(&client, give_up).await {
-            // A handle that the client has kept may be of an earlier resource at its path.
+            // A cached handle may refer to a resource that was since deleted, so retry with new handles.
             Err(problem) if problem.code == Code::Deleted => {
                 self.plan.places().for_each(|place| Handles::forget(&client, place));
                 self.with_handles(&client, give_up).await
@@ -142,7 +143,7 @@ impl<'a> Run<'a> {
         let mut handles = Handles::default();
         let places = Vec::from_iter(self.plan.places());
         for place in places {
-            // An opening changes nothing that the caller has asked for, so its failure is *not done*.
+            // Opening a resource isn't the write that the caller asked for, so a failure is *not done*.
             let failed = |error| blame(place, client.explain(&place.path, Problem::from(error).of_read()));
             if !handles.open_kept(client, place).await.map_err(failed)? {
                 return Ok(Outcome::Unmet(place));
@@ -181,7 +182,10 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Adds what the headers demand. The receipt keeps the reads, because a repeat can't read that state.
+    /// Adds the request's idempotency key and fencing token to the transaction.
+    ///
+    /// The results of the reads are stored as the idempotency record's note, because a retry can no longer
+    /// read the state from before the writes.
     fn complete(&self, txn: &Transaction, reads: &[Answer]) {
         if let Some(keyed) = self.keyed {
             txn.set_key(keyed);
@@ -190,7 +194,7 @@ impl<'a> Run<'a> {
             txn.require_held(token);
         }
         if let Some(keyed) = self.keyed {
-            // A replay gets the first note, and needs no room for the present reads.
+            // A replay returns the original note, so don't spend space on this run's reads.
             keyed.set_note(if is_replay() { Bytes::new() } else { list(reads).to_string().into() });
         }
     }

@@ -1,4 +1,4 @@
-//! The description of a transaction. It comes from the parser's tables of operations.
+//! Generates the OpenAPI schema of a transaction from the parser's tables of operations.
 
 use atomix::transaction::MOST_PARTS;
 use utoipa::openapi::schema::{
@@ -9,7 +9,7 @@ use utoipa::{PartialSchema, ToSchema};
 
 use crate::transactions::{Form, forms};
 
-/// The description of the body.
+/// A marker type that provides the OpenAPI schema of the request body.
 pub(super) struct TransactionBody;
 
 impl ToSchema for TransactionBody {

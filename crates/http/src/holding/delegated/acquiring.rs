@@ -1,4 +1,7 @@
-//! Long polls for grants. The request keeps its place in the cluster, and the gateway only waits to be woken.
+//! Acquires grants in a delegated session by long polling.
+//!
+//! The cluster stores the request and its position in the wait queue. The gateway only waits for a wake-up
+//! event, and then asks the cluster again.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -18,11 +21,12 @@ use crate::json::milliseconds;
 use crate::problem::{Code, Problem, Result};
 use crate::request::json::Data;
 
-/// Maximum time between two commands of a poll. If its gateway dies, the request stays for that time.
+/// The maximum time between two commands of a poll. This also bounds how long a poll remains active after its
+/// gateway dies.
 const ROUND: Duration = Duration::from_secs(10);
 
 impl SessionRequest {
-    /// Returns a grant. `None` if there was none in time.
+    /// Acquires a grant, or returns `None` if none became available in time.
     pub(in crate::holding) async fn acquire(
         &self,
         path: &str,
@@ -33,7 +37,8 @@ impl SessionRequest {
         let longest = shared.limits.wait_time.min(self.id.ttl.saturating_mul(WAIT_FACTOR));
         let wait = Duration::from_millis(wait_ms.unwrap_or(0)).min(longest);
         let contact = self.contact().await?;
-        // The handle compares the number of permits, and keeps a new semaphore until the session has it open.
+        // Opening a handle checks the total number of permits. The handle also keeps a newly created
+        // semaphore alive until the delegated session has opened it.
         let _semaphore: Option<DistributedSemaphore> = match wanted {
             Wanted::Permits { permits, .. } => {
                 let client = self.caller.client().await?;
@@ -55,7 +60,8 @@ impl SessionRequest {
                 Err(Problem { code: Code::OutcomeUnknown, ..refusals::unconfirmed() })
             }
         };
-        // After any other error, the session may have a request or a grant that its caller does not know of.
+        // After any other error, the session may have a request or grant that the caller doesn't know about.
+        // Dropping `wakes` without ending it then abandons the poll.
         let is_final = |problem: &Problem| matches!(problem.code, Code::SessionEnded | Code::Forbidden);
         if grant.as_ref().err().is_none_or(is_final) {
             wakes.end();
@@ -64,7 +70,7 @@ impl SessionRequest {
     }
 }
 
-/// One request of a caller for a grant.
+/// One HTTP request that is polling for a grant.
 struct Polling<'a> {
     contact: &'a Contact<'a>,
     path: &'a str,
@@ -77,7 +83,8 @@ struct Polling<'a> {
 impl Polling<'_> {
     async fn run(&self) -> Result<Option<Grant>> {
         let Polling { contact, path, wanted, .. } = *self;
-        // A short wait must not end before its request is in the queue.
+        // Pass the arrival time as the current time, so that a short wait doesn't run out before the request
+        // is even queued.
         let mut poll = self.poll(contact.arrived);
         let (mut request, mut reply) = self.ask(poll).await?;
         loop {
@@ -109,7 +116,7 @@ impl Polling<'_> {
         }
     }
 
-    /// Returns the next round of the poll.
+    /// Returns the parameters for the next round of the poll.
     fn poll(&self, now: LocalTime) -> Poll {
         let left = (self.contact.arrived + self.wait).since(now);
         Poll {
@@ -164,10 +171,11 @@ impl Polling<'_> {
 }
 
 impl Contact<'_> {
-    /// Waits until the clients that follow a group know of a member, as a join in Rust does.
+    /// Waits until the group's watchers have been told about a new member, as joining does in the Rust API.
     async fn await_delivery(&self, index: atomix::Index) -> Result<()> {
         let max_wait = self.session_request.caller.shared.limits.operation_time;
-        // The answers to renewals would wait behind this query.
+        // Use the caller's ordinary client. On the holding client, the responses to renewals would have to
+        // wait behind this query.
         let session = self.session_request.caller.client().await?.atomix.session().await?;
         let delivered = timeout(max_wait, delegation::await_delivery(&*session, index)).await;
         Ok(delivered.map_err(|_| {
@@ -178,7 +186,8 @@ impl Contact<'_> {
         })??)
     }
 
-    /// Describes a grant. An item or a task whose value does not decode returns to its queue.
+    /// Builds the `Grant` for a promise, including the value of an item or task. If that value can't be
+    /// decoded, the item or task is returned to its queue.
     pub(super) async fn grant_with_data(
         &self,
         kind: Kind,

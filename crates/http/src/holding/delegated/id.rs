@@ -1,11 +1,14 @@
-//! The id of a delegated session. It tells any gateway all that the gateway must know before it asks the cluster.
+//! The ID of a delegated session.
 //!
-//! | digits | content |
+//! The ID contains everything that a gateway needs to know before it contacts the cluster. It consists of 48
+//! hexadecimal digits:
+//!
+//! | Digits | Content |
 //! |---|---|
-//! | 16 | the number of the session |
-//! | 4 | a quarter of its time to live, in milliseconds |
-//! | 24 | the secret |
-//! | 4 | a checksum, which tells it from the id of a bound session |
+//! | 16 | The session's number |
+//! | 4 | A quarter of the session's TTL, in milliseconds |
+//! | 24 | The secret |
+//! | 4 | A checksum, which distinguishes the ID from that of a bound session |
 
 use std::time::Duration;
 
@@ -16,12 +19,13 @@ use crate::holding::session_request::random;
 use crate::json::milliseconds;
 use crate::problem::Result;
 
-/// Digits before the checksum.
+/// The number of digits before the checksum.
 const CHECKED: usize = 44;
 
 pub(super) struct Id {
     pub(super) key: Key,
-    /// The time to live, rounded down, and at most about four minutes. It decides only how long gateways wait.
+    /// The session's approximate TTL, capped at about four minutes. It only determines how long gateways
+    /// wait.
     pub(super) ttl: Duration,
 }
 
@@ -37,7 +41,8 @@ impl Id {
         Ok(format!("{text}{}", checksum(&text)))
     }
 
-    /// Reads the id that a caller with this identity has sent. `None` if it is not that of a delegated session.
+    /// Parses an ID that was sent by the caller with this identity. Returns `None` if it isn't the ID of a
+    /// delegated session.
     pub(super) fn read(id: &str, identity: &str) -> Option<Self> {
         let (text, _) = id.split_at_checked(CHECKED).filter(|(text, sum)| checksum(text) == *sum)?;
         let number = |digits| u64::from_str_radix(text.get(digits)?, 16).ok();

@@ -1,4 +1,5 @@
-//! What a gateway knows of each kind of grant: the commands that request and end it, and its description.
+//! The details that differ between kinds of grants: which commands request and end a grant, and how the grant
+//! is described to the caller.
 
 use std::collections::BTreeMap;
 
@@ -18,15 +19,15 @@ use atomix::{FencingToken, ResourceError};
 use crate::holding::grant::{Ending, Grant, Kind, Wanted};
 use crate::problem::{Code, Problem, Result};
 
-/// Stands for the type as which gateways decode tasks.
+/// Identifies the type that gateways decode tasks into, for reporting a task that can't be decoded.
 const READER: Reader = Reader(1);
 
-/// A request for a grant, with what the gateway needs to read the answer.
+/// A request for a grant, along with what the gateway needs to interpret the response.
 pub(super) struct Request {
     pub(super) ask: Ask,
     pub(super) resource_kind: &'static str,
-    /// Reads the reply of a resource that has neither granted nor queued the request. `Ok` if other clients have
-    /// the grant.
+    /// Decodes the reply of a resource that neither granted nor queued the request. Returns `Ok` if the only
+    /// reason is that other clients hold the grant.
     pub(super) refusal: fn(&Bytes) -> Result<()>,
 }
 
@@ -34,7 +35,7 @@ pub(super) fn name(kind: Kind, path: &str, key: Option<String>) -> Name {
     Name { kind: kind as u8, path: path.into(), key }
 }
 
-/// Reads the verdict of a resource whose errors have the type `E`.
+/// Implements `Request::refusal` for the operation `O`, converting rejections through the error type `E`.
 fn refusal<R: Resource, O: Operation<Reply: Into<Verdict<G>>>, G, E: From<Denied> + Into<Problem>>(
     reply: &Bytes,
 ) -> Result<()> {
@@ -50,7 +51,7 @@ fn encoded(data: &Any) -> Result<Bytes> {
 }
 
 impl Request {
-    /// Returns a request that one command ends, whether the caller has seen the grant or not.
+    /// Creates a request that uses the `leave` command both to cancel the request and to release the grant.
     fn new<R: Resource>(name: Name, request: Call, leave: Call, refusal: fn(&Bytes) -> Result<()>) -> Self {
         let ask = Ask {
             name,
@@ -79,7 +80,7 @@ impl Request {
         Request::new::<Queue>(name, Call::of(request), cancel, refusal::<Queue, O, queue::Given, QueueError>)
     }
 
-    /// Sets the parameters that a repetition must not change.
+    /// Sets the parameters that must be the same when the caller repeats the request.
     fn with_terms(mut self, terms: &[&[u8]]) -> Self {
         self.ask.terms = digest(terms);
         self
@@ -142,13 +143,14 @@ impl Request {
     }
 }
 
-/// Reads the reply to the new data of a member.
+/// Checks the reply to the `SetData` command, which replaces a member's data when a join is repeated.
 pub(super) fn check_repeat(reply: &Bytes) -> Result<()> {
     let has_room = reply_of::<Group, group::op::SetData>(reply)?;
     if has_room { Ok(()) } else { Err(GroupError::from(group::JoinRefusal::Full).into()) }
 }
 
-/// Returns the command of a report. `None` for a release, whose command the session has.
+/// Returns the command that reports `ending` to the queue. Returns `None` for a release, because the session
+/// already stores that command.
 pub(super) fn report(ending: &Ending) -> Option<Call> {
     match ending {
         Ending::Release => None,
@@ -159,7 +161,7 @@ pub(super) fn report(ending: &Ending) -> Option<Call> {
     }
 }
 
-/// Returns the command that gives back an item or a task whose value does not decode.
+/// Returns the command that puts an item or task back in its queue because its value can't be decoded.
 pub(super) fn unreadable(kind: Kind, error: String) -> Call {
     if kind == Kind::Task {
         Call::of(&queue::Fail { request: REQUEST, error, retry: Retry::Unreadable(READER) })
@@ -168,12 +170,12 @@ pub(super) fn unreadable(kind: Kind, error: String) -> Call {
     }
 }
 
-/// Returns the kind of a name. `None` if a later version has made it.
+/// Returns the kind of grant that a name refers to, or `None` if only a newer version knows that kind.
 pub(super) fn kind_of(name: &Name) -> Option<Kind> {
     Kind::ALL.get(usize::from(name.kind)).copied()
 }
 
-/// Describes a grant, without validity and data.
+/// Builds the `Grant` for a promise, leaving `valid_for_ms` and `data` unset.
 pub(super) fn describe(kind: Kind, promise: &Promise) -> Result<Grant> {
     let Promise { number, name, resource, token, details, .. } = promise;
     let fence = token.map(|token| FencingToken { lock: *resource, token });

@@ -1,4 +1,4 @@
-//! Frozen code for the locks that 0.1.0 has created.
+//! Frozen code that supports locks created by version 0.1.0.
 
 use atomix::coordination::legacy::lock::{LockState, op};
 use atomix::resource::Resource;
@@ -9,7 +9,8 @@ use super::kinds::{Request, name};
 use crate::holding::grant::{Kind, Wanted};
 
 impl Request {
-    /// Returns the request for such a lock, if the path has that kind.
+    /// Returns the request for a legacy lock, if the caller wants an exclusive lock and `found` is the legacy
+    /// resource type.
     pub(super) fn legacy(path: &str, wanted: &Wanted, wait: Wait, found: &str) -> Option<Self> {
         let (acquire, cancel) = (op::Acquire { wait }, op::Cancel { contender: REQUEST });
         let is_legacy = matches!(wanted, Wanted::Lock { is_shared: false }) && found == LockState::KIND;

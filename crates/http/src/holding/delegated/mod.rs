@@ -1,7 +1,7 @@
-//! Delegated sessions, which the cluster keeps, and which any gateway serves (L31).
+//! Delegated sessions, which the cluster stores so that any gateway can serve them (L31).
 //!
-//! Each request of a caller becomes one command of [`delegation`]. The gateway sends it through a client that all
-//! sessions with the caller's credentials share.
+//! The gateway translates each HTTP request into [`delegation`] commands. It sends them through the caller's
+//! *holding client*, which all sessions with the same credentials share.
 
 mod acquiring;
 mod id;
@@ -29,14 +29,16 @@ use crate::callers::{Caller, Client};
 use crate::json::milliseconds;
 use crate::problem::{Code, Problem, Result};
 
-/// Minimum time for which a request waits for a connection to the leader. It outlasts an election.
+/// The minimum time for which a request waits to connect to the leader, and for which a poll survives without
+/// one. It is long enough to cover an election.
 const RECONNECTION: Duration = Duration::from_secs(2);
 
-/// Delegates the session of a connection, and drops the connection.
+/// Turns a connection's session into a delegated session, and drops the connection.
 pub(super) async fn open(caller: &Caller, connection: Connection) -> Result<Opened> {
     let Connection { cluster, ttl, permit, .. } = &connection;
     let (sessions, identity) = (&caller.shared.sessions, caller.identity());
-    // At the limit of the caller's sessions, it could open this one but not use it.
+    // Connect the holding client first. Otherwise, a caller at its session limit could open this session but
+    // never use it.
     caller.holding_client().await?;
     let id = Id::make(cluster.id(), *ttl)?;
     let Id { key, .. } = Id::read(&id, &identity).expect("a new id can be read");
@@ -52,7 +54,7 @@ pub(super) async fn open(caller: &Caller, connection: Connection) -> Result<Open
     };
     match delegation::send(&**cluster, &Command::Delegate(terms)).await?.1 {
         Answer::Renewed(renewal) => {
-            // Closing the session would end it.
+            // Mark the session as outlived, so that the client shuts down without closing it in the cluster.
             cluster.set_outlived(true);
             cluster.begin_closing();
             let valid_for_ms = milliseconds(shorten_for_drift(Duration::from_millis(renewal.valid_ms)));
@@ -64,36 +66,37 @@ pub(super) async fn open(caller: &Caller, connection: Connection) -> Result<Open
     }
 }
 
-/// One request in a session.
+/// One HTTP request in a delegated session.
 pub(in crate::holding) struct SessionRequest {
     caller: Caller,
     id: Id,
 }
 
-/// The way of one request to the cluster.
+/// The connection to the cluster that one HTTP request uses.
 struct Contact<'a> {
     session_request: &'a SessionRequest,
     client: Arc<Client>,
-    /// The gateway's own session for the caller's credentials.
+    /// The holding client's session, which carries the commands for the delegated session.
     session: Arc<dyn Session>,
-    /// A moment after the caller has sent the request.
+    /// When the gateway started handling the request, which is after the caller sent it.
     arrived: LocalTime,
 }
 
-/// An answer of the cluster.
+/// The cluster's response to a command.
 struct Reply {
     answer: Answer,
     index: Index,
-    /// A moment before the leader has logged the command.
+    /// When the gateway sent the command, which is before the leader logged it.
     sent: LocalTime,
 }
 
-/// Returns the problem of an answer that does not fit its command.
+/// Returns the problem for a response that doesn't match its command.
 fn unexpected() -> Problem {
     ResourceError::Undecodable.into()
 }
 
-/// Returns the problem of a request that ends something. An earlier copy may have counted at another gateway.
+/// Turns `Unavailable` into `OutcomeUnknown` for a request that ends a session, wait or grant. An earlier
+/// attempt may have succeeded through another gateway.
 fn in_doubt(problem: Problem) -> Problem {
     if problem.code == Code::Unavailable {
         Problem { code: Code::OutcomeUnknown, ..problem }
@@ -103,13 +106,13 @@ fn in_doubt(problem: Problem) -> Problem {
 }
 
 impl SessionRequest {
-    /// Returns `None` if the id is not that of a delegated session.
+    /// Starts a request in the session `id`, or returns `None` if that isn't the ID of a delegated session.
     pub(super) fn of(id: &str, caller: Caller) -> Option<Self> {
         Some(SessionRequest { id: Id::read(id, &caller.identity())?, caller })
     }
 
-    /// Returns the maximum wait for a leader. An early refusal leaves the caller the time to try another
-    /// gateway.
+    /// Returns how long to wait for a leader. Failing early gives the caller time to try another gateway
+    /// before its session expires.
     fn leader_timeout(&self) -> Duration {
         self.id.ttl / 4
     }
@@ -121,7 +124,7 @@ impl SessionRequest {
         Ok(Contact { session_request: self, arrived: session.now(), client, session })
     }
 
-    /// Sends an action that promises nothing.
+    /// Sends an action that ends a session, wait or grant, and therefore returns no promise.
     async fn send(&self, path: &str, action: Action) -> Result<Answer> {
         let sent = async { self.contact().await?.send(path, action).await };
         Ok(sent.await.map_err(in_doubt)?.answer)
@@ -179,7 +182,8 @@ impl SessionRequest {
             Answer::EndedOtherwise(how) => {
                 refusals::reported_before(number, Ending::NAMES.get(usize::from(how)).unwrap_or(&"ended"))
             }
-            // The resource has stopped, which all kinds report alike.
+            // The resource has stopped. All resource types encode that reply in the same way, so it can be
+            // decoded as a queue's.
             Answer::Refused(reply) => {
                 reply_of::<Queue, Done>(&reply).err().map_or_else(unexpected, Problem::from)
             }
@@ -205,7 +209,8 @@ impl SessionRequest {
 }
 
 impl Contact<'_> {
-    /// Sends an action at a path. The answers that refuse the session itself become problems.
+    /// Sends an action for the resource at `path`. Fails if the delegated session has ended or belongs to
+    /// another client.
     async fn send(&self, path: &str, action: Action) -> Result<Reply> {
         let sent = self.session.now();
         let reply =
@@ -217,7 +222,7 @@ impl Contact<'_> {
         }
     }
 
-    /// Completes when the gateway has had no contact with a leader for this long.
+    /// Completes once the gateway has been disconnected from the leader for `max_wait` without interruption.
     async fn is_lost(&self, max_wait: Duration) {
         let mut states = self.session.states();
         while states.wait_for(|state| *state != SessionState::Connected).await.is_ok() {
@@ -228,10 +233,12 @@ impl Contact<'_> {
         }
     }
 
-    /// Converts the length of a promise to the caller's validity. The caller sent its request before it arrived,
-    /// and the promise began after `sent`. So the validity ends first, also if the caller's clock is slow.
+    /// Converts the duration of the cluster's promise to the caller's `valid_for_ms`.
+    ///
+    /// The caller counts from before `arrived`, and the cluster counts from after `sent`. With the allowance
+    /// for drift, the caller's validity therefore expires first, even if its clock is slow.
     fn validity(&self, sent: LocalTime, valid_ms: u64) -> Result<u64> {
-        // After a restore, a client of the lost history may still rely on the same grant (S13).
+        // After a restore, a client from the lost part of the history may still rely on the same grant (S13).
         if sent < self.session.settled_at() {
             return Err(refusals::unconfirmed());
         }

@@ -1,8 +1,11 @@
-//! Requests for grants. One request in the cluster serves all repetitions of the caller's, so it keeps its
-//! place between two long polls.
+//! Acquires grants in a bound session by long polling.
 //!
-//! Each request runs in a task of its own. A task that asks for a lock gives back the guards that it has lost
-//! there, and the caller may still count on those.
+//! A *request* is one attempt to get a grant from the cluster, and a *poll* is an HTTP request that waits for
+//! it. Repeated polls share the same request, so the caller keeps its position in the wait queue between
+//! them.
+//!
+//! Each request runs in a dedicated tokio task. This matters because requesting a lock releases the current
+//! task's lost guards for that lock, and the caller may still be relying on those.
 
 use std::collections::hash_map::Entry;
 use std::sync::{Arc, Weak};
@@ -21,22 +24,22 @@ use crate::holding::refusals;
 use crate::holding::rejection::Rejection;
 use crate::problem::{Code, Problem, Result};
 
-/// Maximum time for which a request keeps its place without a poll. Other clients may wait that long for a
-/// caller that has gone.
+/// How long a request keeps its position in the wait queue without a poll. Other clients may have to wait
+/// this long for a caller that is gone.
 const LINGER: Duration = Duration::from_secs(2);
 
-/// What a caller asks for.
+/// The parameters of a poll.
 pub(super) struct GrantRequest {
     pub(super) name: Name,
-    /// The parameters that a repetition must not change.
+    /// The parameters that must be the same when the caller repeats the request.
     pub(super) terms: String,
     pub(super) wait_ms: Option<u64>,
 }
 
-/// The cluster's first answer.
+/// The result of the first attempt to get a grant, which doesn't wait.
 pub(super) enum FirstAnswer {
     Granted(Held),
-    /// The future waits for the grant. It is polled only if the caller waits.
+    /// The grant isn't available yet. The future waits for it, and only runs if the caller wants to wait.
     Busy(BoxFuture<'static, Result<Held>>),
 }
 
@@ -49,15 +52,17 @@ impl FirstAnswer {
     }
 }
 
-/// A request whose grant is not promised. Dropping it ends the request, or gives the grant back.
+/// A request whose grant hasn't been promised to the caller yet. Dropping it cancels the request, or releases
+/// the grant if there is one.
 pub(super) struct Request {
     terms: String,
     progress: Progress,
     may_wait: bool,
     polls: usize,
-    /// Time at which the request ends, unless a poll is in progress.
+    /// When the request is canceled, unless a poll is in progress.
     lingers_until: LocalTime,
-    /// Wakes the polls. It also tells this request from a later one with the same name.
+    /// Wakes the polls. The channel's identity also distinguishes this request from a later one with the same
+    /// name.
     changed: watch::Sender<()>,
     task: AbortHandle,
 }
@@ -65,7 +70,8 @@ pub(super) struct Request {
 enum Progress {
     Asking,
     Waiting,
-    /// `None` if another client has the grant, and the caller does not wait.
+    /// The request has finished. `None` means that the grant isn't available and the caller didn't want to
+    /// wait.
     Decided(Result<Option<Held>>),
 }
 
@@ -81,7 +87,7 @@ impl Drop for Request {
     }
 }
 
-/// Refers to one request.
+/// A reference to one specific request, which never resolves to a later request with the same name.
 #[derive(Clone)]
 struct Ticket {
     name: Name,
@@ -94,7 +100,8 @@ impl Ticket {
         request.changed.subscribe().same_channel(&self.changes).then_some(request)
     }
 
-    /// Notes the progress of the request. Returns whether its caller waits.
+    /// Records the request's progress and wakes its polls. Returns `true` if the request still exists and its
+    /// caller wants to wait.
     fn report(&self, session: &Weak<Session>, progress: impl FnOnce(&Request) -> Progress) -> bool {
         let Some(session) = session.upgrade() else { return false };
         let mut state = session.state.lock();
@@ -135,7 +142,7 @@ impl Drop for Poll<'_> {
         let Some(request) = self.ticket.request(&mut state) else { return };
         request.polls -= 1;
         request.lingers_until = session.cluster.now() + LINGER.min(session.ttl);
-        // A take that lingered would keep an item from the workers that do wait.
+        // A take must not linger, because it could claim an item that an actively waiting worker should get.
         let may_linger =
             !self.ticket.name.kind.is_taken() && !*self.session_request.shared.is_stopping.borrow();
         if request.polls == 0 && !may_linger {
@@ -145,7 +152,7 @@ impl Drop for Poll<'_> {
 }
 
 impl Poll<'_> {
-    /// Returns `false` if the request still waits at the time `until`.
+    /// Waits for the request to be decided. Returns `false` if it is still waiting for the grant at `until`.
     async fn decided(&mut self, until: LocalTime) -> Result<bool> {
         let SessionRequest { session, shared, arrived } = self.session_request;
         let mut is_stopping = shared.is_stopping.subscribe();
@@ -157,7 +164,8 @@ impl Poll<'_> {
                     Some(Progress::Waiting) => true,
                     Some(Progress::Decided(_)) | None => return Ok(true),
                 };
-            // A short wait must not hide that the grant is free.
+            // Always wait for the cluster's first response, even after `until`. Otherwise, a short wait could
+            // report a free grant as held.
             let give_up = if is_waiting { until } else { *arrived + shared.limits.operation_time };
             tokio::select! {
                 biased;
@@ -173,8 +181,8 @@ impl Poll<'_> {
 }
 
 impl SessionRequest {
-    /// Returns the grant with the wished name, and runs `ask` if the session neither has it nor waits for it.
-    /// `None` if there was no grant in time.
+    /// Acquires the grant that `wanted` names, or returns `None` if none became available in time. `ask` only
+    /// runs if the session neither holds that grant nor is already waiting for it.
     pub(super) async fn acquire_with(
         &self,
         wanted: GrantRequest,
@@ -190,11 +198,12 @@ impl SessionRequest {
         }
         self.confirmed(self.session.ttl / 4).await?;
         let outcome = self.collect(&wanted, poll.as_ref().map(|poll| &poll.ticket));
-        // After any error the client gives a grant back, so the caller has got nothing.
+        // The client releases the grant after any error, so the request is *not done*.
         outcome.map_err(|problem| self.explain(problem.of_read()))
     }
 
-    /// Returns the poll of a new or an earlier request. `None` if the session has the grant.
+    /// Starts a poll on the existing request with this name, or on a new one. Returns `None` if the session
+    /// already holds the grant.
     fn join(
         &self,
         GrantRequest { name, terms, .. }: &GrantRequest,
@@ -210,7 +219,7 @@ impl SessionRequest {
             return check(earlier).map(|()| None);
         }
         state.grants.check_unused(name)?;
-        // The failure was meant for a poll that has ended.
+        // Discard a failure that no poll is waiting for anymore, so that this poll makes a new attempt.
         if let Some(Request { polls: 0, progress: Progress::Decided(Err(_) | Ok(None)), .. }) =
             state.requests.get(name)
         {
@@ -250,7 +259,8 @@ impl SessionRequest {
         }))
     }
 
-    /// Promises the grant of a decided request, or the grant that another poll has collected.
+    /// Takes the result of a decided request and promises its grant. If a concurrent poll already took the
+    /// result, promises that poll's grant again.
     fn collect(&self, wanted: &GrantRequest, ticket: Option<&Ticket>) -> Result<Option<Grant>> {
         let mut state = self.session.open_state()?;
         if let Some(request) = ticket.and_then(|ticket| ticket.request(&mut state)) {
@@ -266,13 +276,16 @@ impl SessionRequest {
         self.conclude(&mut state, wanted)
     }
 
-    /// Answers a poll whose wait has passed.
+    /// Returns the result of a poll that timed out.
     fn give_up(&self, wanted: &GrantRequest) -> Result<Option<Grant>> {
         self.conclude(&mut *self.session.open_state()?, wanted)
     }
 
-    /// Promises the grant that another poll has collected. Without one, a take ends for all its copies: the
-    /// caller goes on with a new key, and would never ask for a task that a late copy has taken.
+    /// Finishes a poll that didn't get a grant itself, promising the grant of a concurrent poll if there is
+    /// one.
+    ///
+    /// Otherwise, a take is canceled and its key is marked as used. The caller will continue with a new key,
+    /// so it would never collect a task that a delayed duplicate of this request took.
     fn conclude(
         &self,
         state: &mut State,
@@ -288,13 +301,14 @@ impl SessionRequest {
         Ok(None)
     }
 
-    /// Returns whether the session has a grant with this name, or waits for one.
+    /// Returns `true` if the session holds or is waiting for a grant with this name.
     pub(super) fn has_asked_for(&self, name: &Name) -> bool {
         let state = self.session.state.lock();
         state.grants.find(name).is_some() || state.requests.contains_key(name)
     }
 
-    /// Ends a request that waits. It never ends a grant: a late repetition could hit a later one.
+    /// Cancels a waiting request. This never releases a grant, because a delayed duplicate of the
+    /// cancellation could then release a grant that the caller acquired later.
     pub(in crate::holding) fn withdraw(&self, name: &Name) -> Result<(), Rejection> {
         let mut state = self.session.open_state()?;
         if let Some((number, _)) = state.grants.find(name) {

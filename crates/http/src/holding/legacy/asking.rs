@@ -1,4 +1,4 @@
-//! Asks for each kind of grant through its handle.
+//! Requests each kind of grant for a bound session, using the resource's handle.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,12 +22,12 @@ use crate::queues::TaskQueue;
 
 type Group = DistributedMembershipGroup<Any>;
 
-/// Bounds of the time for which one request to a queue waits.
+/// The bounds on how long a single take command waits for a queue.
 const MIN_ROUND: Duration = Duration::from_millis(100);
 const MAX_ROUND: Duration = Duration::from_secs(60);
 
 impl SessionRequest {
-    /// Returns a grant. `None` if there was none in time.
+    /// Acquires a grant, or returns `None` if none became available in time.
     pub(in crate::holding) async fn acquire(
         &self,
         path: &str,
@@ -73,7 +73,7 @@ async fn ask(client: Arc<Client>, path: String, wanted: Wanted) -> Result<FirstA
             client.create(path, |election| campaign(election, data.as_ref())).await
         }
         Wanted::Membership { id, data } => {
-            // The handle is not a kept one, because the membership lasts as long as the handle.
+            // Don't use a cached handle, because the membership lasts as long as the handle does.
             let group: Group = atomix.get(path).await?;
             let member = match id {
                 Some(id) => group.join_as(&id, &data).await?,
@@ -107,13 +107,13 @@ async fn campaign(election: Election, data: Option<&Any>) -> Result<FirstAnswer>
         Some(data) => election.on_election_with(data).await?,
         None => election.on_election().await?,
     };
-    // The reply to the candidacy has told the client whether it leads.
+    // The reply to the candidacy already told the client whether it is the leader, so don't wait.
     let leadership = candidacy.next().now_or_never().transpose()?;
     let wait = async move { Ok(Held::Leadership(candidacy.next().await?)) };
     Ok(FirstAnswer::or_wait(leadership.map(Held::Leadership), wait))
 }
 
-/// A queue, as one of its two handles.
+/// A handle to a queue of items or tasks.
 enum Source {
     Items(Items),
     Tasks(TaskQueue),
@@ -127,9 +127,11 @@ impl Source {
         })
     }
 
-    /// Makes one request. The queue does not tell when it has handed an item out, so its patience and its
-    /// time limit count from the request. A request waits for a quarter of them, so that most of both
-    /// remains.
+    /// Makes one attempt to take an item or task.
+    ///
+    /// The queue doesn't report when it delivered the item, so the visibility timeout and time limit must be
+    /// counted from the start of the attempt. To leave most of that time for the caller, an attempt only
+    /// waits for about a quarter of the shorter one.
     async fn take(&self, session: &dyn Session, may_wait: bool) -> Result<Option<Held>> {
         let before = self.settings().await?;
         let times = before.get_patience().into_iter().chain(before.get_time_limit());
@@ -145,7 +147,7 @@ impl Source {
         };
         let Some(mut held) = held else { return Ok(None) };
         let received = session.now();
-        // An operator may have changed the settings during the wait.
+        // Read the settings again, because an operator may have changed them during the wait.
         let after = self.settings().await?;
         let end = |time: fn(&QueueSettings) -> Option<Duration>| -> Option<LocalTime> {
             let shortest = time(&before).into_iter().chain(time(&after)).min()?;

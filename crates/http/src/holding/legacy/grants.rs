@@ -1,4 +1,4 @@
-//! The grants that a caller has been given, and the promises about them.
+//! Tracks the grants of a bound session, and how long each one is promised to the caller.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::{BuildHasher, RandomState};
@@ -16,7 +16,8 @@ use crate::holding::rejection::Rejection;
 use crate::json::milliseconds;
 use crate::problem::{Code, Problem, Result};
 
-/// Number of ended takes for which a session recognises a repeated request. As many empty ones come on top.
+/// How many ended takes a session remembers in order to recognize retries. It also remembers this many takes
+/// that returned nothing.
 const MAX_ENDED_TAKES: usize = 1_024;
 
 #[derive(Default)]
@@ -24,8 +25,8 @@ pub(super) struct Grants {
     last_number: u64,
     by_number: BTreeMap<u64, Entry>,
     ended: VecDeque<EndedTake>,
-    /// Hashes of the names of takes that have got nothing. They are apart from `ended`, so that idle polls
-    /// don't displace reports.
+    /// Hashes of the names of takes that returned nothing. They are separate from `ended` so that an idle
+    /// worker's polls don't evict the stored reports.
     empty: VecDeque<u64>,
     hasher: RandomState,
 }
@@ -33,31 +34,33 @@ pub(super) struct Grants {
 struct Entry {
     name: Name,
     terms: String,
-    /// The number in the first answer. Later answers to a `PUT` have greater ones.
+    /// The grant's original number. Each repeated `PUT` assigns a higher one.
     first_number: u64,
-    /// `None` after a lost grant was given back.
+    /// The guard, or `None` once a lost grant has been released.
     held: Option<Held>,
-    /// On the gateway's clock, the caller's validity ends at the latest then.
+    /// The latest time, on the gateway's clock, until which the caller may rely on the grant.
     promised_until: LocalTime,
-    /// The cause of the loss, and the time at which the gateway noticed it.
+    /// Why the grant was lost, and when the gateway noticed.
     loss: Option<(Cause, LocalTime)>,
 }
 
 struct EndedTake {
     number: u64,
-    /// Hashes of the name, and of kind and path. The texts could take megabytes.
+    /// A hash of the take's name. `place` is a hash of only its kind and path. Storing the strings instead
+    /// could take megabytes.
     name: u64,
     place: u64,
-    /// How the caller has ended it, and the cluster's answer. `None` if it was lost.
+    /// How the caller ended the grant, and the cluster's response. `None` if the grant was lost.
     report: Option<(&'static str, Reported)>,
 }
 
-/// The cluster's answer to a report. All repetitions of the caller's request get the same one.
+/// The cluster's eventual response to a report. All retries of the caller's request share it.
 #[derive(Clone)]
 struct Reported(watch::Receiver<Option<Result<bool>>>);
 
 impl Reported {
-    /// The report goes on if the caller disconnects, or its request runs out of time.
+    /// Runs `report` in a separate task, so that it continues even if the caller disconnects or its request
+    /// times out.
     fn follow(report: Report) -> Self {
         let (sender, receiver) = watch::channel(None);
         tokio::spawn(async move { sender.send_replace(Some(report.await)) });
@@ -85,7 +88,8 @@ impl Grants {
         found.map(|(number, entry)| (*number, &*entry.terms))
     }
 
-    /// Refuses the key of a take that has ended. A late repetition would take a task that no caller expects.
+    /// Rejects a take whose idempotency key was already used. A delayed duplicate would otherwise take a task
+    /// that no caller is expecting.
     pub(super) fn check_unused(&self, name: &Name) -> Result<()> {
         let hash = self.hasher.hash_one(name);
         let is_used = || {
@@ -99,7 +103,7 @@ impl Grants {
         Ok(())
     }
 
-    /// Notes that the caller is told that a take has got nothing.
+    /// Marks a take's key as used, because the caller is being told that the take returned nothing.
     pub(super) fn note_empty(&mut self, name: &Name) {
         if self.check_unused(name).is_ok() {
             if self.empty.len() == MAX_ENDED_TAKES {
@@ -109,7 +113,7 @@ impl Grants {
         }
     }
 
-    /// Gives a grant the next number, so that no release that was sent before can end it.
+    /// Assigns a new number to a grant, so that a release that was sent earlier can't end it.
     fn renumber(&mut self, number: u64) -> u64 {
         self.last_number += 1;
         let entry = self.by_number.remove(&number);
@@ -117,7 +121,7 @@ impl Grants {
         self.last_number
     }
 
-    /// Refuses a number that a later `PUT` has replaced, while the session has the grant.
+    /// Rejects `number` if the session still holds the grant but a later `PUT` renumbered it.
     fn check_newest(&self, kind: Kind, path: &str, number: u64) -> Result<(), Rejection> {
         if self.by_number.contains_key(&number) {
             return Ok(());
@@ -133,12 +137,13 @@ impl Grants {
         Err(refusals::renumbered(newest, path))
     }
 
-    /// Returns whether the session does not know how this grant has ended.
+    /// Returns `true` if the record of how this grant ended may have been evicted.
     fn is_forgotten(&self, number: u64) -> bool {
         self.ended.len() == MAX_ENDED_TAKES && self.ended.iter().all(|ended| ended.number != number)
     }
 
-    /// Notes losses, and gives lost grants back whose promises have passed. Returns when the next one is due.
+    /// Detects lost grants, and releases those whose promises have expired. Returns the next time at which a
+    /// promise expires.
     pub(super) fn sweep(&mut self, cluster: &dyn atomix::Session, ttl: Duration) -> Option<LocalTime> {
         let now = cluster.now();
         let mut forgotten = Vec::new();
@@ -148,7 +153,7 @@ impl Grants {
             if let Some(held) = entry.held.take() {
                 held.abandon();
             }
-            // A caller that renews in time hears of the loss more than once.
+            // Remember the loss for two TTLs, so that a caller that renews on time is told more than once.
             if noticed + ttl + ttl <= now {
                 forgotten.push(*number);
             }
@@ -185,7 +190,8 @@ impl Grants {
         }
     }
 
-    /// Reports the end of a grant, or returns the report of an earlier request. `None` if the grant is gone.
+    /// Ends a grant and returns the resulting report, or the original report if this is a retry. Returns
+    /// `None` if there is no report because the grant is already gone.
     fn end(&mut self, kind: Kind, path: &str, number: u64, ending: Ending) -> Result<Option<Reported>> {
         let how = ending.name();
         let Some(entry) = self.entry(kind, path, number)? else {
@@ -195,7 +201,8 @@ impl Grants {
                 report => Ok(report.map(|(_, report)| report)),
             };
         };
-        // The session may have joined again, and leaving would end that membership.
+        // Don't leave the group for a lost membership. The session may have joined again, and leaving would
+        // end the new membership.
         let is_former_member = kind == Kind::Membership && entry.loss.is_some();
         let held = entry.held.take().filter(|_| !is_former_member);
         let report = held.map(|held| Reported::follow(held.end(ending)));
@@ -214,22 +221,25 @@ impl Entry {
 }
 
 impl SessionRequest {
-    /// Returns the time until which the gateway may promise the session.
+    /// Returns the latest time until which the gateway may promise anything in this session.
     fn horizon(&self) -> LocalTime {
         let cluster = &self.session.cluster;
         cluster.valid_until().min(cluster.now() + self.session.ttl)
     }
 
-    /// Converts a time of the gateway to a validity. The caller sent its request before it arrived, so the
-    /// validity ends before `until`, also if the caller's clock is slow.
+    /// Converts a deadline on the gateway's clock to the caller's `valid_for_ms`.
+    ///
+    /// The caller counts from before the request arrived. With the allowance for drift, its validity
+    /// therefore expires before `until`, even if its clock is slow.
     fn validity(&self, until: LocalTime) -> u64 {
         milliseconds(shorten_for_drift(until.since(self.arrived)))
     }
 
-    /// Promises a grant, unless it is lost (L25).
+    /// Promises a grant to the caller, or returns `None` if the grant is lost (L25).
     fn promise_entry(&self, number: u64, entry: &mut Entry) -> Option<Grant> {
-        // A client revokes its validity before it asks to close. So in this order, either it does not ask, or
-        // the promise is empty.
+        // Mark the session as outlived before reading its validity. A client clears its validity before it
+        // asks the cluster to close the session. With this order, either the client never asks, or the
+        // promise has a duration of zero.
         self.session.cluster.set_outlived(true);
         let horizon = self.horizon();
         entry.note_loss(&*self.session.cluster);
@@ -243,7 +253,7 @@ impl SessionRequest {
         Some(grant)
     }
 
-    /// Promises one grant. The answer has its data.
+    /// Promises one grant, and includes the value of an item or task in the result.
     fn promise(&self, grants: &mut Grants, number: u64) -> Result<Grant> {
         let entry = grants.by_number.get_mut(&number).ok_or_else(|| lost(number))?;
         let mut grant = self.promise_entry(number, entry).ok_or_else(|| lost(number))?;
@@ -251,7 +261,8 @@ impl SessionRequest {
         Ok(grant)
     }
 
-    /// Promises a new grant. If it is lost already, it is dropped, which uses up no attempt.
+    /// Records and promises a new grant. If the grant is already lost, it is dropped without using up an
+    /// attempt.
     pub(super) fn promise_new(
         &self,
         grants: &mut Grants,
@@ -272,8 +283,11 @@ impl SessionRequest {
         self.promise(grants, number).inspect_err(|_| drop(grants.by_number.remove(&number)))
     }
 
-    /// Promises a grant to a further request. A take keeps its number, because its key never names a later
-    /// use. A `PUT` may begin the caller's next job while the release of the last one is on its way.
+    /// Promises an existing grant in response to a repeated request.
+    ///
+    /// Most grants get a new number, because the `PUT` may start the caller's next job while the previous
+    /// job's release is still in flight. A take keeps its number, because its key is never reused for another
+    /// job.
     pub(super) fn promise_again(&self, grants: &mut Grants, number: u64) -> Result<Grant> {
         let mut grant = self.promise(grants, number)?;
         if !grant.kind.is_taken() {
@@ -282,9 +296,9 @@ impl SessionRequest {
         Ok(grant)
     }
 
-    /// Promises the session and all its grants.
+    /// Renews the promises for the session and all of its grants.
     pub(in crate::holding) async fn renew(&self) -> Result<Renewal> {
-        // An early refusal leaves the caller the time to retry.
+        // Fail early if there is no leader, so that the caller has time to retry.
         self.confirmed(self.session.ttl / 4).await?;
         let mut state = self.session.open_state()?;
         state.is_promised = true;
@@ -303,7 +317,7 @@ impl SessionRequest {
         Ok(renewal)
     }
 
-    /// Gives a grant back. A grant that is gone already is no error.
+    /// Releases a grant. Succeeds even if the grant is already gone.
     pub(in crate::holding) async fn release(
         &self,
         kind: Kind,
@@ -318,7 +332,7 @@ impl SessionRequest {
         let Some(report) = report else { return Ok(()) };
         match self.in_time(report.answer()).await {
             Err(problem) if problem.code != Code::Deleted => {
-                // The client sends a release again, so it is never certain that it has no effect.
+                // The client keeps retrying a release, so we can never report it as *not done*.
                 let detail = format!(
                     "the release wasn't confirmed, but it will happen no later than when the \
                      session ends: {}",
@@ -330,7 +344,7 @@ impl SessionRequest {
         }
     }
 
-    /// Reports the result of an item or a task.
+    /// Reports that an item or task is done or has failed.
     pub(in crate::holding) async fn finish(
         &self,
         kind: Kind,
@@ -349,7 +363,7 @@ impl SessionRequest {
         if self.in_time(report.answer()).await? { Ok(()) } else { Err(lost(number).into()) }
     }
 
-    /// Lets the session keep a task beyond the patience of its queue.
+    /// Extends a task's visibility timeout.
     pub(in crate::holding) async fn extend(&self, path: &str, number: u64, by: Duration) -> Result<Grant> {
         let kept_until = self.session.cluster.now() + shorten_for_drift(by);
         let extending = match self.session.open_state()?.grants.entry(Kind::Task, path, number)? {

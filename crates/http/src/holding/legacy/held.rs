@@ -1,4 +1,4 @@
-//! What a session can hold, behind one interface.
+//! A common interface to the different kinds of guards that a bound session can hold.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,15 +17,17 @@ use crate::holding::grant::{Cause, Ending, Grant, Kind};
 use crate::problem::Result;
 use crate::request::json::Data;
 
-/// The report of a grant's end, which is on its way. It resolves to whether the session still had the grant.
+/// An in-flight command that ends a grant. It resolves to whether the session still held the grant.
 pub(super) type Report = BoxFuture<'static, Result<bool>>;
 
-/// Returns a time that surely passes on one clock only after `time` has passed on another.
+/// Lengthens `time` to allow for clock drift. The result is guaranteed to elapse on any clock only after
+/// `time` has elapsed on any other.
 pub(super) fn extend_for_drift(time: Duration) -> Duration {
     time.mul_f64((1.0 + CLOCK_DRIFT) / (1.0 - CLOCK_DRIFT))
 }
 
-/// The times at which a queue may hand an item to another client, although the session goes on.
+/// The earliest times at which a queue may deliver an item to another client, even if the session is still
+/// open.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Deadlines {
     pub(super) visibility_timeout: Option<LocalTime>,
@@ -38,7 +40,7 @@ impl Deadlines {
     }
 }
 
-/// A task that returns without a failed attempt when it is dropped. Its caller may never have seen it.
+/// A taken task that doesn't use up an attempt when it is dropped, because the caller may never have seen it.
 pub(super) struct Claim(Option<Box<TakenTask<Any>>>);
 
 impl Claim {
@@ -61,7 +63,7 @@ impl Drop for Claim {
     }
 }
 
-/// A guard. Dropping it gives the grant back.
+/// The guard of a grant. Dropping it releases the grant.
 pub(super) enum Held {
     Lock(LockGuard),
     Share(ReadGuard),
@@ -73,7 +75,7 @@ pub(super) enum Held {
 }
 
 impl Held {
-    /// Returns why the grant is lost. Otherwise it lasts as long as the session's validity.
+    /// Returns why the grant was lost, or `None` if the session still holds it.
     pub(super) fn loss(&self, session: &dyn Session) -> Option<Cause> {
         let of_guard = |loss| match loss {
             Loss::Revoked => Cause::Revoked,
@@ -100,14 +102,14 @@ impl Held {
         }
     }
 
-    /// Notes that the caller may have seen the grant.
+    /// Records that the caller may have seen the grant.
     pub(super) fn note_promise(&mut self) {
         if let Held::Item(item, _) = self {
             item.is_promised = true;
         }
     }
 
-    /// Describes the grant, without validity and data.
+    /// Builds the `Grant` for this guard, leaving `valid_for_ms` and `data` unset.
     pub(super) fn describe(&self, grant: u64, kind: Kind, path: &str) -> Grant {
         let task = if let Held::Task(claim, _) = self { Some(claim.task().attempt()) } else { None };
         let fence = match self {
@@ -143,7 +145,7 @@ impl Held {
         }
     }
 
-    /// Immediately reports the end of the grant.
+    /// Ends the grant. The command is sent immediately, without waiting for the returned future to be polled.
     pub(super) fn end(self, ending: Ending) -> Report {
         match (self, ending) {
             (Held::Lock(guard), _) => guard.unlock().map(|result| Ok(result.map(|()| true)?)).boxed(),
@@ -170,8 +172,8 @@ impl Held {
         }
     }
 
-    /// Gives up the grant of a caller that has not ended it. That is a failed attempt, because the task may
-    /// have ended the caller's process.
+    /// Releases a grant that the caller never ended. For a task, this counts as a failed attempt, because the
+    /// task may have crashed the caller's process.
     pub(super) fn abandon(self) {
         if let Held::Task(claim, _) = self {
             drop(

@@ -1,5 +1,8 @@
-//! Items of a queue. The library's `Taken` can't return without a failed attempt, because its program has
-//! always seen it. A caller has not seen an item until the gateway has promised it.
+//! Takes queue items for a bound session.
+//!
+//! The library's `Taken` type always uses up an attempt when it returns an item, because the application has
+//! seen that item. The gateway needs a custom type, because a caller hasn't seen an item until it is
+//! promised.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +20,7 @@ use crate::json::milliseconds;
 use crate::problem::{Code, Problem, Result};
 use crate::queues::Queue;
 
-/// An open queue.
+/// A handle for taking items from a queue.
 #[derive(Clone)]
 pub(super) struct Items {
     pub(super) queue: Queue,
@@ -33,7 +36,7 @@ impl ResourceHandle for Items {
 }
 
 impl Items {
-    /// Takes the first item. `None` if the queue had none within `wait`.
+    /// Takes the first item, or returns `None` if none became available within `wait`.
     pub(super) async fn take_for(&self, wait: Duration) -> Result<Option<Item>> {
         let queue = self.requests.handle().pinned();
         let taking = self.requests.request(&Take { wait: Wait::Milliseconds(milliseconds(wait)) }, None);
@@ -70,16 +73,17 @@ fn return_to_queue(queue: &Handle<State>, hold: Hold, because: Returned) {
     hold.ended();
 }
 
-/// An item in progress. Dropping it returns it to its queue.
+/// An item that was taken but not finished. Dropping it returns the item to its queue.
 pub(super) struct Item {
     queue: Handle<State>,
     /// `None` after [`Item::end`].
     hold: Option<Hold>,
     pub(super) value: Any,
     pub(super) attempts: u32,
-    /// Whether the caller may have seen the item. Only then does its return use up an attempt.
+    /// Whether the caller may have seen the item. If not, returning the item doesn't use up an attempt.
     pub(super) is_promised: bool,
-    /// Time at which the queue's patience has surely passed. The queue takes the item back without an event.
+    /// The time by which the visibility timeout has definitely expired. The gateway tracks this itself,
+    /// because the queue takes the item back without sending an event.
     pub(super) overdue: Option<LocalTime>,
 }
 
@@ -89,7 +93,7 @@ impl Item {
         is_overdue || self.hold.as_ref().is_none_or(|hold| hold.valid_for().is_zero())
     }
 
-    /// Immediately removes the item, or returns it as a failed attempt.
+    /// Immediately sends the command that either removes the item or returns it as a failed attempt.
     pub(super) fn end(mut self, ending: &Ending) -> Report {
         let hold = self.hold.take().expect("only `end` and `drop` take the hold");
         let (queue, request) = (self.queue.reserved(), hold.request());
@@ -100,7 +104,8 @@ impl Item {
             }
         };
         async move {
-            // After an error, dropping the hold returns the item, unless it was done.
+            // If the call fails, dropping the hold returns the item to the queue, unless it was already
+            // removed.
             let (_, has_counted) = call.await?;
             hold.ended();
             Ok(has_counted)

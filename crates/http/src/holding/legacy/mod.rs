@@ -1,9 +1,10 @@
-//! Bound sessions, which only the gateway that has opened them serves. Gateways open them until an upgrade from
-//! 0.1.2, the last release without delegated sessions, is final. This module is frozen: new features go into
-//! `delegated`.
+//! Bound sessions, which only the gateway that opened them can serve.
 //!
-//! Each session is a client of the cluster, which keeps the caller's guards. Until a promise has passed, only the
-//! caller can make the gateway give a grant back or close the session (L25).
+//! Gateways open bound sessions until an upgrade from 0.1.2, the last release without delegated sessions, is
+//! finished. This module is frozen, so new features belong in `delegated`.
+//!
+//! Each bound session is a dedicated Atomix client that holds the caller's guards. Until a promise expires,
+//! the gateway only releases the grant or closes the session if the caller asks it to (L25).
 
 mod acquiring;
 mod asking;
@@ -31,17 +32,18 @@ use crate::callers::Client;
 use crate::gateway::Shared;
 use crate::problem::{Code, Problem, Result};
 
-/// Maximum time between two checks of a session.
+/// The maximum time between two sweeps of a session.
 const UPKEEP: Duration = Duration::from_secs(1);
-/// Time between two checks of a validity that is missing. No event announces its return.
+/// How often to check whether a session has become valid again. Polling is necessary because there is no
+/// event for that.
 const VALIDITY_POLL: Duration = Duration::from_millis(10);
 
-/// What makes two requests of a session the same.
+/// Identifies a request within a session. Requests with the same name are repetitions of each other.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Name {
     pub(super) kind: Kind,
     pub(super) path: String,
-    /// The idempotency key of a take.
+    /// The idempotency key, if the request takes an item or task.
     pub(super) key: Option<String>,
 }
 
@@ -55,25 +57,27 @@ struct Session {
     identity: String,
     ttl: Duration,
     client: Arc<Client>,
-    /// The session in the cluster. Its clock counts suspension.
+    /// The client's session in the cluster. Its clock keeps running while the machine is suspended.
     cluster: Arc<dyn atomix::Session>,
     state: Mutex<State>,
-    /// Wakes [`Session::keep`] when a deadline has changed.
+    /// Wakes [`Session::keep`] when a deadline changes.
     changed: Notify,
-    /// The task of each [`Request`] has a receiver, until it has given back what it has got.
+    /// Tracks the running [`Request`] tasks. Each task holds a receiver until it exits, by which time it has
+    /// released any grant that it didn't hand over.
     askers: watch::Sender<()>,
 }
 
 #[derive(Default)]
 struct State {
-    /// Invariant: while no HTTP request is in progress, no promise ends later.
+    /// When the session expires if no HTTP request is in progress. At such times, no promise lasts beyond
+    /// this deadline.
     alive_until: LocalTime,
-    /// Requests in progress. The session does not expire under them.
+    /// The number of HTTP requests in progress. The session can't expire while there are any.
     http_requests: usize,
-    /// Whether an answer has promised the session. Before that, the caller does not have its id.
+    /// Whether a response has promised the session. Until then, the caller doesn't know the session's ID.
     is_promised: bool,
     has_ended: bool,
-    /// Requests whose grants the caller has not been given.
+    /// The requests whose grants haven't been promised to the caller yet.
     requests: HashMap<Name, Request>,
     grants: Grants,
 }
@@ -91,7 +95,7 @@ impl Session {
         }
     }
 
-    /// Returns the state of a session that has not ended.
+    /// Locks and returns the state, or fails if the session has ended.
     fn open_state(&self) -> Result<MutexGuard<'_, State>> {
         let state = self.state.lock();
         if state.has_ended {
@@ -100,7 +104,7 @@ impl Session {
         self.cluster.end().map_or(Ok(state), |end| Err(ended(end)))
     }
 
-    /// Gives back what is no longer promised or wanted, until the session has ended. Then closes it.
+    /// Runs the session's background work. Sweeps the session until it ends, and then closes it.
     async fn keep(&self) {
         let mut states = self.cluster.states();
         while let Some(next) = self.sweep() {
@@ -114,20 +118,23 @@ impl Session {
         self.close().await;
     }
 
-    /// Closes the session in the cluster, after [`Session::end`].
+    /// Closes the session in the cluster. You must call [`Session::end`] first.
     async fn close(&self) {
-        // An item that is still in progress at the closing would use up an attempt.
+        // Let the request tasks return their items first. An item that is still held when the session closes
+        // would use up an attempt.
         self.askers.closed().await;
-        // After an error, the cluster has ended the session, or will do so at its timeout.
+        // If closing fails, the session either has already ended or will expire after its timeout.
         let _ = self.client.atomix.close().await;
     }
 
-    /// Returns the time of the next sweep. `None` after the end.
+    /// Expires the session, its abandoned requests and its lost grants when they are due. Returns the time of
+    /// the next sweep, or `None` if the session has ended.
     fn sweep(&self) -> Option<LocalTime> {
         let mut state = self.state.lock();
         let now = self.cluster.now();
         if self.cluster.end().is_some() {
-            // The cluster keeps the grants for the session's timeout, unless the client gives them back.
+            // The caller may still rely on its grants. The cluster keeps them until the session times out, as
+            // long as the client doesn't release them.
             self.leave_if_promised(&state);
             self.end(&mut state);
         } else if state.http_requests == 0 && state.alive_until <= now {
@@ -145,15 +152,17 @@ impl Session {
         unwanted.chain(next_loss).chain(expiry).chain([now + UPKEEP]).min()
     }
 
-    /// Ends the client while it has guards, so that their releases reach no server. A caller outlives the gateway,
-    /// and goes on counting on its grants.
+    /// Shuts the client down if it still has guards, so that dropping them doesn't send releases. The caller
+    /// may outlive the gateway and continue to rely on its grants.
     fn leave_if_promised(&self, state: &State) {
         if state.grants.has_guards() {
             self.cluster.begin_closing();
         }
     }
 
-    /// Gives everything back. The caller has asked for that, all promises have passed, or the client has ended.
+    /// Ends the session and drops all of its requests and guards.
+    ///
+    /// This is only safe if the caller asked for it, all promises have expired, or the client has shut down.
     fn end(&self, state: &mut State) {
         state.has_ended = true;
         state.requests.clear();
@@ -164,17 +173,18 @@ impl Session {
 }
 
 impl Drop for Session {
-    /// The guards are dropped after this.
+    /// Runs before the guards are dropped, so that it can prevent their release.
     fn drop(&mut self) {
         self.leave_if_promised(&self.state.lock());
     }
 }
 
-/// One request in a session. The session lives during the request, and for its time to live afterwards.
+/// One HTTP request in a bound session. The session is kept alive during the request, and for one TTL
+/// afterward.
 pub(super) struct SessionRequest {
     session: Arc<Session>,
     shared: Arc<Shared>,
-    /// A moment after the caller has sent the request.
+    /// When the gateway started handling the request, which is after the caller sent it.
     arrived: LocalTime,
 }
 
@@ -184,13 +194,15 @@ impl SessionRequest {
         Ok(SessionRequest { arrived: session.cluster.now(), session, shared })
     }
 
-    /// Returns the session's client, which has the caller's rights.
+    /// Returns the session's client, which has the caller's permissions.
     fn client(&self) -> Arc<Client> {
         self.session.client.clone()
     }
 
-    /// Waits until the client is in contact with the leader, and has a validity. The leader breaks the
-    /// contact with a client that has lost its rights.
+    /// Waits until the client is connected to the leader and its session is valid.
+    ///
+    /// This also checks the caller's access, because the leader disconnects a client that lost its
+    /// permissions.
     async fn confirmed(&self, max_wait: Duration) -> Result<()> {
         let cluster = &self.session.cluster;
         let give_up = cluster.now() + max_wait.min(self.shared.limits.operation_time);
@@ -207,7 +219,7 @@ impl SessionRequest {
         }
     }
 
-    /// Waits for the answer to a write, as long as one request may. The write goes on afterwards.
+    /// Waits up to `operation_time` for the response to a write. A timeout doesn't cancel the write.
     async fn in_time<T>(&self, write: impl Future<Output = Result<T>>) -> Result<T> {
         match timeout(self.shared.limits.operation_time, write).await {
             Ok(answer) => answer.map_err(|problem| self.explain(problem)),
@@ -218,13 +230,13 @@ impl SessionRequest {
         }
     }
 
-    /// Returns the end of the session in place of a problem that it has caused.
+    /// Replaces a vague problem with `SessionEnded` if the session has ended, since that is the likely cause.
     fn explain(&self, problem: Problem) -> Problem {
         let is_vague = matches!(problem.code, Code::Unavailable | Code::Refused);
         self.session.open_state().err().filter(|_| is_vague).unwrap_or(problem)
     }
 
-    /// Ends the session, and gives everything back.
+    /// Ends the session and releases everything that it holds.
     pub(super) async fn close(&self) -> Result<()> {
         self.session.end(&mut self.session.state.lock());
         let closed = timeout(self.shared.limits.operation_time, self.session.close()).await;
@@ -239,7 +251,8 @@ impl Drop for SessionRequest {
         let mut state = self.session.state.lock();
         state.http_requests -= 1;
         if state.is_promised {
-            // Each promise was made before now, and for at most the time to live.
+            // Every promise was made before now and lasts at most one TTL, so none lasts beyond this
+            // deadline.
             state.alive_until = self.session.cluster.now() + self.session.ttl;
         }
         self.session.changed.notify_one();

@@ -1,4 +1,4 @@
-//! The bound sessions of a gateway, by their secret ids.
+//! The table of a gateway's bound sessions, indexed by their secret IDs.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -12,14 +12,15 @@ use crate::holding::session_permits::SessionPermit;
 use crate::holding::session_request::{Connection, Opened, random};
 use crate::problem::Result;
 
-/// The open sessions.
 pub(in crate::holding) struct Table {
-    /// The beginning of each id. It tells a session that has ended here from one of another process.
+    /// The prefix of all IDs that this gateway issues. It distinguishes a session that ended here from one
+    /// that another process opened.
     prefix: String,
     open: Arc<Mutex<HashMap<String, Arc<Session>>>>,
 }
 
-/// Removes a session from the table, also if its task panics or its runtime stops.
+/// Removes a session from the table when dropped, even if the session's task panics or its runtime shuts
+/// down.
 struct Registration {
     open: Arc<Mutex<HashMap<String, Arc<Session>>>>,
     id: String,
@@ -38,7 +39,8 @@ impl Table {
         Table { prefix: format!("{gateway:016x}"), open: Arc::default() }
     }
 
-    /// Keeps a connection as a session. The session ends at once if the cluster does not confirm it.
+    /// Turns a connection into a bound session. If the cluster doesn't confirm the session, it ends
+    /// immediately.
     pub(in crate::holding) async fn open(&self, caller: &Caller, connection: Connection) -> Result<Opened> {
         let Connection { atomix, cluster, ttl, permit } = connection;
         let id = format!("{}{:016x}{:016x}", self.prefix, random()?, random()?);
@@ -55,7 +57,7 @@ impl Table {
         Ok(Opened { id, number, valid_for_ms: request.renew().await?.valid_for_ms })
     }
 
-    /// Begins a request in a session. `None` if another process has made the id.
+    /// Starts a request in the session `id`. Returns `None` if this table didn't issue that ID.
     pub(in crate::holding) fn begin_request(
         &self,
         id: &str,

@@ -35,7 +35,7 @@ pub struct Controls(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
-    /// `None` after the shutdown. A change keeps the lock until `servers` shows it.
+    /// The cluster, or `None` after shutdown. A change holds this lock until it has updated `servers`.
     cluster: tokio::sync::Mutex<Option<Cluster>>,
     servers: Mutex<Vec<Server>>,
 }
@@ -130,7 +130,7 @@ impl Controls {
         let changed = match (servers[place].condition, condition) {
             (_, Condition::Killed) => cluster.kill(place).await,
             (Condition::Killed, Condition::Running) => {
-                // For a server that has stopped by itself, `restart` alone would only return the reason.
+                // Kill the server first. If it stopped by itself, `restart` would only return the reason why.
                 cluster.kill(place).await.and(cluster.restart(place).await)
             }
             (Condition::Killed, _) => {

@@ -1,4 +1,4 @@
-//! The routes of the controls.
+//! Routes for the development controls.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use crate::problem::{Code, Problem, Result};
 use crate::request::json::Json;
 use crate::request::{NoParams, Params};
 
-/// Maximum wait for a server's verdict on the caller.
+/// How long to wait for a server to check the caller's permission.
 const VERDICT_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(in crate::operators) fn routes(controls: Controls) -> Routes {
@@ -78,7 +78,7 @@ async fn set_dev_server(
     Params(change): Params<Change>,
 ) -> Result<Json<DevServers>> {
     authorize(&caller, &controls).await?;
-    // A caller that hangs up must not leave half a change.
+    // Make the change in a separate task, so that it completes even if the caller disconnects.
     let changing = tokio::spawn(controls.clone().set(ServerId(change.server), change.condition));
     changing.await.map_err(|error| Problem::new(Code::OutcomeUnknown, error))??;
     Ok(listed(&controls))
@@ -93,8 +93,10 @@ fn listed(controls: &Controls) -> Json<DevServers> {
     Json(DevServers { servers: controls.servers().into_iter().map(server).collect() })
 }
 
-/// Asks a server for its setup, which only a manager may read. The server that has applied most knows the newest
-/// rules. One that has just restarted may know none.
+/// Checks the caller's `manage` permission by requesting a server's setup, which requires that permission.
+///
+/// This asks the server with the highest applied index, because it has the newest ACL rules. A server that
+/// just restarted may not have any rules yet.
 async fn authorize(caller: &Caller, controls: &Controls) -> Result<()> {
     let unavailable = || {
         Problem::new(
@@ -108,11 +110,12 @@ async fn authorize(caller: &Caller, controls: &Controls) -> Result<()> {
     let asking = async { Ok::<_, Error>(StatusLink::open(transport, &server.address).await?.setup().await?) };
     match timeout(VERDICT_TIMEOUT, asking).await.map_err(|_| unavailable())? {
         Ok(_) => Ok(()),
-        // Another request may have ended the server meanwhile.
+        // A concurrent request may have taken the server down, in which case the error isn't a denial.
         Err(_) if !controls.servers().iter().any(|now| now.id == server.id && now.is_running()) => {
             Err(unavailable())
         }
-        // A server without a leader closes the connection, and names no denial.
+        // Treat any other error as a denial, because a server without a leader closes the connection without
+        // giving a reason.
         Err(error) => {
             let detail = format!(
                 "controlling servers requires the permission `manage` at /, which the server didn't \
