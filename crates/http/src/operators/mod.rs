@@ -19,10 +19,10 @@ use crate::problem::{Problem, Result};
 const PAGE_ROWS: usize = 1_000;
 const MAX_PAGE_ROWS: usize = 10_000;
 
-#[cfg_attr(not(unix), expect(unused_variables, reason = "only Unix has controls"))]
 /// The maximum number of concurrent doctor runs.
 pub(crate) const EXAMINATIONS: usize = 2;
 
+#[cfg_attr(not(unix), expect(unused_variables, reason = "only Unix has controls"))]
 pub(crate) fn routes(shared: &Shared) -> Routes {
     let routes = status::routes().merge(doctor::routes()).merge(resources::routes());
     let routes = routes.merge(sessions::routes()).merge(shards::routes()).merge(participants::routes());
