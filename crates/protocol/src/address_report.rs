@@ -1,6 +1,7 @@
 //! The frame in which a voter tells the leader whether it can reach a member at a new address (I8).
 //!
-//! It is only sent to servers with the feature level [`ADDRESS_CHECKS`](crate::handshake::ADDRESS_CHECKS).
+//! The frame is only sent to servers with feature level [`ADDRESS_CHECKS`](crate::handshake::ADDRESS_CHECKS)
+//! or newer.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -47,7 +48,8 @@ impl AddressReport {
         codec::frame(ADDRESS_REPORT, GroupId::DEFAULT, self, &[])
     }
 
-    /// Decodes a frame, or returns `None` if it is a different one. Newer versions may append fields.
+    /// Decodes a frame, or returns `None` if it is malformed or has a different type. Any fields that a newer
+    /// version appends are ignored.
     #[must_use]
     pub fn decode(frame: &Bytes) -> Option<Self> {
         codec::later_frame(ADDRESS_REPORT, frame).map(|(report, _)| report)

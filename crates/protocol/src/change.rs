@@ -187,7 +187,8 @@ pub enum TransferRefused {
     /// The chosen server isn't a voter, or is already the leader.
     #[error("server {0} can't take over: it is not a voter, or is the leader already")]
     NotATarget(ServerId),
-    /// No other voter is responding, so no server can take over.
+    /// No server can take over. The chosen server (or every other voter, if none was chosen) is unresponsive
+    /// or is repairing its log.
     #[error("no other voter is responding, so no server can take over as leader")]
     Nobody,
     /// Another leadership transfer is in progress.

@@ -391,8 +391,10 @@ pub enum NotLogged {
     /// The command opens a resource whose type isn't enabled yet, or it needs something that a majority of
     /// the servers doesn't support. The client may retry later.
     Level,
-    /// The leader's disk is full except for its reserved space, and no other server could take over. The
+    /// The leader's disk is full except for its reserved space, or too many other voters have full disks. The
     /// client may retry later.
+    ///
+    /// Clients up to 0.1.1 also receive this when the state has reached a quota.
     Full,
     /// The client reached the given limit. Older clients receive [`NotLogged::Busy`] instead.
     Limit(Limit),

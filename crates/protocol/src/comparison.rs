@@ -16,7 +16,7 @@ use crate::kinds::{CHECKSUM_REPORT, CHECKSUM_REQUEST};
 /// The leader's request for one [`Page`] of a member's checksums.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChecksumRequest {
-    /// The member must hash its state as of right after this log entry.
+    /// The member must hash the state that it has immediately after applying this log entry.
     pub index: Index,
     /// The page starts with this resource or, if it doesn't exist, with the next one that does.
     pub first: ResourceId,

@@ -36,7 +36,8 @@ pub enum Offer {
     Registry,
     /// Offered by a resource registry that has custom resource types.
     OwnKinds,
-    /// Offered by a resource registry with a type whose resources are removed if they were never written.
+    /// Offered by a resource registry if one of its types automatically removes resources that were never
+    /// written.
     UnwrittenKinds,
 }
 
@@ -146,10 +147,11 @@ features! {
     OneShare: "(0.1.5 one share)", V0_1_5, Registry;
     /// Tokens above 2^53 are odd, so a token that a JSON parser has rounded never equals another token.
     OddTokens: "(0.1.5 odd tokens)", V0_1_5, Registry;
-    /// Only a worker that keeps failing leaves a task's last attempt to a busy worker, and that wait is limited.
+    /// Only a worker that keeps failing leaves a task's last attempt to a busy worker, and that wait is
+    /// limited.
     BoundedWaits: "(0.1.6 bounded waits)", V0_1_6, Registry;
-    /// A shard that its owner serves without failures never moves to a member that would then have more than an
-    /// even share.
+    /// A shard that its owner serves without failures never moves to a member that would then have more than
+    /// an even share.
     EvenShares: "(0.1.6 even shares)", V0_1_6, Registry;
 }
 

@@ -22,7 +22,7 @@ use crate::time::ClusterTime;
 /// A message on a connection. Some newer frames have their own types instead of a variant here.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Frame {
-    /// The handshake, which each side of a connection sends first.
+    /// The handshake, which each side of a connection sends before any requests or Raft messages.
     Hello(Hello),
     /// Sent instead of a [`Hello`] to reject the connection.
     Refusal(Refusal),
@@ -50,6 +50,7 @@ pub enum Frame {
     Response(ClientResponse),
 }
 
+/// The size of the fixed fields at the start of every frame: its type, group ID and header length.
 pub(crate) const FIXED: usize = 9;
 
 #[derive(Serialize, Deserialize)]

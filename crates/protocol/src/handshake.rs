@@ -23,7 +23,8 @@ pub const FEATURE_LEVEL: u32 = BOUNDED_WAITS;
 /// The first feature level at which a task queue limits how long a task's last attempt waits for a worker.
 pub(crate) const BOUNDED_WAITS: u32 = 9;
 
-/// The first feature level at which a voter checks a member's new address and reports the result to the leader.
+/// The first feature level at which a voter checks a member's new address and reports the result to the
+/// leader.
 #[doc(hidden)]
 pub const ADDRESS_CHECKS: u32 = 9;
 

@@ -68,7 +68,7 @@ impl Introduction {
 
     /// Encodes the introduction as a frame.
     ///
-    /// Only servers with feature version [`OPERATORS`](crate::handshake::OPERATORS) or newer understand this
+    /// Only servers with feature level [`OPERATORS`](crate::handshake::OPERATORS) or newer understand this
     /// frame.
     #[must_use]
     pub fn encode(&self) -> Bytes {

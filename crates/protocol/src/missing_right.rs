@@ -24,7 +24,7 @@ use crate::{GroupId, codec, limits};
 /// ```
 ///
 /// A server sends this information in a separate frame just before the rejection, if the client has feature
-/// version [`OPERATORS`](crate::handshake::OPERATORS) or newer. The information only contains names that the
+/// level [`OPERATORS`](crate::handshake::OPERATORS) or newer. The information only contains names that the
 /// client itself used.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MissingRight {

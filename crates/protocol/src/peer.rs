@@ -95,8 +95,8 @@ pub struct AppendEntries {
     pub prev: EntryId,
     /// The leader's commit index.
     pub leader_commit: Index,
-    /// The index of the last entry in the leader's log. A follower that lost entries that it had acknowledged
-    /// doesn't vote until its log reaches this index (D4).
+    /// The index of the last entry in the leader's log. A follower that is repairing its log doesn't have to
+    /// recover any entries past this index before it can vote again (D4).
     pub last_index: Index,
     /// The leader's current cluster time.
     pub time: ClusterTime,

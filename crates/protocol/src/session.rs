@@ -21,8 +21,8 @@ pub enum SessionEntry {
     Open(Open),
     /// A session's command, followed by its body.
     Command(CommandHeader, Bytes),
-    /// Takes the place of a command that never reached the log. A skip uses up the command's sequence number
-    /// without running anything (S4).
+    /// Takes the place of a command that was rejected, or that timed out before it was sent. A skip uses up
+    /// the command's sequence number without running anything (S4).
     Skip(CommandHeader),
     /// Closes a session at its client's request.
     Close(Close),

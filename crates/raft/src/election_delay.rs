@@ -29,7 +29,8 @@ const MAX_WAIT: u32 = 20;
 pub(crate) struct ElectionDelay {
     /// When to stop waiting for the other servers' votes.
     until: LocalTime,
-    /// Whether the candidate started another pre-vote while this server was still writing its vote for it.
+    /// Whether the candidate started another pre-vote while this server was still writing its vote for that
+    /// candidate.
     has_candidate_retried: bool,
 }
 

@@ -27,8 +27,8 @@ pub(crate) struct Promise {
     made: PromiseSpan,
     /// The promise that the previous process may have made before a restart.
     ///
-    /// Invariant: never extended. A `TimeoutNow` from the same term can't cancel this promise, so extending
-    /// it would block leadership transfers.
+    /// Invariant: never extended. A `TimeoutNow` from the term in which the server restarted can't cancel
+    /// this promise, so extending it would block leadership transfers.
     before: PromiseSpan,
 }
 
@@ -68,8 +68,9 @@ impl Promise {
 
     /// Whether a promise currently forbids this server to vote.
     ///
-    /// `lifted` is the round up to which a leader canceled its promises for a leadership transfer. Promises
-    /// to earlier leaders are disregarded too, because their leases were over when that leader was elected.
+    /// During a leadership transfer, `lifted` is the round up to which the leader canceled the promises that
+    /// it had received. Promises to earlier leaders are disregarded too, because their leases were over when
+    /// that leader was elected.
     pub(crate) fn binds(&self, now: LocalTime, lifted: Option<RoundId>) -> bool {
         self.made.binds(now, lifted) || self.before.binds(now, lifted)
     }

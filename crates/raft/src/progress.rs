@@ -10,8 +10,8 @@ use crate::chunks::SnapshotSender;
 use crate::log::Log;
 use crate::pipeline::Pipeline;
 
-/// After a follower installs a snapshot, the leader keeps the entries that it needs until the leader has
-/// published this many more snapshots.
+/// After a follower installs a snapshot, the leader keeps the entries that the follower still needs until it
+/// has published this many more snapshots of its own.
 ///
 /// Otherwise, a high write rate could force the follower to install one snapshot after another forever.
 const CATCH_UP_SNAPSHOTS: u8 = 4;
@@ -169,7 +169,7 @@ impl Progress {
         self.acks.on_durable(now, self.match_index, self.next_index.previous());
     }
 
-    /// Handles a response to `round` that says that the follower doesn't have `prev`. `hint` is the
+    /// Handles a follower's report, in response to `round`, that it doesn't have `prev`. `hint` is the
     /// follower's last entry that could match (D4).
     ///
     /// Returns `false` and changes nothing if the response is stale or implausible.

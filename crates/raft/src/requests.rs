@@ -195,6 +195,9 @@ impl Raft {
     /// Shuts down a leader whose disk failed, and returns a successor together with the message that tells it
     /// to campaign.
     ///
+    /// Returns `None` if this server isn't the leader, no responding voter has all committed entries, or a
+    /// successor was already told to campaign.
+    ///
     /// The message can be sent without writing to disk, and the lease is given up first. This method consumes
     /// `self` because the server can't do anything else afterward.
     #[must_use]

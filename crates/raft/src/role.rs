@@ -14,7 +14,7 @@ pub enum Role {
     Follower,
     /// Asks the other voters whether it could win an election (§9.6).
     PreCandidate,
-    /// Requests votes.
+    /// Has started an election, and requests votes from the other voters.
     Candidate,
     /// Leads the cluster.
     Leader,

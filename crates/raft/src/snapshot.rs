@@ -22,8 +22,8 @@ pub(crate) struct Snapshots {
     /// for followers that are slightly behind.
     pub(crate) tail: Index,
     pub(crate) receiver: Option<SnapshotReceiver>,
-    /// Whether this server is waiting for a snapshot from the leader to replace its incorrect state. It
-    /// commits nothing while it waits.
+    /// Whether this server is waiting for a snapshot from the leader to replace its incorrect state. The
+    /// server commits nothing while it waits.
     pub(crate) waits: bool,
     /// The number of chunks that storage is writing. Chunks of a different snapshot are ignored until this is
     /// zero.

@@ -65,7 +65,7 @@ struct InFlight {
     since: LocalTime,
 }
 
-/// The two parts of a batch, which are retried separately when the disk is full.
+/// The two parts of a write batch, which are retried separately when the disk is full.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Parts {
     /// The term and vote, the configuration, and the completion of a log repair.

@@ -13,6 +13,8 @@ use crate::server::Server;
 
 /// How long the leader keeps trying to notify a removed server, as a multiple of the maximum election
 /// timeout.
+///
+/// A server that is down for longer learns of its removal when the members reject its handshake.
 const REMOVAL_TIMEOUT: u32 = 10;
 /// The number of heartbeats after which `Configure` is resent to reserve members, in case it was lost.
 const RESERVE_HEARTBEATS: u32 = 20;

@@ -88,7 +88,8 @@ impl Leader {
         self.reads.round
     }
 
-    /// Returns the latest time since which a quorum has been heard from, counting the leader itself.
+    /// Returns when the leader last heard from a quorum, counting itself. This is the oldest contact time
+    /// within the quorum that responded most recently.
     pub(crate) fn quorum_contact(&self, server: &Server, now: LocalTime) -> Option<LocalTime> {
         self.reached(server, now, |p| p.contact)
     }

@@ -1,5 +1,5 @@
-//! How a leader sends snapshots to followers, and keeps the entries that they will need afterward (§5, Figure
-//! 5.3).
+//! How a leader sends snapshots to followers, and keeps the entries that they will need afterward
+//! (§5, Figure 5.3).
 
 use alloc::vec::Vec;
 

@@ -23,7 +23,7 @@ impl Configurations {
         Configurations { known: vec![committed] }
     }
 
-    /// Adds the configuration from an appended entry, unless it isn't newer than the first one.
+    /// Adds the configuration from an appended entry, if it is newer than the first known one.
     pub(super) fn append(&mut self, configuration: Configuration) {
         if configuration.index > self.first().index {
             self.known.push(configuration);
