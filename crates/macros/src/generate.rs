@@ -393,7 +393,8 @@ impl Writer<'_> {
 
     fn events(&self, event: &Type) -> TokenStream {
         let atomix = &self.atomix;
-        // An existing application may already have an operation with this name, which takes precedence.
+        // An existing application may already have an operation named `resubscribing_events`. In that case,
+        // don't generate the method.
         let is_taken =
             self.definition.operations.iter().any(|operation| operation.name == "resubscribing_events");
         let resubscribing = (!is_taken).then(|| self.resubscribing_events(event));

@@ -117,8 +117,8 @@ impl Deferred {
     /// Returns the error to report for a call that never reached the resource.
     pub(crate) fn error(&self) -> ResourceError {
         match self.result.get() {
-            // Ignore a stored *not done* error, such as the end of this session. The call may have moved on
-            // to a later session and failed there.
+            // Report why opening the resource failed, unless that was a *not done* error such as the end of
+            // this session. In that case, the call may have moved on to a newer session and failed there.
             Some(Err(error)) if !matches!(error, ResourceError::NotDone(_)) => error.clone(),
             _ => ResourceError::UnknownKind(self.kind),
         }

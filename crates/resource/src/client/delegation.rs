@@ -67,8 +67,8 @@ pub fn send(
     session: &dyn Session,
     command: &Command,
 ) -> impl Future<Output = Result<(Index, Answer), ResourceError>> + Send + use<> {
-    // All of the gateway's requests share one session. Commands that renew or release something use its
-    // reserved capacity, so that other requests can't crowd them out.
+    // A caller's other requests share this session. Commands that renew or release something use the
+    // session's reserved capacity, so that those requests can't block them.
     let completion = if command.keeps_or_frees() {
         session.submit_reserved(command.encode(), &mut |_| ())
     } else {

@@ -41,8 +41,8 @@ pub trait FencedHandle {
 /// How a command asks the servers to check its fencing token against the lock.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Form {
-    /// The command is a [`Fenced`](crate::fencing::Fenced) operation that already contains its token, so it
-    /// only needs to be marked.
+    /// The command is a [`Fenced`](crate::fencing::Fenced) operation that already contains its token. The
+    /// client only appends a *mark*, which older servers ignore.
     Marked,
     /// The command has no token of its own, so it is wrapped in an operation that carries this one.
     Wrapped(FencingToken),

@@ -129,7 +129,8 @@ impl UntypedOpening {
             };
             let opening = OpenRequest { open, ..request };
             let request = ReopenRequest { opening, is_removed_unused, is_as_configured: OnceLock::new() };
-            // Registration fails if the client replaced the session while the resource was being opened.
+            // Register the instance for session recovery. This fails if the client replaced the session while
+            // the resource was being opened.
             let recovering = RecoveringInstance::new(client.clone(), instance, request);
             let recovering = recovering.ok_or(ResourceError::NotDone(NotDone::Recovering))?;
             Ok(UntypedHandle::new(InstanceRef::Recovering(recovering), Some(client), path, sharing))

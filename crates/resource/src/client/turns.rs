@@ -167,7 +167,8 @@ pub struct Update<'a> {
     session: &'a Arc<dyn Session>,
     key: KeyHash,
     ticket: u64,
-    /// The number of attempts started so far. An update tries again only if its write failed.
+    /// The number of attempts started so far. When the next attempt starts, this is also the number of failed
+    /// writes.
     attempts: u32,
     /// When the latest attempt started.
     attempted_at: LocalTime,

@@ -68,8 +68,8 @@ impl Serialize for Entries<'_> {
 impl Serialize for Any {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         if !serializer.is_human_readable() && !matches!(self, Any::Text(_)) {
-            // This is postcard, as used by maps from Atomix 0.1.0. Any other value would be misread as a
-            // string.
+            // This serializer is postcard, which maps from Atomix 0.1.0 use. `Any` always decodes postcard as
+            // a string, so reject every other type.
             return Err(ser::Error::custom(
                 "a map that was created by Atomix 0.1.0 only accepts a string here",
             ));

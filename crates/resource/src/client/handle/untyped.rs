@@ -53,7 +53,8 @@ pub(crate) struct UntypedHandle {
 pub(super) struct Request<'a> {
     pub(super) kind: &'static str,
     pub(super) number: u16,
-    /// The commands that only manage a watch or release something, and so don't count as application writes.
+    /// The commands that need only read permission, such as those that manage a watch or release a lock. They
+    /// don't count as application writes.
     pub(super) commands_of_readers: &'static [u16],
     pub(super) keys_written: fn(u16, &Bytes) -> KeysWritten,
     pub(super) encode: &'a Encode<'a>,

@@ -95,7 +95,8 @@ pub(crate) struct OwnWrite {
     /// The [`Moment`] at which the write was known to have taken effect, or `NEVER` until then.
     answered_at: AtomicU64,
     is_not_done: AtomicBool,
-    /// Whether the write's commit has the conditions that make each `Influence::Unless` harmless.
+    /// Whether the write belongs to a nested transaction whose commit checks each `Influence::Unless`
+    /// condition. If so, the write takes effect only in the cases where it leaves those reads unchanged.
     is_checked: AtomicBool,
 }
 
@@ -106,7 +107,7 @@ impl OwnWrite {
         Arc::new(OwnWrite { place, keys, submitted_at, answered_at, is_not_done, is_checked })
     }
 
-    /// Records that the write's commit includes a condition for each [`Influence::Unless`].
+    /// Records that the write's commit has the servers check each [`Influence::Unless`] condition.
     pub(crate) fn checked(&self) {
         self.is_checked.store(true, Ordering::SeqCst);
     }
@@ -115,8 +116,8 @@ impl OwnWrite {
         self.submitted_at.store(Moment::next().0, Ordering::SeqCst);
     }
 
-    /// Records the write's outcome. A write with an unknown outcome stays unanswered, because it may still
-    /// take effect at any time.
+    /// Records the write's outcome. After an unknown outcome, `answered_at` remains `NEVER`, because the
+    /// write may still take effect at any time.
     pub(crate) fn ended(&self, effect: Effect) {
         match effect {
             Effect::NotDone => self.is_not_done.store(true, Ordering::SeqCst),

@@ -103,7 +103,8 @@ impl SharedDraft {
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, Draft> {
-        // The application's closure never runs under this lock, although a `Scope::local` callback does.
+        // Poisoning is ignored. The transaction's closure never runs under this lock, so a panic there can't
+        // leave the draft partly updated. Callbacks passed to `Scope::local` do run under the lock.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

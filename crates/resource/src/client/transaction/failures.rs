@@ -65,8 +65,8 @@ pub(super) fn decision_in<'a>(
     })
 }
 
-/// Converts the `cause` that the servers reported for `part` into an error. The conversion is the same for
-/// reads, conditions and writes.
+/// Converts the `cause` that the servers reported for `part` into an error. This doesn't look at the part's
+/// reply, so a commit uses `Draft::error_of` to tell conflicts, unmet conditions and rejected writes apart.
 pub(super) fn error_of_cause(part: Option<&Part>, cause: &Cause) -> TransactionError {
     let Some(part) = part.cloned() else {
         return ResourceError::Declined(

@@ -186,8 +186,8 @@ impl Conflicts {
             return false;
         }
         let attempt = self.attempted_at.map_or(Duration::ZERO, |begin| now.since(begin));
-        // Pause only if the commit found the conflict. If a read found it, the draft already has fresh
-        // replies, and pausing would only let them become stale.
+        // Pause only if the commit found the conflict and the closure has no reservation. If a read found the
+        // conflict, the draft already has fresh replies, and pausing would only let them become stale.
         let is_of_commit = draft.reads.is_old;
         self.count += 1;
         self.commits += u32::from(is_of_commit);

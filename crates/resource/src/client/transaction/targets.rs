@@ -98,7 +98,8 @@ impl Targets {
         absent.map(|target| target.path.clone())
     }
 
-    /// Returns the error of the first target that isn't open because opening it was deferred.
+    /// Finds the first target that is still a placeholder for a deferred open, and returns the reason why it
+    /// isn't open.
     pub(super) fn deferred_error(&self) -> Option<ResourceError> {
         self.0.iter().find_map(|target| Some(target.instance.current().deferred.as_ref()?.error()))
     }

@@ -312,6 +312,7 @@ impl<R: Content> Drop for Sink<R> {
 /// Never call into the session while holding this lock. The session may be waiting for it while holding its
 /// own lock, which would deadlock.
 pub(super) fn locked<R: Content>(copy: &Mutex<LocalCopy<R>>) -> MutexGuard<'_, LocalCopy<R>> {
-    // Poisoning is ignored. Dropping a stream while the lock is held doesn't leave the copy partly updated.
+    // Poisoning is ignored, so the destructors of `Sink` and `ViewChanges` can take this lock even after a
+    // panic.
     copy.lock().unwrap_or_else(PoisonError::into_inner)
 }

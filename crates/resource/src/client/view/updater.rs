@@ -29,7 +29,7 @@ pub(super) struct Updater<R: Content> {
     /// The watch whose events keep the copy in sync.
     watch: Mutex<Option<Watch>>,
     status: watch::Receiver<Status>,
-    /// Has a strong count of zero if the background task isn't running.
+    /// A liveness marker for the background task, which holds the only strong reference while it exists.
     task: Weak<()>,
     /// Prevents the background task and session recovery from both loading the contents at the same time.
     read_lock: tokio::sync::Mutex<()>,
@@ -123,9 +123,9 @@ impl<R: Content> Updater<R> {
                 Freshness::Exact => return Ok(()),
                 Freshness::Ended(reason) => return Err(reason),
                 Freshness::Old => self.read_once(present).await.inspect_err(|error| {
-                    // End the view only if the resource was deleted or access is permanently denied. Keep
-                    // retrying after other errors, even ones that aren't transient, because a stopped
-                    // resource may be resumed.
+                    // End the view only if the resource was deleted, or if an ACL rule or a limit on
+                    // resources or handles rejected the request. Keep retrying after other errors, even ones
+                    // that aren't transient, because a stopped resource may be resumed.
                     if *error == ResourceError::Deleted || (error.is_denied() && !error.is_transient()) {
                         self.copy().end(error.clone());
                     }
