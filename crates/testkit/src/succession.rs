@@ -1,7 +1,7 @@
-//! Rules for configurations: what a quorum is, and which configuration may follow another.
+//! Defines what a quorum is, and which Raft configuration may follow another.
 //!
-//! Both are written down a second time on purpose: the checkers must not share these rules with the code that
-//! they check.
+//! These rules deliberately duplicate those in the Raft implementation. If the checkers shared that code,
+//! they couldn't find a bug in it.
 
 use atomix_protocol::{Configuration, Member, MemberKind, ServerId};
 

@@ -9,7 +9,7 @@ use atomix_transport::{Connection, FrameReceiver, Listener, Transport, Transport
 use bytes::Bytes;
 use tokio::time::timeout;
 
-/// Time limit of the suite. Only a transport that hangs needs longer.
+/// The time limit for the whole suite. It is generous, because it only has to catch a transport that hangs.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 /// Runs the conformance tests against `transport`.
@@ -106,13 +106,13 @@ async fn receiving_is_cancel_safe(transport: &dyn Transport, address: &str) {
         let mut received = Vec::new();
         let mut polls = 0_u32;
         while received.len() < sent.len() {
-            // Each future is polled once and then dropped.
+            // Poll each `receive` future once and then drop it, which must not lose any frames.
             let polled = once(far.receiver.receive(&mut received)).await;
             assert!(matches!(polled, Poll::Pending | Poll::Ready(Ok(true))), "{polled:?}");
             tokio::task::yield_now().await;
             polls += 1;
             if polls.is_multiple_of(1_000) {
-                // Virtual time passes only while all tasks wait.
+                // If the test uses a paused clock, time advances only while every task is waiting.
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         }
@@ -125,7 +125,7 @@ async fn receiving_is_cancel_safe(transport: &dyn Transport, address: &str) {
 async fn accepting_is_cancel_safe(transport: &dyn Transport, address: &str) {
     let mut listener = listen(transport, address).await;
     assert!(once(listener.accept()).await.is_pending(), "a connection out of nothing");
-    // Connections that arrive before they are accepted wait.
+    // A connection that arrives while nobody is calling `accept` must wait for the next call.
     let mut near = transport.connect(&listener.address()).await.expect("somebody listens");
     near.sender.send(&mut vec![frame(1, 10)]).await.expect("the connection stands");
     let mut far = listener.accept().await.expect("somebody connected");
@@ -137,7 +137,7 @@ async fn a_reader_that_stops_stops_the_sender(transport: &dyn Transport, address
     let batch: Vec<Bytes> = (0..16).map(|number| frame(number, 1 << 16)).collect();
     let mut sent = 0;
     let sending = async {
-        // No transport buffers a gigabyte.
+        // Try to send 1 GiB, which is more than any transport should buffer.
         while sent < 1_024 {
             near.sender.send(&mut batch.clone()).await.expect("the connection stands");
             sent += 1;
@@ -146,7 +146,7 @@ async fn a_reader_that_stops_stops_the_sender(transport: &dyn Transport, address
     let stopped = timeout(Duration::from_millis(300), sending).await.is_err();
     assert!(stopped, "the sender was never stopped");
     drop(near);
-    // All frames of completed calls arrive. The dropped call may leave an incomplete frame.
+    // Every frame from a completed `send` must arrive. The canceled `send` may have left a partial frame.
     let mut received = Vec::new();
     while matches!(far.receiver.receive(&mut received).await, Ok(true)) {}
     assert!(received.len() >= sent * batch.len(), "only {} of {} frames", received.len(), sent * batch.len());
@@ -174,6 +174,7 @@ async fn listen(transport: &dyn Transport, address: &str) -> Box<dyn Listener> {
     transport.listen(address).await.expect("the address is free")
 }
 
+/// Opens a connection, and returns its connecting end, its accepting end and the listener.
 async fn pair(transport: &dyn Transport, address: &str) -> (Connection, Connection, Box<dyn Listener>) {
     let mut listener = listen(transport, address).await;
     let near = transport.connect(&listener.address()).await.expect("somebody listens");
@@ -191,7 +192,7 @@ async fn receive(receiver: &mut dyn FrameReceiver, count: usize) -> Vec<Bytes> {
     frames
 }
 
-/// A frame whose content depends on its number.
+/// Returns a frame of `length` bytes whose contents depend on `number`.
 fn frame(number: usize, length: usize) -> Bytes {
     (0..length).map(|at| u8::try_from((number * 131 + at * 7) % 251).unwrap_or(0)).collect()
 }

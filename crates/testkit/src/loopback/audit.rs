@@ -1,4 +1,7 @@
-//! Properties that hold for every kind of resource, whatever a test does with it.
+//! Optional checks that apply to any resource type, regardless of what a test does with it.
+//!
+//! An *audit* checks that restoring a snapshot reproduces the live state. `assert_undone` checks that
+//! sessions leave nothing behind.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -9,19 +12,20 @@ use atomix_session::StateMachine;
 
 use super::{Loopback, World, empty_table};
 
-/// Number of entries, and bytes of a snapshot, up to which each entry is audited.
+/// The state is audited after every entry while the log index and the snapshot's size in bytes are below
+/// these limits. After that, each audit waits until the log has grown by half.
 const EACH_ENTRY: (u64, usize) = (1_000, 16 << 10);
-/// Characters that a report shows on each side of a difference.
+/// The number of characters to show on each side of a difference.
 const CONTEXT: usize = 200;
 
-/// The kinds that are audited.
+/// The state of a loopback's audits.
 #[derive(Default)]
 pub(super) struct Audit {
-    /// Each describes all states of its kind.
+    /// One function for each audited resource type, which formats all resources of that type.
     kinds: Vec<fn(&Registry) -> String>,
-    /// Index of the next entry that is audited.
+    /// The lowest log index at which the next audit runs.
     next: Index,
-    /// Entries and bytes of each resource at its creation.
+    /// The size of each resource when it was created, as `[entries, bytes]`.
     first_sizes: BTreeMap<ResourceId, [u64; 2]>,
 }
 
@@ -103,13 +107,13 @@ impl World {
         registry.expect("only a `Registry` can be audited")
     }
 
-    /// Audits the state after an entry.
+    /// Runs an audit if one is due. Call this after applying the entry at `index`.
     pub(super) fn audit(&mut self, index: Index) {
-        // A second panic would abort the process.
+        // Handles can submit commands while a panic unwinds, and a second panic would abort the process.
         if self.audit.kinds.is_empty() || std::thread::panicking() {
             return;
         }
-        // The id of a resource is the index of its creation.
+        // A resource's ID is the index of the entry that created it, so this finds a newly created resource.
         let created = self.registry().sizes_from(ResourceId(index.0)).next().map(|(id, _, size)| (id, size));
         self.audit.first_sizes.extend(created);
         if index < self.audit.next {
@@ -132,7 +136,7 @@ impl World {
     }
 }
 
-/// Returns both texts around their first difference.
+/// Returns the part of each string around their first difference, or `None` if they are equal.
 fn difference(one: &str, other: &str) -> Option<(String, String)> {
     if one == other {
         return None;

@@ -1,4 +1,4 @@
-//! The client's part of a loop-back session.
+//! The state that a real client would keep for a loopback session.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,27 +7,27 @@ use atomix_protocol::{Index, InstanceId, LocalTime, Sequence, limits};
 use atomix_session::{EventSink, SessionState};
 use tokio::sync::watch;
 
-/// The client's part of a session.
+/// The client-side state of one session.
 pub(super) struct Client {
     pub(super) state: watch::Sender<SessionState>,
     pub(super) timeout: Duration,
-    /// The last sequence submitted.
+    /// The sequence number of the last command that was submitted.
     pub(super) sequence: Sequence,
-    /// Time of the last contact with the leader. Invariant: equal to the present, unless the client is
-    /// silent.
+    /// When the leader last heard from the client. This is always the current time, unless `silent` is set.
     pub(super) heard: LocalTime,
+    /// Whether the client has stopped sending keep-alives, because its session is expiring or has ended.
     pub(super) silent: bool,
-    /// Whether the client takes no events.
+    /// Whether the test paused event delivery with `Loopback::mute`.
     pub(super) is_muted: bool,
-    /// Index of the last event that the subscribers have received.
+    /// The log index of the last event that was delivered to the subscribers.
     pub(super) delivered: Index,
-    /// Subscribers by a unique number, with the instance whose events they want.
+    /// The subscribers, keyed by a unique number. Each receives the events of one instance.
     pub(super) sinks: BTreeMap<u64, (InstanceId, EventSink)>,
     pub(super) last_sink: u64,
 }
 
 impl Client {
-    /// Returns the time up to which the session is certainly open, even if the clocks drift apart.
+    /// Returns the time until which the session is guaranteed to be open, allowing for clock drift.
     pub(super) fn valid_until(&self) -> LocalTime {
         self.heard + self.timeout.mul_f64((1.0 - limits::CLOCK_DRIFT) / (1.0 + limits::CLOCK_DRIFT))
     }

@@ -1,4 +1,4 @@
-//! Queries that wait until events have been delivered.
+//! Handles the `Delivered` query, with which a client waits until a command's events have been delivered.
 
 use atomix_protocol::question::Delivered;
 use atomix_protocol::{Index, SessionId};
@@ -7,7 +7,7 @@ use tokio::sync::oneshot;
 
 use super::World;
 
-/// A query that waits until the events of an index have been delivered.
+/// A pending query that waits for the events at `index` to be delivered.
 pub(super) struct Asked {
     session: SessionId,
     index: Index,
@@ -15,7 +15,8 @@ pub(super) struct Asked {
 }
 
 impl World {
-    /// Completes when all live sessions have received the events of this index.
+    /// Returns a future that completes once every session that must acknowledge the events at `index` has
+    /// received them.
     pub(super) fn await_delivery(&mut self, session: SessionId, index: Index) -> Completion {
         let (answer, completion) = Completion::new();
         self.asked.push(Asked { session, index, answer });
@@ -23,11 +24,11 @@ impl World {
         completion
     }
 
-    /// Answers the queries whose events have been delivered, and the queries of ended sessions.
+    /// Responds to each pending query whose events were delivered, and fails those whose sessions have ended.
     pub(super) fn answer_delivered(&mut self) {
         for asked in std::mem::take(&mut self.asked) {
             let has_it = |receiver| self.clients[&receiver].delivered >= asked.index;
-            // The caller may have dropped its future.
+            // Ignore errors from `send`, because the caller may have dropped its future.
             if self.clients[&asked.session].state.borrow().is_final() {
                 let _ = asked.answer.send(Err(SessionError::NotDone(NotDone::SessionEnded)));
             } else if self.table.awaited(asked.index).all(has_it) {

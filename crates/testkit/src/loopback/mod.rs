@@ -72,16 +72,16 @@ use self::session::LoopbackSession;
 use self::upgrade::NewServer;
 pub use self::upgrade::check_upgrade;
 
-/// The only term: there is one leader, and it never changes.
+/// The term of every entry. A loopback has only one server, so it never holds an election.
 const TERM: Term = Term(1);
-/// Upper limit of time entries in a row without progress of cluster time. A state machine that exceeds it
-/// sets its timer again without end.
+/// The maximum number of consecutive entries that `advance_to` applies without time advancing. Reaching this
+/// limit means that a timer keeps rescheduling itself.
 const MAX_ENTRIES_AT_ONE_TIME: u32 = 10_000;
-/// Maximum age of the logged time that a query sees, as in a cluster.
+/// The maximum age of the cluster time that a query sees, which is the same as in a real cluster.
 const MAX_QUERY_TIME_AGE: Duration = Duration::from_secs(1);
-/// Number of events after which an idle session acknowledges them.
+/// When a session has more unacknowledged events than this, the loopback logs an acknowledgment for them.
 const MAX_UNACKNOWLEDGED: u64 = 64;
-/// The same in bytes, as a leader has it.
+/// The corresponding limit on the total size of a session's unacknowledged events, in bytes.
 const MAX_UNACKNOWLEDGED_BYTES: u64 = limits::OUTBOX_BYTES / 4;
 
 /// A stand-in for a cluster in tests, which consists of one state machine, its sessions and a manual clock.
@@ -92,17 +92,19 @@ pub struct Loopback {
     world: Arc<Mutex<World>>,
 }
 
+/// The state that a `Loopback` shares with its sessions, which includes both the server and the clients.
 struct World {
     table: Table,
     machine: Box<dyn StateMachine>,
-    /// Clock of the sessions. Cluster time is its value in whole milliseconds.
+    /// The clock that all sessions share. Cluster time is this value, rounded down to milliseconds.
     clock: watch::Sender<LocalTime>,
-    /// All sessions that were ever opened.
+    /// The client of every session that was ever opened, including sessions that have ended.
     clients: BTreeMap<SessionId, Client>,
     /// When each expelled session expires.
     expelled: BTreeMap<SessionId, LocalTime>,
+    /// The queries that are waiting for events to be delivered.
     asked: Vec<Asked>,
-    /// The server of a later release, during [`check_upgrade`].
+    /// The server that runs the new version, while [`check_upgrade`] is running.
     beside: Option<NewServer>,
     audit: Audit,
 }
@@ -297,10 +299,12 @@ pub fn ready<F: Future>(future: F) -> F::Output {
     }
 }
 
-/// There is only one server, so its state machine decides which operations are allowed.
+/// Returns the operations and features to enable. There is only one server, so they are the ones that its
+/// state machine supports, with two exceptions.
 fn levels(machine: &dyn StateMachine) -> Levels {
-    // No operator looks at this session. The times of entries would only make its snapshots grow. Without
-    // the release of their writer, the snapshots of equal states are equal in all releases.
+    // `CLIENTS` records information for operators, which would only make snapshots larger here. `RELEASES`
+    // records which release wrote a snapshot, which would make the snapshots of equal states differ between
+    // releases.
     let left_out = [atomix_session::CLIENTS, atomix_resource::RELEASES];
     let further = machine.further_levels().into_iter().filter(|level| !left_out.contains(&&*level.kind));
     machine.kinds().into_iter().chain(further).collect()
@@ -316,22 +320,24 @@ impl World {
         *self.clock.borrow()
     }
 
-    /// Appends an entry to the log and applies it.
+    /// Applies `entry` as the next log entry, and delivers the events that it publishes.
     fn append(&mut self, entry: &SessionEntry) -> Vec<Effect> {
         let effects = self.append_one(entry);
         self.deliver_all(effects.clone());
         effects
     }
 
-    /// Delivers events until none is left, and answers the queries that waited for them.
+    /// Delivers events until none remain, and then responds to the queries that were waiting for them.
     fn deliver_all(&mut self, mut effects: Vec<Effect>) {
-        // Acknowledgements are entries too. A clean-up that continues with them may publish more events.
+        // An acknowledgment is a log entry too. Applying it can continue the cleanup of a session that ended,
+        // which may publish more events.
         while !effects.is_empty() {
             effects = self.deliver(&effects);
         }
         self.answer_delivered();
     }
 
+    /// Applies `request` as the next log entry, without delivering its events.
     fn append_one(&mut self, request: &SessionEntry) -> Vec<Effect> {
         self.append_as(EntryKind::Session, request)
     }
@@ -356,8 +362,8 @@ impl World {
         effects
     }
 
-    /// Delivers published events to the subscribers in order, and acknowledges them. Returns the effects of
-    /// the acknowledgements.
+    /// Delivers the published events to their subscribers in order, and logs an acknowledgment for each
+    /// session that has too many unacknowledged events. Returns the effects of those acknowledgments.
     fn deliver(&mut self, effects: &[Effect]) -> Vec<Effect> {
         let mut more = Vec::new();
         for effect in effects {
@@ -414,7 +420,7 @@ impl World {
         session
     }
 
-    /// Returns the client's part of an open session.
+    /// Returns the client of a session, or an error if the session has ended.
     fn client(&mut self, session: SessionId) -> Result<&mut Client, SessionError> {
         let client = self.clients.get_mut(&session).expect("sessions are never forgotten");
         if client.state.borrow().is_final() {
@@ -440,7 +446,7 @@ impl World {
             acknowledged_event: client.delivered,
         };
         let effects = self.append(&SessionEntry::Command(header, command));
-        // An entry gives up the sessions that it expels after its reply.
+        // The reply is the last effect, except for a `GivenUp` for each session that the command expelled.
         match effects.into_iter().rfind(|effect| !matches!(effect, Effect::GivenUp { .. })) {
             Some(Effect::Reply { header, body, kept: false, .. })
                 if header.outcome == ReplyOutcome::Applied =>
@@ -481,7 +487,8 @@ impl World {
         self.set_clock(target);
     }
 
-    /// Returns the time of the next timer, or the next expiry of an expelled session with that session.
+    /// Returns when the next timer fires or the next expelled session expires, whichever comes first. For an
+    /// expiry, also returns the session.
     fn next_step(&self) -> Option<(LocalTime, Option<SessionId>)> {
         let timer = self.table.next_deadline().map(|deadline| (LocalTime::from_millis(deadline.0), None));
         self.expelled.iter().map(|(session, end)| (*end, Some(*session))).chain(timer).min()

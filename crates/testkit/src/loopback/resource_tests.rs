@@ -1,4 +1,5 @@
-//! Cases of resources that their own tests do not meet in every run. Each one catches a planted bug.
+//! Tests edge cases of the built-in resources that their own tests don't reach in every run. Each test
+//! catches a planted bug.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 

@@ -1,4 +1,4 @@
-//! The [`Session`] that handles use.
+//! The loopback's implementation of [`Session`], through which handles send their commands and queries.
 
 use std::sync::Arc;
 
@@ -52,7 +52,7 @@ impl Session for LoopbackSession {
         let mut world = self.world.lock();
         match (Delivered::decode(&query), world.client(self.id)) {
             (Some(Delivered { index }), Ok(_)) => world.await_delivery(self.id, index),
-            // All commands have been applied, so all consistency levels are equal.
+            // Every command has already been applied, so the consistency level makes no difference.
             _ => Completion::ready(world.query(self.id, &query)),
         }
     }
@@ -69,7 +69,7 @@ impl Session for LoopbackSession {
             let Some(world) = world.upgrade() else { return };
             let mut world = world.lock();
             let taken = world.clients.get_mut(&session).and_then(|client| client.sinks.remove(&number));
-            // The sink may use the session when it is dropped. So the lock must be released before.
+            // Release the lock first, because dropping the sink may call back into the session.
             drop(world);
             drop(taken);
         })
@@ -96,7 +96,7 @@ impl Session for LoopbackSession {
         clock.wait_for(|now| *now >= deadline).await.expect("the session keeps its clock alive");
     }
 
-    /// Outside a tokio runtime, the task does not run.
+    /// Spawns the task on the current tokio runtime. If there is no runtime, the task never runs.
     fn spawn(&self, task: Task) -> Subscription {
         let task = Handle::try_current().map(|runtime| runtime.spawn(task).abort_handle()).ok();
         Subscription::new(move || task.iter().for_each(AbortHandle::abort))

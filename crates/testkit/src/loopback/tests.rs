@@ -1,4 +1,4 @@
-//! Timers, ended sessions, and mistakes of state machines.
+//! Tests how the loopback handles timers, sessions that end, and state machines that misbehave.
 
 use std::io::{self, Write};
 

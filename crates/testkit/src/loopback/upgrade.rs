@@ -1,4 +1,7 @@
-//! Two releases of a program side by side, as during a rolling upgrade.
+//! Runs two versions of an application's resources side by side, as a rolling upgrade does, and checks that
+//! they behave the same.
+//!
+//! The code calls each version a *release*.
 
 use std::collections::BTreeSet;
 
@@ -74,25 +77,28 @@ pub fn check_upgrade<T>(
     (loopback, result)
 }
 
-/// Returns all levels that a cluster of this release agrees on.
+/// Returns the levels that a cluster would enable if all of its servers ran `registry`.
 fn all_levels(registry: &Registry) -> Levels {
     registry.kinds().into_iter().chain(registry.further_levels()).collect()
 }
 
-/// The server of the new release. The [`World`] itself is that of the old one, and answers the clients.
+/// The server that runs the new release. The [`World`] acts as the old release's server, and is the one that
+/// responds to clients.
 pub(super) struct NewServer {
     table: Table,
     registry: Registry,
-    /// The old release, without a state.
+    /// The old release's registry, without any resources. It is cloned to restore the new server's snapshots.
     old: Registry,
-    /// Operations of the old release that the scenario has not called yet.
+    /// The old release's operations that the scenario hasn't called yet.
     unused: BTreeSet<String>,
-    /// The first difference. A panic at once could hit the drop of a handle, or a call inside a runtime.
+    /// The first difference that was found. It is reported after the scenario, because an immediate panic
+    /// could happen in a handle's destructor or inside an async runtime.
     difference: Option<String>,
 }
 
 impl World {
-    /// Has the new server apply an entry that the old one has just applied with these effects.
+    /// Applies an entry on the new server, and compares the result with the old server's. The old server must
+    /// have just applied the same entry, which produced `effects`.
     pub(super) fn apply_beside(&mut self, entry: &Entry, request: &SessionEntry, effects: &[Effect]) {
         let Some(new) = self.beside.as_mut().filter(|new| new.difference.is_none()) else { return };
         let has_timer = new.table.next_deadline().is_some_and(|deadline| deadline <= entry.time);
@@ -116,10 +122,11 @@ impl World {
         new.difference = outcome.err().map(|what| format!("the releases differ at {cause}: {what}"));
     }
 
-    /// Has the new server answer a query that the old one has just answered.
+    /// Runs a query on the new server, and compares the response with the old server's `answer`.
     pub(super) fn query_beside(&mut self, session: SessionId, query: &Bytes, answer: &Bytes) {
         let Some(new) = self.beside.as_mut().filter(|new| new.difference.is_none()) else { return };
-        // Other queries, such as those for sizes, may have other answers.
+        // Skip queries that don't call a resource, such as those for sizes, because their responses may
+        // differ.
         let Some(cause) = new.registry.describe_request(session, query) else { return };
         new.unused.remove(&cause);
         let (index, time) = new.table.applied();
@@ -132,7 +139,7 @@ impl World {
 }
 
 impl NewServer {
-    /// Has each release read the snapshot of the other.
+    /// Checks that each release can restore the other's snapshot, and gets the same state as it built itself.
     fn exchange_snapshots(&self, of_old: &Bytes) -> Result<(), String> {
         let of_new = snapshot_of(&self.table, &self.registry);
         let (upgraded, written) = read_and_write(&self.registry, of_old).map_err(|error| {
@@ -161,7 +168,8 @@ impl NewServer {
         Ok(())
     }
 
-    /// Adds the remedy to a difference in behaviour.
+    /// Returns a message that reports the difference `what` and explains how to guard it with a code
+    /// revision.
     fn unguarded(&self, what: &str) -> String {
         let agreed = self.table.levels();
         let of_kind = |kind: KindLevel| Some(agreed.of(&revision_of(&kind.kind))).filter(|level| *level > 0);
@@ -185,7 +193,7 @@ fn replies(effects: &[Effect]) -> impl Iterator<Item = &Bytes> {
     })
 }
 
-/// Reads a snapshot with a release. Returns the state, and the snapshot that this release writes of it.
+/// Restores `snapshot` into a copy of `release`. Returns the restored registry and a new snapshot of it.
 fn read_and_write(release: &Registry, snapshot: &Bytes) -> Result<(Registry, Bytes), String> {
     let mut registry = release.clone();
     let mut table = empty_table(&registry);

@@ -1,4 +1,4 @@
-//! States that a crash may leave.
+//! Tests that a storage backend recovers to a valid state after a crash at any point in an operation.
 
 use atomix_protocol::{Entry, HardState, Index, ServerId, Term, WriteBatch};
 use atomix_storage::{Recovered, SnapshotWriter, Storage};
@@ -73,8 +73,8 @@ pub fn crashes(fresh: &mut dyn FnMut() -> Box<dyn Recorded>) -> u64 {
     played
 }
 
-/// Checks that a start after the crash finds one of the allowed states, and that the next start finds the
-/// same.
+/// Checks that recovering from a crash produces one of the `allowed` states, and that recovering a second
+/// time produces the same state.
 fn check(mut place: Place, allowed: &[Model], at: Moment) {
     let first = recover(&mut place);
     let fits = allowed.iter().any(|model| {
@@ -89,7 +89,8 @@ fn check(mut place: Place, allowed: &[Model], at: Moment) {
 fn recover(place: &mut Place) -> (Recovered, Vec<Entry>) {
     let mut entries = Vec::new();
     let mut recovered = place().recover(&mut |entry| entries.push(entry)).expect("recovers after a crash");
-    // Storages may report a torn write as corruption. Only a repair without a loss would be wrong.
+    // A backend may report a torn write as corruption, so ignore its reports. The caller still compares
+    // `abstention`, because a server that lost nothing must not start a log repair.
     recovered.damage.clear();
     (recovered, entries)
 }
@@ -97,15 +98,16 @@ fn recover(place: &mut Place) -> (Recovered, Vec<Entry>) {
 /// An operation on a storage.
 enum Step {
     Write(WriteBatch),
-    /// Writes a snapshot with this last index and this size.
+    /// Writes a snapshot with the given last index and size in bytes, but doesn't publish it.
     Finish(u64, usize),
-    /// Writes such a snapshot and publishes it.
+    /// Writes and publishes a snapshot with the given last index and size in bytes.
     Publish(u64, usize),
     Compact(u64),
 }
 
 impl Step {
-    /// Carries out the step. Returns the states in which a crash during the step may leave the data.
+    /// Runs the step on both the storage and the model. Returns the states that a crash during the step may
+    /// leave behind, in addition to the state before the step.
     fn run(
         &self,
         storage: &mut dyn Storage,
@@ -132,7 +134,7 @@ impl Step {
     }
 }
 
-/// Name, steps before the recording, and steps during which the crash happens.
+/// A test's name, the steps that set it up, and the steps during which the crash happens.
 type Case = (&'static str, Vec<Step>, Vec<Step>);
 
 fn cases() -> Vec<Case> {

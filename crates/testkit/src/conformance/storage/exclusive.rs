@@ -1,4 +1,4 @@
-//! Only one process at a time may use the data.
+//! Tests that only one process at a time can open a storage backend's data.
 
 use atomix_protocol::{Index, WriteBatch};
 use atomix_storage::{Storage, StorageError};

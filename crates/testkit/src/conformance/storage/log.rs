@@ -1,4 +1,4 @@
-//! Tests of the log and the other fields of a batch.
+//! Tests that a storage backend stores the log entries and the other fields of a `WriteBatch`.
 
 use atomix_protocol::{ClusterTime, Entry, EntryId, EntryKind, HardState, Index, ServerId, Term, WriteBatch};
 use atomix_storage::Recovered;
@@ -136,7 +136,7 @@ pub(super) fn nothing_to_write(mut server: Server) {
 pub(super) fn entries_of_all_kinds(mut server: Server) {
     server.identify();
     let kinds = [EntryKind::NoOp, EntryKind::Configuration, EntryKind::Session];
-    // Lengths around the usual block sizes, and the longest command.
+    // Use lengths around common block sizes, and one that is just over the default limit for a command.
     let lengths = [0, 1, 7, 8, 9, 255, 511, 512, 513, 4_095, 4_096, 4_097, 65_536, (1 << 20) + 100];
     let mut all = Vec::new();
     for (at, length) in (1..).zip(lengths) {
@@ -177,7 +177,8 @@ pub(super) fn truncation_against_the_log(mut server: Server) {
     server.begin_log(12);
     let last = id(2, 5);
     server.snapshot(last, b"installed");
-    // The log has an entry of another term at this index. So all later entries belong to another history.
+    // The log's entry at this index has a different term, so all entries after it conflict with the snapshot
+    // too.
     server.replace(last, entries(2, 6..=7));
     assert_eq!(server.read(5, 99), Ok(None));
     assert_eq!(server.read(6, 99), Ok(Some(entries(2, 6..=7))));

@@ -18,7 +18,7 @@ pub use exclusive::{Door, exclusive};
 pub use server::Place;
 use server::Server;
 
-/// A property in words, and the function that checks it on empty data.
+/// A test's name, and the function that runs the test on an empty storage.
 type Case = (&'static str, fn(Server));
 
 /// Runs the conformance tests that every storage backend must pass.

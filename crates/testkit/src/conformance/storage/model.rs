@@ -1,15 +1,15 @@
-//! Reference model of a storage: plain lists.
+//! A simple in-memory model of a storage backend, which tells the tests what a backend should contain.
 
 use atomix_protocol::peer::SnapshotMeta;
 use atomix_protocol::{Entry, EntryId, Index, WriteBatch};
 use atomix_storage::Recovered;
 
-/// Content of a storage.
+/// The expected contents of a storage.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Model {
-    /// All fields but the entries.
+    /// Everything except the log entries.
     pub(super) recovered: Recovered,
-    /// The entry before the first one of `entries`.
+    /// The ID of the entry just before the first one in `entries`.
     base: EntryId,
     entries: Vec<Entry>,
 }
@@ -19,7 +19,7 @@ impl Model {
         self.entries.last().map_or(self.base, |entry| entry.id)
     }
 
-    /// The last entry that the newest snapshot covers.
+    /// Returns the ID of the last entry that the newest snapshot covers.
     pub(super) fn start(&self) -> EntryId {
         self.recovered.snapshot.as_ref().map_or(EntryId::ZERO, |meta| meta.last)
     }
@@ -36,8 +36,10 @@ impl Model {
         self.entries.iter().filter(wanted).cloned().collect()
     }
 
-    /// Returns each state in which a crash may leave a batch: after no field, after each field, and after
-    /// each entry.
+    /// Returns every state that a crash while writing `batch` may leave behind.
+    ///
+    /// Any prefix of a batch may become durable, so these are the current state and the state after each
+    /// field and each entry. The last one contains the whole batch.
     pub(super) fn prefixes(&self, batch: &WriteBatch) -> Vec<Model> {
         let mut model = self.clone();
         let mut states = vec![self.clone()];
@@ -69,7 +71,8 @@ impl Model {
         self.recovered.snapshot = Some(meta.clone());
     }
 
-    /// Simulates a start. Returns the entries that it hands out.
+    /// Simulates a restart, and returns the entries that recovery should produce. If the log doesn't contain
+    /// the snapshot's last entry, recovery discards the log.
     pub(super) fn recover(&mut self) -> Vec<Entry> {
         let start = self.start();
         if self.id_at(start.index) != Some(start) {

@@ -1,4 +1,5 @@
-//! Random operations and restarts, compared with the reference model.
+//! Runs random sequences of operations and restarts, and compares the storage backend with the model. Each
+//! such sequence is called a *history*.
 
 use std::collections::BTreeMap;
 
@@ -11,8 +12,9 @@ use rand::{Rng, SeedableRng};
 use super::model::Model;
 use super::server::{Place, Server, configuration, describe, entry, finish_snapshot, id, identity};
 
-/// Number of histories, and of steps in each.
+/// The number of histories to run.
 const HISTORIES: u64 = 8;
+/// The number of steps in each history.
 const STEPS: usize = 75;
 
 pub(super) fn histories(fresh: &mut dyn FnMut() -> Place) {
@@ -31,7 +33,7 @@ pub(super) fn histories(fresh: &mut dyn FnMut() -> Place) {
     }
 }
 
-/// A server with the reference model of its storage.
+/// The storage that a history runs on, along with the model of what it should contain.
 struct History {
     server: Server,
     /// `None` during a restart.
@@ -39,11 +41,12 @@ struct History {
     model: Model,
     /// Every snapshot that was ever published.
     published: BTreeMap<EntryId, Bytes>,
-    /// Entries up to this index may be compacted.
+    /// The storage is allowed to have removed the entries up to and including this index.
     compacted: Index,
     random: Xoshiro256PlusPlus,
 }
 
+/// The reader and the snapshot writer of a storage, which a server uses alongside the storage itself.
 struct Sides {
     reader: Box<dyn StorageReader>,
     writer: Box<dyn SnapshotWriter>,
@@ -85,7 +88,8 @@ impl History {
         self.model.write(batch);
     }
 
-    /// Draws entries that follow this one, of its term or later terms.
+    /// Generates up to five entries that follow `last`. Their terms are at least as high as the term of
+    /// `last`.
     fn entries_after(&mut self, last: EntryId) -> Vec<Entry> {
         let mut of = last.term.0.max(1);
         let count = self.draw(6);
@@ -104,7 +108,7 @@ impl History {
         self.write(&WriteBatch { entries, ..WriteBatch::default() });
     }
 
-    /// Replaces uncommitted entries with those of another leader.
+    /// Replaces a random suffix of the log with entries from a newer leader.
     fn replace(&mut self) {
         let start = self.model.start();
         let last = self.model.last();
@@ -145,7 +149,7 @@ impl History {
         self.published.insert(last, data.into());
     }
 
-    /// Takes a snapshot of a state in the log.
+    /// Publishes a snapshot that ends at a random entry in the log.
     fn snapshot(&mut self) {
         let start = self.model.start();
         let last = self.model.last();
@@ -155,7 +159,8 @@ impl History {
         }
     }
 
-    /// Installs the snapshot of a leader whose log is longer or has other entries.
+    /// Installs a snapshot from a newer leader. The snapshot's last entry either conflicts with the log or is
+    /// past the end of it.
     fn install(&mut self) {
         let start = self.model.start();
         let of = self.model.last().term.0 + 1;
@@ -177,7 +182,8 @@ impl History {
         self.compacted = self.compacted.max(through.min(self.model.start().index));
     }
 
-    /// Begins a snapshot and does not finish it, or finishes it with a wrong checksum.
+    /// Starts writing a snapshot, and then either abandons it or tries to finish it with metadata that
+    /// doesn't match.
     fn abandon(&mut self) {
         let last = id(9_999, self.draw(9_999));
         let bytes = vec![7; self.draw(100_000) as usize];
@@ -204,7 +210,7 @@ impl History {
         let through = Index(self.draw(last + 3));
         let found = self.sides().reader.entries(from, through, u64::MAX).expect("reads");
         let there = self.model.entries(from, through);
-        // Compaction may keep entries that it could remove.
+        // Compaction is optional, so the storage may or may not still have the compacted entries.
         let maybe_gone = from <= self.compacted;
         match found {
             None => assert!(there.is_empty() || maybe_gone, "{from} to {through}"),

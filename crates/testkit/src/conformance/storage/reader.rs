@@ -1,4 +1,5 @@
-//! Tests of readers and snapshot writers that run beside the log.
+//! Tests of a storage backend's readers and snapshot writers, including their use while another thread writes
+//! to the storage.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
@@ -63,7 +64,7 @@ pub(super) fn reader_beside_writer(mut server: Server) {
     const LAST: u64 = 200;
     server.identify();
     let mut reader = server.reader();
-    // All entries up to this index are final. Later ones may be truncated.
+    // The entries up to this index never change. Later entries may still be truncated.
     let settled = &AtomicU64::new(0);
     let found = &AtomicU64::new(0);
     thread::scope(|scope| {
@@ -84,14 +85,14 @@ pub(super) fn reader_beside_writer(mut server: Server) {
         for at in 1..=LAST {
             server.append([entry(2, at)]);
             settled.store(at, Ordering::Release);
-            // Entries that never commit and are truncated.
+            // Append entries from another term and remove them again, while the reader is running.
             server.append(entries(3, at + 1..=at + 3));
             server.replace(id(2, at), []);
             if at % 50 == 0 {
                 server.snapshot(id(2, at - 20), b"some");
                 server.compact(at - 20);
             }
-            // Writer and reader wait for each other.
+            // Wait for the reader to make progress, so that the two threads really overlap.
             while at < LAST && found.load(Ordering::Acquire) < at && !reading.is_finished() {
                 thread::yield_now();
             }
@@ -101,7 +102,8 @@ pub(super) fn reader_beside_writer(mut server: Server) {
     server.finds(&entries(2, LAST - 19..=LAST));
 }
 
-/// A reader never gets a part of another snapshot than it wants, even if newer ones are published meanwhile.
+/// A reader never receives data from a different snapshot than the one it asked for, even while newer
+/// snapshots are being published.
 pub(super) fn snapshots_read_while_newer_come(mut server: Server) {
     const LAST: u64 = 24;
     let data = |at: u64| vec![at as u8; 150_000];
@@ -132,7 +134,7 @@ pub(super) fn snapshots_read_while_newer_come(mut server: Server) {
             let meta = finish_snapshot(&mut *writer, id(1, at), &data(at));
             server.storage().publish(&meta).expect("publishes");
             newest.store(at, Ordering::Release);
-            // The writer waits until each fourth snapshot is read completely.
+            // Wait until the reader has read every fourth snapshot completely.
             while at % 4 == 0 && whole.load(Ordering::Acquire) < at && !reading.is_finished() {
                 thread::yield_now();
             }
@@ -141,7 +143,7 @@ pub(super) fn snapshots_read_while_newer_come(mut server: Server) {
     });
 }
 
-/// A snapshot is written by one thread while another writes the log.
+/// One thread can write a snapshot while another appends to the log.
 pub(super) fn writer_beside_log(mut server: Server) {
     let data: Vec<u8> = (0..1_500_000u32).map(|at| (at / 7) as u8).collect();
     server.begin_log(5);
@@ -162,8 +164,8 @@ pub(super) fn writer_beside_log(mut server: Server) {
     assert_eq!(server.recovered.snapshot, Some(meta));
 }
 
-/// Readers and snapshot writers may exist longer than the storage. They work or fail. A later start does not
-/// find what they write.
+/// Readers and snapshot writers may outlive their storage. They must then either work correctly or return an
+/// error, and a snapshot that they write must not be visible after a restart.
 pub(super) fn side_objects_outlive(mut server: Server) {
     server.begin_log(9);
     let meta = server.snapshot(id(1, 2), b"two");

@@ -1,4 +1,5 @@
-//! A storage as a server uses it, and the entries and snapshots that the cases write.
+//! Helpers that use a storage backend as a server would, and that generate entries and snapshots for the
+//! tests.
 
 use atomix_protocol::peer::SnapshotMeta;
 use atomix_protocol::{
@@ -12,7 +13,7 @@ use atomix_storage::{Recovered, SnapshotWriter, Storage, StorageError, StorageRe
 /// Before each call, the tests drop the storage from the previous call, along with its readers and writers.
 pub type Place = Box<dyn FnMut() -> Box<dyn Storage>>;
 
-/// The storage of one server, and what its last start has found.
+/// A storage under test, along with what it recovered the last time it was opened.
 pub(super) struct Server {
     pub(super) place: Place,
     pub(super) storage: Option<Box<dyn Storage>>,
@@ -54,18 +55,18 @@ impl Server {
         self.write(WriteBatch { entries: entries.into_iter().collect(), ..WriteBatch::default() });
     }
 
-    /// Writes the identity, as each server does before anything else.
+    /// Writes the server's identity, which is the first thing that a real server stores.
     pub(super) fn identify(&mut self) {
         self.write(WriteBatch { identity: Some(identity()), ..WriteBatch::default() });
     }
 
-    /// Writes the identity, and then the entries `1..=last` of term 1.
+    /// Writes the identity, and then the entries `1..=last` in term 1.
     pub(super) fn begin_log(&mut self, last: u64) {
         self.identify();
         self.append(entries(1, 1..=last));
     }
 
-    /// Replaces all entries after `kept`, in one batch.
+    /// Replaces all entries after `kept` with `entries`, in a single batch.
     pub(super) fn replace(&mut self, kept: EntryId, entries: impl Into<Vec<Entry>>) {
         let entries = entries.into();
         self.write(WriteBatch { truncate_after: Some(kept), entries, ..WriteBatch::default() });
@@ -79,7 +80,7 @@ impl Server {
         self.storage().compact(Index(through)).expect("compacts");
     }
 
-    /// Checks that the storage does not publish this snapshot.
+    /// Asserts that the storage rejects an attempt to publish this snapshot.
     pub(super) fn refuses(&mut self, meta: &SnapshotMeta, why: &str) {
         let refused = self.storage().publish(meta);
         assert!(matches!(refused, Err(StorageError::BadSnapshot(_))), "{why}: {meta:?}: {refused:?}");
@@ -100,7 +101,8 @@ impl Server {
         self.storage().reader().expect("a reader")
     }
 
-    /// Restarts twice and compares the entries. Recovery must not change them.
+    /// Asserts that a restart recovers exactly `entries`. Restarts twice, to check that recovery itself
+    /// doesn't change the log.
     pub(super) fn finds(&mut self, entries: &[Entry]) {
         for _ in 0..2 {
             self.restart();
@@ -117,7 +119,8 @@ pub(super) fn configuration(index: u64) -> Configuration {
     Configuration { index: Index(index), next_server_id: index + 4, ..Configuration::default() }
 }
 
-/// A first batch with all fields but a truncation. It has three entries of the term.
+/// Returns a batch for an empty storage that sets every field except `truncate_after`. The batch contains
+/// three entries from the term of `hard_state`.
 pub(super) fn whole_batch(hard_state: HardState) -> WriteBatch {
     WriteBatch {
         identity: Some(identity()),
@@ -133,7 +136,7 @@ pub(super) fn id(term: u64, index: u64) -> EntryId {
     EntryId::new(Term(term), Index(index))
 }
 
-/// An entry with content that depends on its term and index. Lengths vary.
+/// Returns an entry whose payload and payload length depend on its term and index.
 pub(super) fn entry(term: u64, index: u64) -> Entry {
     let kind = if index % 7 == 1 { EntryKind::NoOp } else { EntryKind::Session };
     let length = if kind == EntryKind::NoOp { 0 } else { (index * 37 + term * 11) % 300 };
@@ -146,6 +149,7 @@ pub(super) fn entries(term: u64, indexes: impl IntoIterator<Item = u64>) -> Vec<
     indexes.into_iter().map(|at| entry(term, at)).collect()
 }
 
+/// Returns the metadata of a snapshot that ends at `last` and contains `data`.
 pub(super) fn describe(last: EntryId, data: &[u8]) -> SnapshotMeta {
     SnapshotMeta {
         last,
@@ -156,6 +160,7 @@ pub(super) fn describe(last: EntryId, data: &[u8]) -> SnapshotMeta {
     }
 }
 
+/// Writes a complete snapshot and returns its metadata, but doesn't publish it.
 pub(super) fn finish_snapshot(writer: &mut dyn SnapshotWriter, last: EntryId, data: &[u8]) -> SnapshotMeta {
     writer.begin(last).expect("begins");
     let mut so_far = Vec::new();
@@ -169,7 +174,7 @@ pub(super) fn finish_snapshot(writer: &mut dyn SnapshotWriter, last: EntryId, da
     meta
 }
 
-/// Reads a whole snapshot in pieces of at most `most` bytes, and compares it with `data`.
+/// Reads a whole snapshot in chunks of at most `most` bytes, and asserts that it equals `data`.
 pub(super) fn check_snapshot(reader: &mut dyn StorageReader, last: EntryId, data: &[u8], most: usize) {
     let mut found = Vec::new();
     while found.len() < data.len() {

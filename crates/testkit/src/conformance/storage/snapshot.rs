@@ -1,4 +1,4 @@
-//! Tests of snapshots, and of the log around them.
+//! Tests of writing and publishing snapshots, and of how snapshots affect the log.
 
 use atomix_protocol::peer::SnapshotMeta;
 use atomix_protocol::{ClusterTime, HardState, Index, ServerId, Term, WriteBatch};
@@ -98,7 +98,7 @@ pub(super) fn newest_snapshot_counts(mut server: Server) {
     assert_eq!(server.recovered.snapshot, Some(again));
 }
 
-/// Lengths around the usual block sizes.
+/// Snapshots with lengths around common block sizes can be read back at various offsets.
 pub(super) fn snapshots_of_all_lengths(mut server: Server) {
     server.identify();
     let lengths = [0, 1, 4_095, 4_096, 4_097, 61_439, 61_440, 61_441, 262_144, 1_500_001];
@@ -139,7 +139,8 @@ pub(super) fn one_writer_after_another(mut server: Server) {
     server.finds(&entries(1, 5..=9));
 }
 
-/// Consensus truncates the log like this when it installs a snapshot that its log already covers.
+/// The log can be truncated right after the snapshot's last entry, even if that entry was compacted. Raft may
+/// request such a truncation when it installs a snapshot.
 pub(super) fn truncation_to_the_snapshot(mut server: Server) {
     server.begin_log(9);
     let last = id(1, 5);
