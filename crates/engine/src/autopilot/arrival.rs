@@ -14,8 +14,8 @@ use crate::node::Node;
 use crate::node::membership::Membership;
 use crate::reports::readiness;
 
-/// The maximum wait under one leader, as a multiple of `replace_after` plus the maximum election timeout. If
-/// the vote hasn't moved by then, the leader can probably still reach the voter.
+/// The maximum wait under one leader, as a multiple of the sum of `replace_after` and the maximum election
+/// timeout. If the vote hasn't moved by then, the leader can probably still reach the voter.
 const MAX_WAIT_FACTOR: u32 = 3;
 
 /// The progress of a server that started from seeds toward being ready for the first time.

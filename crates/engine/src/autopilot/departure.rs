@@ -94,8 +94,8 @@ impl Autopilot {
         if (departing.is_released && !has_newly_connected_voter(node)) || is_in_vain {
             let was_released = departing.is_released;
             self.departing = None;
-            // A reserve member receives no log and may not see its own removal, so the release has to
-            // suffice.
+            // A reserve member receives no log and may not see its own removal. A released member that has no
+            // vote therefore assumes that it was removed.
             let has_left = !is_member || (was_released && !keeps_vote);
             if node.roster.intent == Intent::Leave {
                 let is_last = awaits_successor || (was_released && keeps_vote);
@@ -160,8 +160,8 @@ fn report_kept_vote(node: &mut Node, was_released: bool) {
     node.notice(Notice::KeepsVote { cause, is_needed });
 }
 
-/// Starts the leadership transfer that ends a graceful stop, and warns if the stop costs the cluster its
-/// quorum.
+/// Finishes a graceful stop. Warns if the stop costs the cluster its quorum, and starts a leadership transfer
+/// if this server is the leader.
 fn finish(node: &mut Node, members: &mut Members) {
     if let Some(raft) = &node.raft {
         let has_majority = raft.is_majority(|server| server == raft.server() || node.peers.reaches(server));

@@ -143,8 +143,8 @@ fn change_for(step: Step, expected: Index) -> Change {
 
 /// If an operator's change removes the only voter, adds the promotion of a successor to that change.
 ///
-/// This lets an operator move the vote from a persistent disk to an ephemeral one, which a graceful stop
-/// never does.
+/// This lets an operator move the vote from a persistent disk to an ephemeral one, which a graceful stop does
+/// only if the server is leaving permanently.
 pub(crate) fn pass_only_vote(node: &Node, presences: &Presences, change: &mut Change) {
     let removes_leader = node.server().is_some_and(|own| change.remove == [own]);
     if removes_leader && change.set_kind.is_empty() && node.is_majority_alone() {

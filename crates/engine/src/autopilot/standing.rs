@@ -1,9 +1,10 @@
 //! Decides when a member may rely on addresses outside its configuration (U5).
 //!
 //! A clone of a cluster, made by copying its data directories, has the same cluster ID and the same server
-//! identities. Unless the clusters have names, a handshake can't tell the clone from the original. A member
-//! therefore dials its seeds, and acts on a rejection, only after it has failed to find a leader among the
-//! members that it knows. A member that has had no leader for long enough is called *stranded*.
+//! identities. Unless the clusters have names, a handshake can't tell the clone from the original. With a few
+//! exceptions, a member therefore dials its seeds, and acts on a rejection, only after it has failed to find
+//! a leader among the members that it knows. A member that has had no leader for long enough is called
+//! *stranded*.
 
 use atomix_protocol::{Address, LocalTime};
 
@@ -31,8 +32,9 @@ pub(crate) fn observe(node: &mut Node, forming: &Forming) {
     }
     let is_member = matches!(node.membership, Membership::Member { .. });
     let is_leaderless = is_member && !has_leader(node);
-    // Knowing a leader isn't enough. If all servers changed addresses, the leader may connect to this server
-    // first, and this server can then find the leader's new address only through the seeds.
+    // Keep searching until this server has its own connection to the leader. If all servers changed
+    // addresses, the leader may connect to this server first, and this server can then find the leader's new
+    // address only through the seeds.
     let is_unreached = |leader| Some(leader) != node.server() && !node.peers.reaches(leader);
     let is_searching = is_member && node.known_leader().is_none_or(is_unreached);
     let since = &mut node.roster.standing.searching_since;
@@ -82,8 +84,8 @@ pub(super) fn is_members_address(node: &Node, address: &Address) -> bool {
 ///
 /// `dialed` is the address that the rejection came from, or `None` if the other server opened the connection.
 pub(crate) fn is_duplicate(node: &Node, dialed: Option<&Address>) -> bool {
-    // A copy of a cluster's only voter elects itself, so it is never stranded. It must stop immediately, or
-    // it would grant the same locks as the original.
+    // A copy of a cluster's only voter elects itself, so it is never stranded. Unless another member has
+    // already accepted it, it must stop immediately, or it would grant the same locks as the original.
     if node.configuration().is_none() || (node.is_majority_alone() && !node.peers.have_met_own()) {
         return true;
     }

@@ -89,8 +89,8 @@ impl Connections {
         if hello.role == Role::Client
             && let Err(denial) = access::authorize(node, id, Action::Connect)
         {
-            // A denial could make the client give up. If it just reached the wrong cluster, it should keep
-            // looking.
+            // Don't deny a client that merely reached the wrong cluster. A denial could make it give up
+            // instead of trying other addresses.
             if hello.cluster.zip(node.configuration()).is_some_and(|(theirs, ours)| theirs != ours.cluster) {
                 let detail = "this server belongs to another cluster";
                 return node.refuse(id, RefusalReason::ForeignCluster, detail);

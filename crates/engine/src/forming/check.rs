@@ -24,8 +24,8 @@ impl Forming {
             *address == node.options.address
                 || configuration.members.iter().any(|member| member.peer_address == *address)
         };
-        // The seeds' DNS name may not resolve to other restored servers yet, so a restored server always
-        // checks.
+        // The seeds' DNS name may not resolve to other restored servers yet, so a restored server that
+        // started from seeds always runs the check.
         let may_lack_seeds = node.options.autopilot.is_some() && self.is_restored_alone(node);
         if !may_lack_seeds && node.options.bootstrap.iter().chain(&node.options.join).all(known) {
             return;

@@ -20,7 +20,8 @@ use crate::node::accounts::Amounts;
 use crate::{disk, legacy};
 
 impl Leader {
-    /// Handles a command or skip from a client, along with the acknowledgments in its header.
+    /// Handles a command or skip from a client, along with the acknowledgments in its header. A *skip* is an
+    /// empty command that fills a gap in the session's sequence numbers.
     pub(crate) fn command(
         &mut self,
         node: &mut Node,
@@ -46,8 +47,8 @@ impl Leader {
     pub(super) fn log_or_answer(&mut self, node: &mut Node, conditions: &Conditions, command: Command) {
         let Command { header, body, payload } = command;
         let session = header.session;
-        // This is a retry, and a previous leader may have logged the original in restricted form (see
-        // `confined`).
+        // If the client is retrying a command that needs restricting (see `confined`), a previous leader may
+        // have logged the original in restricted form. Remember that for the response.
         if conditions.has_rules
             && let Some(attachment) = self.attachments.get_mut(&session)
             && header.sequence <= attachment.logged

@@ -228,8 +228,8 @@ impl Leader {
                 self.unsent.push_back(session);
             }
         }
-        // Let the pace of time entries follow this client's backlog, so that timers don't publish events
-        // faster than the client can receive them.
+        // Slow down the time entries if this client has a backlog, so that timers don't publish events faster
+        // than the client can receive them.
         if self.housekeeping.time_entry.is_some() {
             let unacknowledged = node.table.backlog(session, self.deliveries.last_acknowledged(session));
             self.housekeeping.pace.note_outbox(unacknowledged.bytes);

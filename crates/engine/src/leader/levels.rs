@@ -21,7 +21,7 @@ pub(super) struct Comparison {
     /// Whether some new level is supported by all connected members. The disconnected ones may just be
     /// restarting.
     pub(super) is_shared: bool,
-    /// The names of the new levels that at least one member supports.
+    /// The names of the new levels that at least one connected member supports.
     pub(super) pending: Vec<String>,
     /// The members that don't support all pending levels, or that haven't reported their levels.
     pub(super) waiting_for: Vec<Address>,

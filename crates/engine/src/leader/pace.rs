@@ -9,8 +9,8 @@ use atomix_protocol::limits;
 /// session can have writes in flight.
 const MAX_ENTRIES: u32 = 128;
 /// The unacknowledged bytes in an outbox at which batches start to shrink. This is well below the limit at
-/// which watchers are dropped, because events that are acknowledged but not yet trimmed can use half of that
-/// limit.
+/// which watchers are dropped, because events that are acknowledged but not yet trimmed can use up to half of
+/// that limit.
 const BACKLOG_BYTES: u64 = limits::OPTIONAL_EVENTS_BYTES / 8;
 
 /// Doubles the batch size while timers are overdue, and halves it instead while a client has a backlog of

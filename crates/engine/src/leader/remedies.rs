@@ -21,8 +21,8 @@ impl Leader {
     pub(crate) fn check_divergence(&mut self, node: &mut Node, digests: &mut OwnDigests) {
         let Some(raft) = &node.raft else { return };
         self.divergence.retain_members(|server| raft.configuration().member(server).is_some());
-        // Resolve the differences whose members left the cluster. The background comparison does this too,
-        // but it may be disabled.
+        // Mark a difference as resolved once the members whose copies differed have left the cluster. The
+        // background comparison does this too, but it may be disabled.
         node.differences.settle(node.now, |member| raft.configuration().member(member).is_none());
         // Act only once this leader has applied all entries of earlier terms and its own last stop, because
         // those entries may stop or resume a resource.

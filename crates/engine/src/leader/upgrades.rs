@@ -20,9 +20,10 @@ use crate::node::holds::{self, BEGUN, ENDED, LoggedHold};
 use crate::output::{Notice, Output};
 use crate::reports::audit;
 
-/// The length of the special hold that records a decision to finish the upgrade.
+/// The length, in milliseconds, of the special hold that records a decision to finish the upgrade.
 const FINISHING: Option<u64> = Some(0);
-/// How long after a hold runs out any leader that supports holds would have finished the upgrade.
+/// A leader that supports holds finishes the upgrade well within this time after a hold runs out. A hold that
+/// ran out longer ago counts as stale.
 const OVERDUE: Duration = Duration::from_secs(120);
 
 /// The leader's progress with upgrades during its term.

@@ -62,7 +62,8 @@ fn requested_change(
         node.reject(id, "a join request for another data directory than the sender's".into());
         return None;
     }
-    // A very long address could make the configuration too large for a frame. Leave it out of the notice too.
+    // A very long address could make the configuration too large for a frame. The rejection doesn't quote the
+    // address, so that it stays out of the server's log too.
     if joining.address_too_long().is_some() {
         node.reject(id, "a join request with an address that is too long".into());
         return None;

@@ -207,8 +207,8 @@ fn start(node: &mut Node, change: &Change) -> Result<EntryId, ChangeRefused> {
     retired::change(node, change)
 }
 
-/// Checks that a change doesn't add back a recently removed member. Also fails while the latest committed
-/// configuration's removals haven't been recorded yet.
+/// Checks that a change doesn't add back a recently removed member. Also fails if Raft has committed a
+/// configuration that this module hasn't processed yet, because that configuration may have removed a member.
 fn check_departed(node: &Node, change: &Change) -> Result<(), ChangeRefused> {
     if let Some(index) = node.unnoted_configuration() {
         return Err(ChangeRefused::Pending(index));

@@ -64,8 +64,8 @@ fn is_fixed_reserve(node: &Node, raft: &Raft) -> bool {
     is_reserve && !node.is_managed_reserve()
 }
 
-/// Returns how long to wait without a leader before warning. There is no extra time for an election if this
-/// server can't reach a majority of the voters.
+/// Returns how long to wait without a leader before warning. The wait allows time for an election only if
+/// this server can reach a majority of the voters.
 fn patience(node: &Node, raft: &Raft) -> Duration {
     let can_elect = raft.is_majority(|server| server == raft.server() || node.peers.reaches(server));
     if can_elect { REPORT_AFTER.max(node.options.raft.election_timeout.1 * ELECTIONS) } else { REPORT_AFTER }

@@ -18,7 +18,8 @@ use super::{MemberView, Reason, Step, View};
 pub(crate) enum Disk {
     Persistent,
     /// The member hasn't connected yet, or its version doesn't report its disk. Such a disk counts toward the
-    /// persistent majority, because persistent is the default, but `Margin::needs` never holds a vote for it.
+    /// persistent majority, because persistent is the default. However, a stopped voter with an unknown disk
+    /// doesn't keep its vote to protect that majority (see `Margin::needs`).
     Unknown,
     Ephemeral,
 }

@@ -281,8 +281,9 @@ impl<'a> View<'a> {
         vacating.into_iter()
     }
 
-    /// Returns how many new voters are needed to reach the configured number once the vacating voters are
-    /// replaced.
+    /// Returns how many members must be promoted to replace the vacating voters and reach the configured
+    /// number. Ignores a vacating voter if the disks of all healthy candidates disqualify them from replacing
+    /// it.
     fn vacancies(&self) -> usize {
         let vacating = self.vacating().filter(|(voter, _)| !self.lacks_suitable_successor(voter));
         self.goal.voters.saturating_sub(self.of_kind(Voter).count() - vacating.count())
@@ -341,9 +342,9 @@ impl<'a> View<'a> {
         if responding.len() > silent.len() {
             return Some(step);
         }
-        // That step would leave the voters without a responding majority, so Raft would reject it. A stopping
-        // voter would then exit with its vote and cost the cluster its quorum. Demote an unresponsive voter
-        // first, unless the persistent majority needs its vote.
+        // Taking `step` would leave the voters without a responding majority, so Raft would reject it. A
+        // stopping voter would then exit with its vote and cost the cluster its quorum. Demote an
+        // unresponsive voter first, unless the persistent majority needs its vote.
         let can_go = |other: &&MemberView| {
             !other.presence.is_up() && (other.is_ephemeral() || !self.margin().is_majority_of_one())
         };
@@ -359,7 +360,7 @@ impl<'a> View<'a> {
         if voters <= self.goal.voters {
             let staying = self.of_kind(Voter).filter(|other| Self::is_available(other)).count();
             // The leaving voter may be killed before a candidate has copied the state. Wait for that copy
-            // only if the other voters can keep a quorum without it, or if none of them is staying.
+            // only if the other voters form a quorum by themselves, or if none of them is staying.
             let can_wait = voter.presence.is_up() && (staying == 0 || staying * 2 > voters);
             let awaits_lasting =
                 can_wait && self.margin().needs(voter.disk) && self.has_persistent_candidate();
