@@ -1,5 +1,7 @@
-//! The simulator at a glance: a few seeds of each profile, that a seed and its plan are replayed exactly, and
-//! every plan that once showed something. Batches run by `cargo xtask sim`.
+//! Quick tests of the cluster simulator.
+//!
+//! They run a few seeds of each profile, check that seeds and plans replay exactly, and replay the saved
+//! plans that once revealed a bug. To run large batches of seeds, use `cargo xtask sim`.
 
 use std::fs;
 use std::path::Path;

@@ -1,7 +1,8 @@
-//! [`Invariant::SizeLimits`]: slow disks and slow resources don't make the backlog of a server grow without a
-//! bound.
+//! [`Invariant::SizeLimits`]: a server's backlog of unapplied entries remains bounded, even if disks or
+//! resources are slow.
 //!
-//! A server may have more than the bound, after a restart or from an earlier leader. It must then add nothing.
+//! A server can exceed the limit after a restart, or with entries from a previous leader. It must then stop
+//! adding entries for clients until it catches up.
 
 use std::collections::BTreeMap;
 

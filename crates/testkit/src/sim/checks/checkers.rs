@@ -1,6 +1,6 @@
-//! The checkers of servers, and the moments at which each of them looks.
+//! Runs the checks on a server whenever it starts, writes to its disk, sends a message or finishes a step.
 //!
-//! Each check looks only at the server that has stepped. So its cost does not grow with the run.
+//! The checks focus on the server that just acted, so that they don't become slower as a run gets longer.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Checks of the replies, answers and events that a client receives.
+//! Checks the responses and events that a client receives against the session model.
 
 use atomix_collections::legacy::map::op::{Entries, MapEvent, Watch};
 use atomix_coordination::legacy::lock::op::{Cancel, LockEvent, Release};

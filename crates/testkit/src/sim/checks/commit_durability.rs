@@ -1,4 +1,4 @@
-//! [`Invariant::CommitDurability`]: a committed entry is durable on a quorum, and never changes.
+//! [`Invariant::CommitDurability`]: a committed entry is stored durably on a quorum, and never changes.
 
 use atomix_protocol::peer::{AppendOutcome, PeerMessage};
 use atomix_protocol::{EntryId, Index, ServerId};

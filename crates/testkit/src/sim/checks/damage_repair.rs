@@ -1,8 +1,9 @@
-//! [`Invariant::SelfRepair`] for running servers: they find all corruption that matters, replace the files, and
-//! report no other corruption.
+//! [`Invariant::SelfRepair`] for running servers: a server detects the corruption in files that it needs and
+//! replaces those files, but never reports corruption that didn't happen.
 //!
-//! After a complete pass of the scrub, the directory counts as intact again. So if scrub or repair have
-//! missed something, the next start loses data without a cause, which violates [`Invariant::DiskRecovery`].
+//! Once the scrub completes a pass over all files, the simulator considers the data directory intact again.
+//! If the scrub or the repair missed something, the next restart loses data for no known reason, which
+//! violates [`Invariant::DiskRecovery`].
 
 use atomix_engine::{Input, Reading};
 

@@ -1,4 +1,4 @@
-//! [`Invariant::DataIntegrity`]: entries and snapshots are read and sent as they were written.
+//! [`Invariant::DataIntegrity`]: log entries and snapshots are unchanged when a server reads or sends them.
 
 use std::collections::{BTreeMap, BTreeSet};
 

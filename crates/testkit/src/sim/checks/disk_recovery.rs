@@ -1,4 +1,5 @@
-//! [`Invariant::DiskRecovery`]: a start finds what was acknowledged, or notices that it is lost.
+//! [`Invariant::DiskRecovery`]: a restarting server either recovers everything that it acknowledged, or
+//! detects that it lost data.
 
 use std::fmt::Debug;
 

@@ -1,4 +1,4 @@
-//! How checkers report violations.
+//! The types and macros with which a check reports a violation.
 
 use crate::sim::checks::Invariant;
 use crate::sim::trace::Actor;

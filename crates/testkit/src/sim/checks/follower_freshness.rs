@@ -1,4 +1,5 @@
-//! [`Invariant::FollowerFreshness`]: followers answer queries only if their state is fresh.
+//! [`Invariant::FollowerFreshness`]: a follower serves a sequential or causal read only if it recently heard
+//! from the leader and applied what the leader had committed.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,8 +1,9 @@
-//! [`Invariant::LastingValidity`]: without faults, busy clients keep their sessions valid. Slow calls of
-//! resources change nothing about that.
+//! [`Invariant::LastingValidity`]: when there are no faults, busy clients keep their sessions valid, even if
+//! resource calls are slow.
 //!
-//! The users go on with their workloads for several session timeouts. Beside them, one visitor publishes a
-//! steady stream of atomic messages to another, so that this one nearly always owes an acknowledgement.
+//! The clients continue their workloads for several session timeouts. Meanwhile, one extra client publishes a
+//! steady stream of atomic topic messages to another, so that the subscriber almost always has an event to
+//! acknowledge.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

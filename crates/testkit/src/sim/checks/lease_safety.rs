@@ -1,4 +1,5 @@
-//! [`Invariant::LeaseSafety`]: no read by lease is answered after another server may have been elected.
+//! [`Invariant::LeaseSafety`]: a leader doesn't use its lease to serve a read once another leader may have
+//! been elected.
 
 use atomix_protocol::LocalTime;
 use atomix_raft::Raft;

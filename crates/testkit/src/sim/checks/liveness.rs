@@ -1,5 +1,7 @@
-//! What a cluster must achieve once the faults have ended. Each check runs the world until its goal is
-//! reached, or until its time limit has passed.
+//! Checks that the cluster makes progress once the faults have stopped.
+//!
+//! Each check keeps the simulation running until a goal is reached, and fails if its time limit expires
+//! first.
 
 use std::fmt::Debug;
 use std::mem;

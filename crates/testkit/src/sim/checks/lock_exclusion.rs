@@ -1,4 +1,6 @@
-//! [`Invariant::LockExclusion`]: no client gets a lock that another client still holds.
+//! [`Invariant::LockExclusion`]: two clients never believe that they hold the same lock at the same time.
+//!
+//! Similarly, clients together never hold more of a resource, such as a semaphore's permits, than it offers.
 
 use atomix_protocol::client::EndReason;
 use atomix_resource::fencing::FencingToken;

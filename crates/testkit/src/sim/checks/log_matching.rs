@@ -1,4 +1,5 @@
-//! [`Invariant::LogMatching`]: logs with an entry of the same index and term are equal up to it.
+//! [`Invariant::LogMatching`]: if two logs have an entry with the same index and term, they are identical up
+//! to that entry.
 
 use atomix_protocol::{Entry, EntryId};
 

@@ -1,4 +1,5 @@
-//! [`Invariant::MajorityKept`]: an operator's change never counts on a server that was down at the request.
+//! [`Invariant::MajorityKept`]: the leader doesn't start an operator's membership change if the new majority
+//! needs a server that has been down since before the request.
 
 use atomix_protocol::change::Change;
 use atomix_protocol::{Configuration, Member};

@@ -1,5 +1,7 @@
-//! [`Invariant::MembershipSafety`]: a server uses the latest configuration in its log, and begins a change
-//! only when the last one is committed. The operator's console checks the answers to its requests.
+//! [`Invariant::MembershipSafety`]: a server uses the latest configuration in its log, and a leader starts a
+//! membership change only after the previous one is committed.
+//!
+//! The `operator::console` module checks the responses to the operator's requests.
 
 use std::rc::Rc;
 

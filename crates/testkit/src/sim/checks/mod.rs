@@ -1,8 +1,12 @@
-//! What must hold. [`Invariant`] lists the properties, and most of them have a module with their name.
+//! The checks that decide whether a run passes. [`Invariant`] lists the properties that must hold, and most
+//! of them have a module of the same name.
 //!
-//! A checker reads the history and the nodes, and changes only its own state. [`checkers`] calls those of
-//! servers after each step. [`client_results`] checks what clients receive against the session model, and
-//! [`liveness`] runs the world after the faults. Workloads and faults check what only they can see.
+//! [`checkers`] runs the checks on a server after each of its steps, and keeps the history up to date.
+//! [`client_results`] compares what clients receive with the session model. [`liveness`] checks that the
+//! cluster makes progress once the faults have stopped. The workloads and faults contain additional checks
+//! for things that only they can observe.
+//!
+//! A *visitor* is an extra client that a check starts after the faults, to see whether the cluster serves it.
 
 #[macro_use]
 mod failure;

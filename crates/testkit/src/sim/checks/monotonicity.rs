@@ -1,4 +1,5 @@
-//! [`Invariant::Monotonicity`]: terms, votes, indexes and cluster time never go back.
+//! [`Invariant::Monotonicity`]: terms, indexes and cluster time never decrease, and a server never changes
+//! its vote within a term.
 
 use atomix_protocol::peer::{AppendOutcome, PeerMessage};
 use atomix_protocol::{Entry, EntryId, HardState, ServerId};

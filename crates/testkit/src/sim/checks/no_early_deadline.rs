@@ -1,7 +1,8 @@
-//! [`Invariant::NoEarlyDeadline`]: no deadline fires early by true time.
+//! [`Invariant::NoEarlyDeadline`]: no deadline expires early, as measured by the simulator's true time.
 //!
-//! Every deadline of every resource is a cluster time, counted from the entry that set it. So no deadline is
-//! early if cluster time is never faster than the fastest clock, between any two committed entries.
+//! Resources express every deadline in cluster time, counted from the entry that set it. It is therefore
+//! enough to check that, between any two committed entries, cluster time never advances more than the fastest
+//! permitted clock would.
 
 use std::collections::BTreeMap;
 

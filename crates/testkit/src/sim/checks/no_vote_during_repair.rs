@@ -1,8 +1,9 @@
-//! [`Invariant::NoVoteDuringRepair`]: a server that has lost data takes no part in elections.
+//! [`Invariant::NoVoteDuringRepair`]: a server that lost data doesn't take part in elections until it has
+//! repaired its log.
 //!
-//! Its lost copies still count for committed entries. A committed entry was on a quorum, and each new leader
-//! has the votes of a quorum. Both have a server in common. That server has its copy, or has recovered it
-//! before it voted again, or gives no vote.
+//! This is why the copies that the server lost can still count toward committing an entry. The quorum that
+//! stored a committed entry and the quorum that elects a later leader always have a server in common. That
+//! server voted, so it either never lost the entry or has already recovered it.
 
 use atomix_protocol::peer::PeerMessage;
 use atomix_protocol::{EntryId, Index};

@@ -1,4 +1,5 @@
-//! [`Invariant::RevocationLiveness`]: what operators have begun completes without them.
+//! [`Invariant::RevocationLiveness`]: once an operator revokes a grant or ends a session, the cluster
+//! completes that action without any more help.
 
 use crate::sim::checks::{Check, Invariant};
 use crate::sim::nodes::client::Client;

@@ -1,6 +1,7 @@
-//! [`Invariant::ServerIdentity`]: a server acts as the member whose data directory it has.
+//! [`Invariant::ServerIdentity`]: a server only acts as the member that its data directory belongs to.
 //!
-//! The faults `impostor` and `foreign_directory` check that servers accept no false peer.
+//! The `impostor` and `foreign_directory` fault modules check the other half of this invariant, which is that
+//! servers reject peers with a false identity.
 
 use atomix_raft::Raft;
 

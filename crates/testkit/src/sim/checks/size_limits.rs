@@ -1,4 +1,5 @@
-//! [`Invariant::SizeLimits`]: messages, frames and sessions keep to their limits.
+//! [`Invariant::SizeLimits`]: the sizes of messages and frames, and the number of sessions, stay within their
+//! limits.
 
 use atomix_protocol::peer::PeerMessage;
 use atomix_protocol::{Entry, limits};

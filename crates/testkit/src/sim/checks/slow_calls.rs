@@ -1,7 +1,9 @@
-//! [`Invariant::SlowCalls`]: slow code of resources costs no election, and hung code costs only its server.
+//! [`Invariant::SlowCalls`]: slow resource code doesn't cause an election, and resource code that hangs only
+//! affects its own server.
 //!
-//! Other faults could cause elections too. So these faults come after all others have ended. The check of
-//! [lasting validity](super::lasting_validity) watches the sessions meanwhile.
+//! Other faults could cause elections too, so these checks inject their faults after all the others have
+//! stopped. While calls are slow, the [lasting validity](super::lasting_validity) check verifies that
+//! sessions remain valid.
 
 use atomix_protocol::Term;
 use atomix_raft::Raft;

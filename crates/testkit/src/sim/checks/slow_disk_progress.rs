@@ -1,7 +1,8 @@
-//! [`Invariant::SlowDiskProgress`]: the cluster commits while its disks are slow, or a minority of them hangs.
+//! [`Invariant::SlowDiskProgress`]: the cluster keeps committing entries while its disks are slow, or while a
+//! minority of them hang.
 //!
-//! Other faults could stop the cluster too. So these faults come after all others have ended, and last until
-//! the check is complete.
+//! Other faults could stall the cluster too, so this check injects its disk faults after all the others have
+//! stopped. They remain in effect until the check is complete.
 
 use std::cell::Cell;
 

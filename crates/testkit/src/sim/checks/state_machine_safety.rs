@@ -1,4 +1,4 @@
-//! [`Invariant::StateMachineSafety`]: servers that have applied the same index are in the same state.
+//! [`Invariant::StateMachineSafety`]: servers that applied the log up to the same index have the same state.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,5 @@
-//! [`Invariant::TermStability`]: a server that receives no messages does not raise its term or lead on.
+//! [`Invariant::TermStability`]: a server that receives no messages doesn't keep increasing its term, and
+//! steps down if it is the leader.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,5 +1,8 @@
-//! [`Invariant::VersionSafety`]: a level rises only to operations that every member with data supports, and
-//! not during a hold. A directory refuses earlier releases before it has the mark.
+//! [`Invariant::VersionSafety`]: the cluster enables an operation or feature only if every member that stores
+//! data supports it, and never during an upgrade hold.
+//!
+//! This module also checks that a data directory is protected against older releases before it contains the
+//! version mark (M13).
 
 use std::collections::BTreeSet;
 

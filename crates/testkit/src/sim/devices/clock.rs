@@ -1,4 +1,7 @@
-//! Boot clock of a node. It runs at its own speed, includes suspension, and never runs back.
+//! A node's simulated boot clock, and the timer that wakes the node at its next deadline.
+//!
+//! Each clock runs at its own rate, and keeps counting while its machine is suspended. It never runs backward
+//! unless the machine reboots.
 
 use atomix_protocol::LocalTime;
 

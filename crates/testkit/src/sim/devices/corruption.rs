@@ -1,8 +1,9 @@
-//! Corruption of a disk without a crash: changed bytes, missing files, lost and misplaced writes, and missing
-//! room.
+//! Disk faults that don't need a crash: corrupt bytes, missing files, lost or misdirected writes, and a lack
+//! of free space.
 //!
-//! Each corruption also makes the file `mark` durable, now and at the next power cut. Otherwise a storage could
-//! not distinguish the corruption from a torn write.
+//! The storage backend's `mark` file records how far the log was synced. Whenever this module corrupts a
+//! disk, it also makes that file durable, and protects it from power failures until the next restart.
+//! Otherwise, the backend couldn't tell the corruption from a torn write.
 
 use std::fmt;
 

@@ -1,12 +1,13 @@
-//! A simulated disk that may lose everything that was not synced.
+//! A simulated disk, which can lose anything that wasn't synced.
 //!
-//! Each call changes the volatile image at once and is recorded. The operations of a job are those of one
-//! call of the storage, see [`Image::begin`]. Its syncs take effect with [`Image::complete`]. A crash before
-//! that interrupts the job after a random operation. Of all operations that no sync covers, each one is then
-//! kept, dropped or torn.
+//! Each operation immediately changes the files that the process sees, and is also recorded as *pending*. A
+//! pending write remembers the bytes that it replaced, so that a crash can undo it. A sync therefore only has
+//! to discard the pending operations that it covers.
 //!
-//! Each file is kept as its volatile image. Pending operations remember the bytes that they have replaced. So
-//! a sync only has to forget them.
+//! A *job* consists of the operations from one call to the storage backend. It starts with [`Image::begin`],
+//! and its syncs take effect only at [`Image::complete`]. A crash in between interrupts the job after a
+//! random operation. If the crash is a power failure, each operation that wasn't synced is then kept, lost or
+//! torn.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

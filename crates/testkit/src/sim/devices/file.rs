@@ -1,4 +1,4 @@
-//! Content of a simulated file.
+//! The contents of a simulated file, and the ways in which its bytes can be corrupted.
 
 use std::fmt;
 

@@ -1,4 +1,6 @@
-//! Simulated hardware: clocks, the network and disks. A device knows neither the world nor the nodes.
+//! The simulated hardware: clocks, the network and disks.
+//!
+//! The devices don't depend on the `World`, or on the servers and clients that use them.
 
 pub(crate) mod clock;
 pub(crate) mod corruption;

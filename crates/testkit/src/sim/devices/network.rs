@@ -1,9 +1,11 @@
-//! Connections between nodes. Each one transports frames in order, as TCP does, over a network that can be
-//! cut.
+//! A simulated network, whose connections deliver frames in order like TCP.
 //!
-//! If a direction is blocked, its frames wait and later arrive all at once. After a long wait the connection
-//! breaks and loses them, and perhaps only one end notices. Without whole servers, only the blocked
-//! directions matter. Single messages are then lost, duplicated and reordered.
+//! A fault can block the traffic from one node to another. Frames then wait, and arrive in a burst when the
+//! block is removed. If they wait too long, the connection breaks and the frames are lost, possibly without
+//! the receiver noticing.
+//!
+//! The `core` profile has no connections, but uses the same blocks. It sends individual messages, which can
+//! be lost, duplicated and reordered.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -1,4 +1,4 @@
-//! What a crash leaves on a disk.
+//! Decides what remains on a simulated disk after its process is killed or its machine loses power.
 
 use std::fmt;
 

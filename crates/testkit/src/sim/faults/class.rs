@@ -1,4 +1,4 @@
-//! Table of the fault classes.
+//! The classes of faults, along with the profiles in which each one can occur.
 
 use std::fmt;
 

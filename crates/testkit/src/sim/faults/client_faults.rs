@@ -1,4 +1,5 @@
-//! Faults that depend on what clients are doing.
+//! Faults that are triggered by what a client is doing, such as breaking its connection between two pipelined
+//! commands.
 
 use atomix_protocol::LinkId;
 

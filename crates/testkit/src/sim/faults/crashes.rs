@@ -1,4 +1,4 @@
-//! Crashes and starts of server processes.
+//! Crashes server processes and starts them again.
 
 use atomix_storage::StorageError;
 

@@ -1,10 +1,14 @@
-//! Decides which disks may be corrupted, so that the cluster can always recover.
+//! Limits which disks may be corrupted, so that the cluster is always able to recover.
 //!
-//! A data directory is *sound* if it has all that its server acknowledged. It is not sound after corruption until
-//! the next start or a complete pass of the scrub, nor while the server is repairing its log. In every configuration that a server may use, a
-//! majority of voters stays sound. Faults that would break this are skipped, and so are changes by operators.
+//! A data directory is *sound* if it contains everything that its server acknowledged. After corruption, it
+//! doesn't count as sound until the server restarts or completes a scrub pass, nor while the server is
+//! repairing its log.
 //!
-//! A few seeds ignore this rule. If such a run loses too much data, only safety is checked.
+//! A majority of the voters must remain sound in every configuration that any server might use. The simulator
+//! skips faults and operator requests that would break this rule.
+//!
+//! A few seeds ignore the rule when they corrupt disks. If such a run loses too much data to elect a leader,
+//! the simulator checks only safety and not liveness.
 
 use atomix_protocol::Member;
 

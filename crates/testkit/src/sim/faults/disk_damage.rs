@@ -1,6 +1,8 @@
-//! Faults that corrupt a disk, and what follows. A server that has lost data does not vote until a leader has
-//! sent the data again. Meanwhile it may crash again or lose more. A whole server that finds the corruption while
-//! it runs replaces the files instead.
+//! Faults that corrupt a server's disk, and the faults that can follow during its recovery.
+//!
+//! A server that lost data doesn't vote until a leader has sent it that data again. In the meantime, it may
+//! crash again or lose more data. In the `full` profile, a server that detects the corruption while it is
+//! running replaces the affected files instead.
 
 use atomix_engine::Output;
 use atomix_storage::StorageError;

@@ -1,7 +1,9 @@
-//! Servers that sometimes apply a command wrongly, so that their copy of a resource differs from the others.
+//! Makes some servers apply a command incorrectly, so that their copies of a resource diverge from the
+//! others.
 //!
-//! A member is *suspect* once it has made such an error, or has needed the snapshot of a suspect because it lacked
-//! entries. Each other member must keep the right copy, however many others outvote it.
+//! A member becomes a *suspect* when it makes such an error, or when it is missing entries and catches up
+//! from a suspect's snapshot. Every other member must keep its correct copy, even if the incorrect copies are
+//! in the majority.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;

@@ -1,4 +1,4 @@
-//! Draws the single faults of each class.
+//! Randomly chooses the victim, duration and other parameters of each individual fault.
 
 use super::slow_calls::SlowCalls;
 use super::{Class, ClientFault, Damage, DiskFault, Fault, Restart, Shape, Target};

@@ -1,4 +1,4 @@
-//! Single faults.
+//! The types that describe an individual fault, as it appears in a plan.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,4 @@
-//! The faults of a run: those to come, those in effect, and those that have happened.
+//! Tracks a run's upcoming, active and past faults.
 
 use std::collections::{BTreeMap, BTreeSet};
 

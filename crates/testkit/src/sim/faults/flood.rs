@@ -1,4 +1,5 @@
-//! Lets the log outgrow a snapshot during its transfer, and be compacted right after it.
+//! Floods the leader with writes while it is sending a snapshot, so that its log grows during the transfer
+//! and is compacted right afterward.
 
 use atomix_protocol::Index;
 use atomix_raft::Role;

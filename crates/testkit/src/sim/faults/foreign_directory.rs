@@ -1,9 +1,12 @@
-//! A server gets the data directory of another cluster. The members must not send it any messages of
-//! consensus. It must stop when it notices the error. Later it gets its own directory back.
+//! Starts a server on a data directory from another cluster.
 //!
-//! Two similar faults are not simulated here. Servers refuse a copy of a running member's directory by its
-//! boot nonce, which `impostor` tests. No server can detect an old backup of its own directory. Therefore an
-//! operator must empty the directory and let the server join again.
+//! The other members must not send that server any Raft messages, and the server must stop once it notices
+//! the mistake. It gets its own directory back when the fault ends.
+//!
+//! Two similar mistakes aren't simulated here. The `impostor` module covers a copy of a running member's
+//! directory, which servers recognize by its different boot nonce. A server can't detect that its own
+//! directory was replaced with an old backup, so an operator must instead empty the directory and let the
+//! server rejoin.
 
 use atomix_protocol::{ClusterId, Configuration, HardState, Identity, Incarnation, WriteBatch};
 use atomix_storage::Storage;

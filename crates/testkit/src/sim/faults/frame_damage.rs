@@ -1,7 +1,9 @@
-//! Corrupt, truncated and joined frames. A receiver must reject them and close the connection.
+//! Corrupts, truncates or concatenates frames. The receiver must reject such a frame and close the
+//! connection.
 //!
-//! Corruption that a transport detects by its checksum is a broken connection, which is another fault. Corruption
-//! that results in another valid frame is not simulated, because only that checksum could detect it.
+//! Two related cases aren't simulated here. If the transport's checksum detects the corruption, the result is
+//! a broken connection, which is a separate fault. If the corruption produces another valid frame, only that
+//! checksum could detect it.
 
 use atomix_protocol::codec::Frame;
 use atomix_protocol::comparison::{ChecksumReport, ChecksumRequest};

@@ -1,9 +1,13 @@
-//! A node that connects to whole servers with a false identity and then sends invalid messages.
+//! A node that connects to servers with a false identity and sends them invalid messages, in the `full`
+//! profile.
 //!
-//! It pretends to be a stopped member, a running member, a server of another cluster, or a client. Of two
-//! processes with one identity, the first one must win while it is reachable. So the checks watch the real
-//! member, the rival, while this node uses its identity. As a running member, the node disconnects if a
-//! server accepts it.
+//! The impostor pretends to be a member that is down, a member that is running, a server from another
+//! cluster, or a client.
+//!
+//! If two processes have the same identity, servers must keep using the first one for as long as it is
+//! reachable. When the impostor claims to be a running member, it therefore tracks whether the real member,
+//! called its *rival*, is reachable. In that role it sends no invalid messages, and disconnects if a server
+//! accepts it.
 
 use atomix_protocol::change::Change;
 use atomix_protocol::client::{

@@ -1,4 +1,4 @@
-//! State of the impostor, a node that is neither a server nor a client.
+//! The state of the impostor, which is an extra node that connects to servers with a false identity.
 
 use atomix_protocol::{Index, LinkId, ServerId};
 

@@ -1,4 +1,4 @@
-//! Begins and ends faults.
+//! Starts each fault at its scheduled time, and ends it when its duration is over or when all faults stop.
 
 use crate::sim::checks::Check;
 use crate::sim::checks::term_stability::TermStability;

@@ -1,8 +1,9 @@
-//! A process that pretends to be a stopped member and sends invalid messages.
+//! Sends invalid Raft messages to servers, usually in the name of a member that is down.
 //!
-//! Raft does not tolerate servers that lie. So these messages contain no false acknowledgements, and no votes
-//! or entries of the current term or the next ones. All else is possible: extreme terms and indexes, replies
-//! without a request, chunks after the end, and messages of earlier terms.
+//! Raft doesn't tolerate servers that lie convincingly. These messages therefore never contain a plausible
+//! acknowledgment, or a vote or entry from the current term or one shortly after it. They do include extreme
+//! terms and indexes, responses that nobody asked for, chunks past the end of a snapshot, and messages from
+//! old terms.
 
 use atomix_protocol::peer::{
     AppendEntries, AppendEntriesReply, AppendOutcome, Configure, InstallOutcome, InstallSnapshot,

@@ -1,4 +1,5 @@
-//! A leader is lost while it expires a session. The next leader must commit or undo the expiry.
+//! Kills or isolates the leader while it is expiring a session. The next leader must either commit the expiry
+//! or discard it.
 
 use atomix_protocol::WriteBatch;
 use atomix_protocol::session::SessionEntry;

@@ -1,9 +1,15 @@
-//! What goes wrong. `class` lists the classes, `swarm` selects those of a seed, and `draw` draws the single
-//! faults. `injection` begins and ends them. The other modules have the effects, by subject.
+//! The faults that the simulator injects.
 //!
-//! A fault is drawn completely before it occurs. Only the current leader is determined later. Each class has
-//! random streams of its own, and each fault has a seed of its own. So the removal of a fault or a new class
-//! does not change any other fault. `shrink` relies on that.
+//! `class` lists the classes of faults, `swarm` chooses the classes for a seed, and `draw` generates the
+//! individual faults. `injection` starts and ends them, and the remaining modules implement their effects.
+//!
+//! Some classes can strike at any moment with a certain probability, such as message loss. The others consist
+//! of individual faults, which make up a run's plan. Each of those is generated in full before it happens,
+//! except that a fault aimed at the leader finds its victim when it starts.
+//!
+//! Each class generates its individual faults from a separate random stream, and each fault has its own seed.
+//! Removing a fault or adding a class therefore doesn't change the rest of the plan, which `shrink` relies
+//! on.
 
 mod class;
 mod draw;

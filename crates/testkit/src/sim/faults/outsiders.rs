@@ -1,4 +1,4 @@
-//! Clients that reach only one server, so that this server must relay them.
+//! Restricts some clients to a single server, which then has to relay their connections to the other servers.
 
 use atomix_engine::LinkUse;
 use atomix_protocol::LinkId;

@@ -1,4 +1,4 @@
-//! Links that are cut, stalled, slow or broken, and servers that receive no messages.
+//! Network faults: partitions of various shapes, and connections that stall or break.
 
 use crate::sim::checks::Check;
 use crate::sim::devices::network::Node;

@@ -1,8 +1,8 @@
-//! Faults of single servers: failing and full disks, panics, restarted clocks, higher terms, and frequent
-//! snapshots.
+//! Faults that make one server restart, such as a failing disk or a panic, or that change something while it
+//! is down, such as its clock, term, version or snapshot frequency.
 //!
-//! As in a real server, the storage threads return or delay a task that finds no room, and retry it
-//! later.
+//! This module also handles full disks. As in a real server, the storage threads reject or postpone a task
+//! that runs out of space, and the task is retried later.
 
 use atomix_engine::{Input as EngineInput, Output};
 use atomix_protocol::{HardState, Term, WriteBatch};

@@ -1,4 +1,4 @@
-//! What is wrong with a server, and what will go wrong with it next.
+//! Tracks the faults that currently affect one server, and those that are waiting for a trigger.
 
 use atomix_protocol::Index;
 

@@ -1,4 +1,6 @@
-//! The code of resources takes time. A server runs a call at once, and its engine gets the result later.
+//! Makes calls into resources slow, or makes them hang.
+//!
+//! The simulator runs the resource's code immediately, but delays passing the result to the server's engine.
 
 use std::fmt;
 

@@ -1,4 +1,5 @@
-//! Scenario of one disk, for a bug that random seeds seldom show.
+//! A scripted test on a single disk, for a bug that random seeds rarely trigger: mistaking an outdated `mark`
+//! file for corruption.
 
 use atomix_protocol::{
     ClusterTime, Entry, EntryId, EntryKind, Identity, Incarnation, Index, Term, WriteBatch,

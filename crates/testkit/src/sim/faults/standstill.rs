@@ -1,4 +1,5 @@
-//! A machine pauses between a read by lease and its answer. The lease may end meanwhile.
+//! Pauses a machine after it serves a read under its lease, but before it sends the response. If the lease
+//! expires during the pause, the server must not send that response.
 
 use atomix_engine::Output;
 use atomix_protocol::LocalTime;

@@ -1,4 +1,7 @@
-//! The fault classes of a seed, and the sources of its single faults.
+//! Chooses which classes of faults a seed uses, and how often each of them occurs.
+//!
+//! That selection is called the *swarm*. Each seed uses only some classes, because too many at once can hide
+//! each other's effects. A *source* generates the individual faults of one class.
 
 use std::collections::BTreeMap;
 

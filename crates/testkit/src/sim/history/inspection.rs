@@ -1,4 +1,5 @@
-//! Reads locks and maps from a snapshot of the registry.
+//! Decodes a snapshot of the registry, so that checks can see the holders and waiters of locks and the
+//! watches on maps.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,6 @@
-//! Everything known about logs: all entries, the content of each disk, and the committed log.
+//! Records every log entry that was written, what each disk should contain, and which entries are committed.
+//!
+//! The committed log is called the *ledger*. A *chain* is a hash of an entry and all entries before it.
 
 use std::collections::{BTreeMap, BTreeSet};
 

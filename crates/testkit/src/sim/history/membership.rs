@@ -1,4 +1,4 @@
-//! Committed configurations, and the data directory of each member.
+//! Records the cluster's configurations, and which data directory belongs to each member.
 
 use std::collections::BTreeMap;
 

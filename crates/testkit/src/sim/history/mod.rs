@@ -1,4 +1,7 @@
-//! What has really happened in a run, recorded independently of the servers. Checkers compare nodes with it.
+//! The record of what actually happened in a run, which the checks compare with what servers and clients
+//! report.
+//!
+//! The simulator keeps this record separately from the servers, so it isn't affected by their crashes.
 
 pub(crate) mod inspection;
 pub(crate) mod logs;

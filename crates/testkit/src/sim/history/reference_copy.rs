@@ -1,8 +1,11 @@
-//! The reference copy: the product's own session table and resources, which apply each committed entry once
-//! without faults. All replies, events, answers and states of servers must be equal to it.
+//! The *reference copy*, which runs the real session table and resources without any faults, and applies each
+//! committed entry exactly once.
 //!
-//! The copy can't detect a bug of a state machine. Unit tests with naive models do that, and workloads check
-//! the promises of resources.
+//! Every server's state, responses and events must match those of the reference copy.
+//!
+//! Because it runs the same code as the servers, the reference copy can't reveal a bug inside a state
+//! machine. Instead, unit tests compare the resources with simple models, and the workloads check each
+//! resource's guarantees.
 
 use std::collections::{BTreeMap, BTreeSet};
 

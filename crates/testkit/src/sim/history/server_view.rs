@@ -1,4 +1,4 @@
-//! The state of a running server after a step.
+//! Records a server's Raft state after each step, so that the checks can compare it with the next step.
 
 use std::rc::Rc;
 

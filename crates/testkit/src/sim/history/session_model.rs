@@ -1,8 +1,8 @@
-//! A naive model of sessions, which applies each committed entry once. It shares no code with the product's
+//! A simple model of sessions, which applies each committed entry once. It shares no code with the real
 //! session table.
 //!
-//! The [`Reference`] copy provides the effects of commands on resources. Tests of the crates `collections`
-//! and `coordination` compare maps and locks with naive models.
+//! The model gets the effects of commands on resources from the [`Reference`] copy. Maps and locks are
+//! compared with their own models in the tests of the `collections` and `coordination` crates.
 
 use std::collections::{BTreeMap, BTreeSet};
 

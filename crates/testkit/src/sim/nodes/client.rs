@@ -1,5 +1,7 @@
-//! A client with the real client core. `workload::requests` has what its users do, and
-//! `checks::client_results` checks the results.
+//! A simulated client, which wraps the real client core.
+//!
+//! `workload::requests` decides which requests the client sends, and `checks::client_results` checks the
+//! results.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;

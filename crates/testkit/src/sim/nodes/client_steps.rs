@@ -1,4 +1,4 @@
-//! Steps of clients.
+//! Runs a client one step at a time, by passing inputs to its core and carrying out the core's outputs.
 
 use atomix_protocol::GroupId;
 use atomix_protocol::client::EndReason;

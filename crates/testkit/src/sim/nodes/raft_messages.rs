@@ -1,4 +1,5 @@
-//! Messages and proposals of Raft state machines without sessions. Messages can be lost, duplicated and late.
+//! Delivers Raft messages and proposals in the `core` profile, where messages can be lost, duplicated and
+//! delayed.
 
 use atomix_protocol::codec::Frame;
 use atomix_protocol::peer::PeerMessage;

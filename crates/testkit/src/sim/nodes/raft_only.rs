@@ -1,4 +1,5 @@
-//! Minimal host of Raft, without sessions. Its state machine is a hash of all applied entries.
+//! The minimal server that the `core` profile uses, which runs Raft without sessions or resources. Its state
+//! is a hash of all the entries that it applied.
 
 use atomix_engine::{Input as Common, Notice, Output};
 use atomix_protocol::peer::{PeerMessage, SnapshotMeta};

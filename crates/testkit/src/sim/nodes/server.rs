@@ -1,4 +1,5 @@
-//! A simulated server, with its process and all that survives it.
+//! A simulated server, which consists of its current process and everything that survives a crash, such as
+//! its disk.
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Steps of servers: handles inputs, carries out outputs, and checks all invariants.
+//! Runs a server one step at a time. Each step passes the waiting inputs to the server, carries out its
+//! outputs, and then runs the checks.
 
 use atomix_engine::{Engine, Input as EngineInput, Notice, Output, StopReason};
 use atomix_protocol::client::{ClientResponse, EndReason};

@@ -1,4 +1,6 @@
-//! Storage threads of a server. Each one carries out a task on the disk at once and reports it later.
+//! Simulates a server's storage threads, which the code also calls *lanes*.
+//!
+//! Each thread runs a task on the simulated disk immediately, but reports the result to the server later.
 
 use std::collections::VecDeque;
 use std::io::{self, Write};

@@ -1,4 +1,5 @@
-//! One turn of a server, in the order of the real driver.
+//! Runs one iteration (*turn*) of a server's event loop, calling the engine in the same order as the real
+//! driver.
 
 use std::cell::Cell;
 use std::collections::VecDeque;

@@ -1,4 +1,4 @@
-//! Versions of the servers.
+//! Simulates older versions of the server by limiting which resource types and operations it supports.
 
 use atomix_collections::legacy::map::MapState;
 use atomix_collections::queue::Queue;

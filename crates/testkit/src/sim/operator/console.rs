@@ -1,7 +1,8 @@
-//! Operator at a console: a client that requests configuration changes and transfers from whole servers, and
-//! checks the outcomes.
+//! The operator's *console*, which is a client that requests membership changes and leadership transfers in
+//! the `full` profile, and checks the responses.
 //!
-//! The effect of a change is written down a second time on purpose, to be independent of the product.
+//! This module deliberately reimplements the effect of a membership change, so that its checks don't depend
+//! on the code that they test.
 
 use atomix_protocol::change::{Change, ChangeRefused, NewMember, TransferRefused};
 use atomix_protocol::client::{ClientRequest, ClientResponse, Manage, ManageAction, ManageOutcome};

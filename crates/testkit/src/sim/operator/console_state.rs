@@ -1,4 +1,4 @@
-//! State of the operator's console, a node that is neither a server nor a client.
+//! The state of the operator's console, which is an extra node that sends management requests to servers.
 
 use atomix_protocol::change::Change;
 use atomix_protocol::client::ManageAction;

@@ -1,4 +1,4 @@
-//! Membership of servers, and the state of their data directories.
+//! Determines which servers are members and still have their data, and handles newly added members.
 
 use atomix_protocol::{Configuration, Member, MemberKind};
 

@@ -1,4 +1,5 @@
-//! What an operator does: changes of members, transfers of leadership, upgrades, and restores from a backup.
+//! The simulated operator, who changes the membership, transfers leadership, upgrades servers and restores
+//! backups.
 
 pub(crate) mod console;
 pub(crate) mod console_state;

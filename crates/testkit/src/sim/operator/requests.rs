@@ -1,8 +1,11 @@
-//! Operator that adds, promotes, demotes, removes and replaces servers, transfers leadership, and restarts
-//! servers one by one.
+//! Chooses the operator's actions: adding, promoting, demoting, removing and replacing servers, transferring
+//! leadership, and performing rolling restarts.
 //!
-//! Requests are drawn from the leader's configuration. The leader may refuse them. Some faults belong to a
-//! request: the leader is lost, the target is down, or learners seem to make up for lost voters.
+//! Each request is chosen randomly based on the leader's current configuration, and the leader may reject it.
+//!
+//! This module also injects the faults that are tied to those actions. For example, the leader can fail
+//! during a change, the target of a transfer can be down, or so many voters can stop that a quorum would need
+//! the learners.
 
 use atomix_protocol::MemberKind::{Learner, Reserve, Voter};
 use atomix_protocol::change::{Change, NewMember};

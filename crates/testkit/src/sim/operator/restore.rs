@@ -1,4 +1,5 @@
-//! Restores all servers from a backup at the end of some runs. The checkers return to the same state.
+//! Restores every server's disk from a backup at the end of some runs. The history and the checkers are
+//! rolled back to the same point.
 
 use crate::sim::checks::checkers::Checkers;
 use crate::sim::checks::{Check, Invariant};

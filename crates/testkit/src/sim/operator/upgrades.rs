@@ -1,4 +1,5 @@
-//! Upgrades and downgrades of servers, and checks of the operations on which the servers agree.
+//! Upgrades and downgrades servers, and checks that the cluster eventually enables the operations that all of
+//! them support.
 
 use atomix_protocol::feature::is_record;
 use atomix_protocol::session::RaiseLevel;

@@ -1,4 +1,6 @@
-//! Counts faults and special situations. A batch of runs fails if it misses one of them.
+//! Counts the faults and the noteworthy situations that occur in runs.
+//!
+//! A batch of runs fails if one of them never occurs, because the batch didn't test that case.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Simulation of a resource that is not part of Atomix.
+//! Runs the simulator with a custom resource, or with a resource whose copies deliberately diverge.
 
 use std::ops::Range;
 

@@ -1,4 +1,5 @@
-//! A random majority must work alone, while the other servers are stopped or cut off.
+//! Checks that a randomly chosen majority of the servers keeps working while the others are stopped or
+//! disconnected.
 
 use std::collections::BTreeSet;
 

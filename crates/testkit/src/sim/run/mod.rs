@@ -1,5 +1,7 @@
-//! One run: its settings and its plan, its world, its phases and its counters. This module hands each event
-//! to its handler, and reports the result.
+//! Runs one simulation and reports its result.
+//!
+//! This module contains the main loop, which passes each scheduled event to its handler. The submodules
+//! define a run's settings, plan, state, phases and counters.
 
 pub(crate) mod coverage;
 pub(crate) mod custom_resource;

@@ -1,5 +1,13 @@
-//! The phases of a run: faults, a majority alone, liveness without faults, a check of all data, a power cut
-//! of all, and another check.
+//! The phases of a run, which are:
+//!
+//! 1. Clients work while faults occur.
+//! 2. A majority of the servers must keep working without the others.
+//! 3. With no faults left, the cluster must make progress, and a scan checks all of its data.
+//! 4. All servers lose power, and the data is checked again after they restart.
+//! 5. Some runs restore a backup, and check the data a third time.
+//! 6. The clients leave, and must leave nothing behind.
+//!
+//! The `core` profile has no clients, so it skips the last two phases.
 
 use crate::sim::checks::Check;
 use crate::sim::devices::power_loss::CrashKind;

@@ -1,9 +1,10 @@
-//! What a run does: the options of its caller, and its faults as a list, which can be written, reduced and
-//! repeated.
+//! A run's options, and its *plan*, which is a list of faults that can be saved, shrunk and replayed.
 //!
-//! The text is a [`Plan`] in RON, a notation like Rust's, with one line for each setting and fault. All other
-//! decisions depend on the seed. A plan keeps its meaning even if seeds draw other settings later. Lines that
-//! begin with `#` are ignored. Times are in microseconds, and servers and clients are counted from 0.
+//! A [`Plan`] is saved in RON (Rusty Object Notation), with one line for each setting and each fault. Times
+//! are in microseconds, servers and clients are numbered from 0, and lines that start with `#` are ignored.
+//!
+//! The seed determines everything that the plan doesn't specify. Because a plan lists its settings, it keeps
+//! them even if a later version of the simulator would choose different ones for that seed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -1,4 +1,4 @@
-//! The two kinds of simulated clusters.
+//! The two profiles, which select whether a run simulates complete servers and clients or only Raft.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,7 @@
-//! Random streams. Each component has its own, so more draws in one component do not change another.
+//! Deterministic streams of random numbers.
+//!
+//! Each component has a separate stream, so that using more numbers in one component doesn't change the
+//! numbers that another one gets.
 
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{Rng, SeedableRng};

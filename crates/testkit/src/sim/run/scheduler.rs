@@ -1,4 +1,4 @@
-//! The events that are scheduled, in the order of their time.
+//! The queue of upcoming events, ordered by simulated time.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Counts situations that the servers themselves record.
+//! Adds the servers' own statistics to the coverage counters.
 
 use crate::sim::devices::network::Node;
 use crate::sim::nodes::server::Machine;

@@ -1,4 +1,5 @@
-//! Settings of a run, which the seed draws before the start.
+//! The settings of a run, such as the cluster's size, timeouts and limits. They are chosen from the seed
+//! before the run starts.
 
 use core::time::Duration;
 

@@ -1,5 +1,7 @@
-//! Reduces a failing plan: first classes of faults, then single faults by delta debugging, then servers,
-//! clients and time.
+//! Shrinks a failing plan to a smaller one that still fails.
+//!
+//! The search removes whole classes of faults, and then ever smaller groups of individual faults (delta
+//! debugging). It also tries a shorter run, fewer servers and clients, and shorter faults.
 
 use crate::sim::faults::Class;
 use crate::sim::run::plan::Plan;

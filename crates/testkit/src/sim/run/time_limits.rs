@@ -1,4 +1,5 @@
-//! How long a cluster without faults may take. `docs/internals/testing.md` lists the limits.
+//! The time limits for the liveness checks, which depend on the run's settings. `docs/internals/testing.md`
+//! explains them.
 
 use atomix_raft::Raft;
 use atomix_storage_file::Disk;

@@ -1,4 +1,5 @@
-//! The simulated world: time, scheduled events, and the state of all nodes.
+//! The `World`, which holds the entire state of a simulation, including the time, the scheduled events and
+//! all nodes.
 
 use atomix_raft::Role;
 

@@ -1,4 +1,5 @@
-//! Describes the moment of a violation: the faults in effect, the servers, and the last events.
+//! Describes the circumstances of a violation: the active faults, the state of each server, and the most
+//! recent events.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Faults in words.
+//! Formats faults for traces and reports.
 
 use crate::sim::devices::corruption::{DamageTime, FileKind};
 use crate::sim::devices::network::Node;

@@ -1,6 +1,6 @@
-//! The run in words: its trace, and the circumstances of a violation.
+//! Produces the human-readable trace of a run, and describes the circumstances of a violation.
 //!
-//! Lines are passed as closures, so a run without a trace formats nothing.
+//! Callers pass each line as a closure, so that nothing is formatted when tracing is disabled.
 
 pub(crate) mod circumstances;
 pub(crate) mod fault_wording;

@@ -1,4 +1,5 @@
-//! Messages, writes and other outputs in words. What is rare keeps its `Debug` text.
+//! Formats messages, disk writes and other outputs for the trace. Uncommon ones just use their `Debug`
+//! output.
 
 use std::fmt::Debug;
 use std::time::Duration;

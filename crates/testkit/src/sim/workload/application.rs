@@ -1,5 +1,7 @@
-//! Program of a client: workloads that use the real handles. Their session records commands and answers for
-//! the checks.
+//! Runs a client's *application*, which is a set of workloads that use the real handles.
+//!
+//! The handles use a session that records their commands and query responses, so that the checks can verify
+//! them.
 
 use std::cell::RefCell;
 use std::future::poll_fn;

@@ -1,7 +1,8 @@
-//! A user of locks. It requests locks, waits, cancels, writes while it holds a lock, and releases.
+//! A simulated user that competes for locks. It requests a lock, waits or cancels the request, writes while
+//! it holds the lock, and then releases it.
 //!
-//! It considers a lock its own until it releases the lock, learns of a revocation, or the session is not
-//! valid any more.
+//! The user believes that it holds a lock until it releases the lock, learns that it was revoked, or can no
+//! longer be sure that its session is open.
 
 use std::collections::BTreeMap;
 use std::ops::RangeBounds;

@@ -1,7 +1,8 @@
-//! A file outside of the cluster that locks guard. It stores the highest token of each lock and refuses
-//! writes with lower ones.
+//! An external file that lock holders write to. It stores the highest fencing token that it has seen for each
+//! lock, and rejects writes with a lower one.
 //!
-//! It uses the same steps as the product's fence file, and loses its power now and then.
+//! The tokens are saved with the same steps as in the real fence file, on a simulated disk that occasionally
+//! loses power.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -1,6 +1,8 @@
-//! The kinds of the map and the locks that the simulated users share: today's, or those of the first release.
+//! Lets the simulated users work with either the current map and lock types or the legacy ones from version
+//! 0.1.0.
 //!
-//! The users and their checks speak in the terms of the first release. This file translates.
+//! The users and their checks are written in terms of the legacy types. This module translates their
+//! requests, responses and events when a run uses the current types.
 
 use atomix_collections::legacy::map::{MapState, op as legacy};
 use atomix_collections::table::{Span, Table, When, op};

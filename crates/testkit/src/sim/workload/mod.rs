@@ -1,7 +1,8 @@
-//! What clients do.
+//! The work that clients perform during a run.
 //!
-//! In profile `full`, simulated users send raw operations to a map and to locks, and [`programs`] use the
-//! real handles of all resources. In profile `core`, [`proposals`] go straight to Raft.
+//! In the `full` profile, simulated *users* send encoded operations to a shared map and shared locks without
+//! using handles. In addition, the [`programs`] use the real handles of every resource type. The `core`
+//! profile has no clients, so it submits [`proposals`] directly to Raft.
 
 pub(crate) mod application;
 pub(crate) mod contender;

@@ -1,4 +1,4 @@
-//! Commands and queries of the users of a client, and their encoding.
+//! The commands and queries that simulated users send, and how they are encoded.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Proposals and reads of Raft state machines without sessions, and their results.
+//! The workload of the `core` profile, which submits proposals and reads directly to Raft and checks their
+//! results.
 
 use std::collections::BTreeMap;
 

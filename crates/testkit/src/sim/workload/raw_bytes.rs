@@ -1,4 +1,4 @@
-//! Plain bytes as keys and values of handles.
+//! A key and value type that lets real handles read and write plain bytes, without a length prefix.
 
 use std::fmt;
 

@@ -1,4 +1,5 @@
-//! Requests of a client's users: openings, commands and queries.
+//! Generates and submits the requests of a client's simulated users, which open resources and send commands
+//! and queries.
 
 use std::time::Duration;
 

@@ -1,5 +1,7 @@
-//! A user that watches the map. Its events go through the same stream as those of a handle. Some users take
-//! them too slowly.
+//! A simulated user that watches the shared map.
+//!
+//! Its events pass through the same type of stream that real handles use. Some watchers read too slowly on
+//! purpose, so that their streams lag.
 
 use atomix_protocol::Sequence;
 use atomix_resource::stream::{EventStream, Feed, StreamEnd, stream};

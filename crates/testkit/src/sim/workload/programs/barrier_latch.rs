@@ -1,4 +1,4 @@
-//! Workload of a barrier and a latch, at which clients wait for each other.
+//! A workload in which clients wait for each other at a barrier and a latch.
 
 use atomix_coordination::barrier::Passage;
 use atomix_coordination::{DistributedBarrier, DistributedCountDownLatch, LockError};

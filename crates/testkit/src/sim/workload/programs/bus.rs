@@ -1,4 +1,5 @@
-//! Workload of a bus. Clients register their addresses and services, and send requests to each other.
+//! A workload for the message bus. Clients register their addresses and services, and send requests to each
+//! other.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Requests between clients of a bus, with the product's own code. Connections are slow and can break.
+//! Sends message bus requests between clients, using the production code on simulated connections that can be
+//! slow or break.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;

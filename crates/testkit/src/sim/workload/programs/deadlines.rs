@@ -1,4 +1,5 @@
-//! Workload of deadlines as a program sees them: by its own clock, none comes early.
+//! A workload for TTLs. It checks that writes keep, renew or remove a TTL as requested, and that nothing
+//! expires early according to the client's own clock, allowing for drift.
 
 use std::future::poll_fn;
 use std::pin::pin;

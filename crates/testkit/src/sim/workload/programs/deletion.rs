@@ -1,5 +1,8 @@
-//! Workload that causes the events of a resource's whole life at once, through its deletion. Other workloads
-//! cause them too seldom for faults to meet them. The reference copy checks the events.
+//! A workload that opens a resource, uses it briefly and usually deletes it, to produce many types of events
+//! in a short time.
+//!
+//! The other workloads produce these events too rarely for them to coincide with faults. The events are
+//! checked against the reference copy.
 
 use std::time::Duration;
 

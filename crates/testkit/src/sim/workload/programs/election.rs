@@ -1,5 +1,5 @@
-//! Workload of an election. Candidates lead, resign, are evicted and promoted. Other clients watch the
-//! leader.
+//! A workload for elections. Candidates are elected, resign, and evict or promote each other, while other
+//! clients watch who the leader is.
 
 use atomix_coordination::election::Leader;
 use atomix_coordination::{DistributedLeaderElection, Leadership};

@@ -1,5 +1,5 @@
-//! Workload of fenced writes. A client gets a lock twice, so it knows that its first token has had a later
-//! holder.
+//! A workload for fenced writes. A client acquires a lock twice, so it knows that its first token is stale
+//! and must be rejected.
 
 use atomix_collections::{DistributedMap, MapError};
 use atomix_coordination::{DistributedLock, LockGuard};

@@ -1,4 +1,4 @@
-//! Workload of a membership group. Members join, leave, and run tasks for each other.
+//! A workload for membership groups. Members join, leave, and run tasks for each other.
 
 use std::future::ready;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Workload of a lock. Clients use all ways to acquire and release it.
+//! A workload for locks, in which clients acquire and release a lock in various ways.
 
 use std::time::Duration;
 

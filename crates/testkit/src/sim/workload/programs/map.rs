@@ -1,4 +1,5 @@
-//! Workload of maps. Clients use all operations, and keep a copy by watching the changes.
+//! A workload for maps. Clients run random operations, and maintain a local copy of a map by watching its
+//! changes.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;

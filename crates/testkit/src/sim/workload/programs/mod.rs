@@ -1,8 +1,9 @@
-//! Workloads: programs that use the real handles like an application. They know only what the handles return,
-//! and drop some futures early.
+//! Workloads that use the real handles, as an application would.
 //!
-//! Their futures are polled in a fixed order after each step of the client, without a runtime. So a seed
-//! repeats them exactly.
+//! A workload knows only what its handles return, and sometimes cancels a call by dropping the future.
+//!
+//! There is no async runtime. The simulator polls the workloads in a fixed order after each step of their
+//! client, so a seed always replays them exactly.
 
 mod barrier_latch;
 mod bus;

@@ -1,5 +1,6 @@
-//! Workload of sets, multimaps, values, numbers and ids. Most entries belong to one client, which therefore
-//! knows the right results.
+//! A workload for sets, multimaps, values, counters and ID generators.
+//!
+//! Most entries are used by only one client, which therefore knows what results to expect.
 
 use std::time::Duration;
 

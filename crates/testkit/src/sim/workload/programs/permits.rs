@@ -1,4 +1,5 @@
-//! Workload of a read-write lock and a semaphore. Together, clients must never hold more than there is.
+//! A workload for read-write locks and semaphores. Together, the clients must never hold more than the
+//! resource allows.
 
 use atomix_coordination::{DistributedReadWriteLock, DistributedSemaphore, Loss};
 

@@ -1,5 +1,5 @@
-//! Workload of queues, with the operations of released clients. Clients submit, process, remove and revive
-//! tasks.
+//! A workload for queues that uses only the operations of older clients. Clients submit, process, remove and
+//! revive tasks.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Workload of idempotency keys. Clients add one to a number, and repeat the recent requests of all clients.
+//! A workload for idempotency keys. Clients increment a counter, and also retry recent requests, including
+//! those of other clients. Each key must take effect at most once.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

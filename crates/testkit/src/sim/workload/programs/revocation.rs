@@ -1,4 +1,4 @@
-//! Workload of an operator who revokes grants and ends sessions, and the holders that ignore a revocation.
+//! A workload in which an operator revokes grants and ends sessions, and some holders ignore the revocation.
 
 use std::future::poll_fn;
 use std::task::Poll;

@@ -1,5 +1,5 @@
-//! Workload of shards. Members join, leave and restart, while other clients change the layout and remove
-//! members. No shard may have two owners.
+//! A workload for shards. Members join, leave and restart, while other clients change the layout and remove
+//! members. A shard must never have two owners.
 
 use std::cell::RefCell;
 use std::time::Duration;

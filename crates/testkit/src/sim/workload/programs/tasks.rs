@@ -1,8 +1,8 @@
-//! Workload of a task queue: options, leases, settings and schedules. It shares its queue with released
-//! clients.
+//! A workload for task queues, including task options, leases, settings and schedules. It shares its queue
+//! with the workload that acts as an older client.
 //!
-//! While a server has an earlier version, most calls are not understood. `work` then uses the released
-//! operations.
+//! While any server runs an older version, the cluster rejects most of these calls. Workers then fall back to
+//! the older operations.
 
 use std::time::Duration;
 

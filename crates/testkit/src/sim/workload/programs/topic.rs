@@ -1,4 +1,5 @@
-//! Workload of a topic. All subscribers get the same messages in the same order.
+//! A workload for topics, which checks that all subscribers receive the messages in the same order, without
+//! gaps or duplicates.
 
 use atomix_messaging::{Delivery, DistributedTopic};
 

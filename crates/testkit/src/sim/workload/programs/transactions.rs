@@ -1,4 +1,5 @@
-//! Workload of transactions. Clients move amounts between accounts, whose sum stays zero.
+//! A workload for transactions. Clients transfer amounts between accounts, and the balances must always add
+//! up to zero.
 
 use atomix_collections::{DistributedMap, DistributedQueue};
 use atomix_resource::{Handle, ResourceHandle, Sharing, Transaction, TransactionError};
