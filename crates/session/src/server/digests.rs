@@ -14,7 +14,9 @@ use crate::server::state_machine::Context;
 pub trait Traced {
     /// Removes and returns the digests that were computed since the previous call.
     ///
-    /// The second value is `true` if more digests will follow even without another log entry.
+    /// The state machine may also use this call to free memory that it keeps for resources that are idle at
+    /// `time`. The second value is `true` if enough of that memory remains that the server should call this
+    /// method again, even if no new log entry arrives.
     fn take_traces(&mut self, time: ClusterTime) -> (Vec<Digest>, bool);
 
     /// Returns the path of a resource, or `None` if the resource doesn't exist.
