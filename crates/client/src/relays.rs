@@ -158,7 +158,8 @@ impl WithRelays {
     /// Connects to `address` directly.
     ///
     /// An address that isn't in `servers` was reported by a server, and may lead to a different cluster on
-    /// the client's network. Such a connection is verified once we know which cluster to expect.
+    /// the client's network. If we already know which cluster to expect, we verify such a connection before
+    /// returning it.
     async fn direct(&self, address: &str) -> Result<Connection, TransportError> {
         let connection = self.inner.connect(address).await?;
         self.relayed.lock().remove(address);

@@ -15,8 +15,8 @@ use crate::{ClientError, DifferentClusters};
 
 /// The base time to wait for the remaining servers to report their cluster ID after the session opens.
 const MIN_WAIT: Duration = Duration::from_millis(50);
-/// The wait is extended by the time that connecting took so far, up to this limit, to allow for slow
-/// networks.
+/// The most that is added to `MIN_WAIT` to allow for a slow network. Up to this limit, the client waits
+/// longer by the time that connecting has taken so far.
 const MAX_EXTRA_WAIT: Duration = Duration::from_millis(200);
 
 /// Parses server addresses using the transport's address format. See [`Transport::addresses`] for details.
@@ -42,7 +42,7 @@ pub(crate) struct ClusterCheck {
 impl ClusterCheck {
     pub(crate) fn ask(transport: &Arc<dyn Transport>, servers: &[Address]) -> Self {
         let mut requests = JoinSet::new();
-        // A single server can't belong to different clusters.
+        // With only one address, there is nothing to compare, so don't send any requests.
         let servers = if servers.len() > 1 { servers } else { &[] };
         for server in servers.iter().take(limits::MEMBERS).cloned() {
             let transport = transport.clone();

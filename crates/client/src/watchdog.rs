@@ -43,7 +43,7 @@ struct Runtime {
     /// The task that the watchdog spawned last holds a clone of this until it runs. No more tasks are spawned
     /// in the meantime, so they don't pile up on a stalled runtime.
     unfinished: Arc<()>,
-    /// The number of rounds for which that task has been waiting to run.
+    /// The number of rounds for which the watchdog's most recently spawned task has been waiting to run.
     missed_rounds: u64,
 }
 

@@ -16,8 +16,9 @@ pub(super) const ONE_BY_ONE: u8 = 2;
 /// The number of closings after which the client gives up on a response, if the server is old enough to close
 /// the connection when a response doesn't fit in a frame.
 pub(super) const GIVE_UP_SOON: u8 = 5;
-/// The corresponding number for a server that sends a substitute for an oversized response. With such a
-/// server, the more likely cause is a bad network, so the response may still arrive.
+/// The number of closings after which the client gives up on a response, if the server sends a substitute for
+/// an oversized response. Such closings are more likely to be caused by a bad network, so the response may
+/// still arrive.
 pub(super) const GIVE_UP_LATE: u8 = 30;
 
 /// The error message for a command whose response the client gave up on. The outcome is *unknown*, because
@@ -34,8 +35,8 @@ pub(super) struct Closings {
     count: u8,
     /// The last command that the server had applied when the current connection was attached.
     applied: Sequence,
-    /// How many of those closings happened on a connection that was attached after `first` had been applied.
-    /// Only these closings are blamed on its response.
+    /// How many of the closings in `count` happened on a connection that was attached after `first` had been
+    /// applied. Only these closings are blamed on its response.
     at_reply: u8,
     /// Whether the server of the most recent handshake sends a substitute for an oversized response.
     pub(super) replaces_replies: bool,

@@ -28,7 +28,7 @@ pub struct Options {
     pub connect_timeout: Duration,
     /// The timeout for a handshake, and for opening the session or attaching a connection to it.
     pub handshake_timeout: Duration,
-    /// The maximum number of commands in flight.
+    /// The maximum number of commands in flight. The same limit applies separately to queries.
     pub window: u64,
     /// The number of additional in-flight commands that are reserved for commands that the library sends on
     /// its own initiative.

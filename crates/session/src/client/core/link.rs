@@ -11,7 +11,7 @@ use atomix_protocol::{Address, ClusterId, LinkId, LocalTime, ServerId};
 /// iterations to reach the core. The checks are scheduled within the last part of the response timeout, so
 /// they only extend the timeout if the client is running late.
 const SILENCE_CHECKS: u32 = 4;
-/// The scheduled interval between two checks.
+/// The scheduled interval between two checks of an unresponsive connection.
 const CHECK_PAUSE: Duration = Duration::from_millis(25);
 /// The minimum interval between two checks. It is shorter than `CHECK_PAUSE` so that the small delays of
 /// successive timers don't add up.
@@ -60,13 +60,13 @@ pub(super) struct Link {
     pub(super) has_answered: bool,
     /// The number of relays that the client requested on this connection.
     pub(super) relays: u8,
-    /// The leader's address, as named by the last of those relays.
+    /// The leader's address, as named by the server that the client most recently asked for a relay.
     pub(super) leader: Option<Address>,
     /// When the client dialed the connection.
     pub(super) dialed: LocalTime,
     /// When the client most recently sent its handshake.
     pub(super) greeted: LocalTime,
-    /// How long the server took to respond to that handshake.
+    /// How long the server took to respond to the client's handshake.
     pub(super) round_trip: Duration,
     /// The deadline for the current stage. Unused once the connection is bound.
     pub(super) give_up: LocalTime,
@@ -144,7 +144,8 @@ impl Link {
         self.silent_since.map(|since| self.next_check.max(since + wait))
     }
 
-    /// Performs a check if one is due, and returns whether the connection has timed out.
+    /// Returns whether the connection has timed out. A bound connection times out only after `SILENCE_CHECKS`
+    /// earlier calls also found it unresponsive.
     pub(super) fn check_timeout(&mut self, now: LocalTime, response_timeout: Duration) -> bool {
         if self.deadline(response_timeout).is_none_or(|at| now < at) {
             return false;

@@ -101,8 +101,9 @@ impl Reach {
         self.returns = is_relayed;
         self.leader = None;
         if !is_relayed && reported.contains(server) {
-            // A member's address is directly reachable, so the earlier failures were caused by the servers
-            // and not by the network. Forget them, because those servers may be back by the next search.
+            // A member's address is directly reachable, so the earlier failures were probably caused by the
+            // servers rather than by the network. Forget them, because those servers may be back by the next
+            // search.
             self.attempts.retain(|_, attempt| *attempt == Attempt::Answered);
         }
     }

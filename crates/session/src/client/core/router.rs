@@ -62,8 +62,9 @@ pub(super) struct Router {
     avoided: Option<(Address, usize)>,
     /// The number of failed attempts in the current search.
     failures: u32,
-    /// The longest wait for a live server in the current search, which determines the adaptive timeout. A
-    /// leader change raises this value in advance.
+    /// The longest wait for a live server in the current search, which determines the adaptive timeout. After
+    /// a leader change, the router raises this value without waiting for a slow attempt, because the new
+    /// leader is likely to be busy.
     slowest: Duration,
     /// The former leader, if its connection closed or a server named its successor. Its machine may be gone,
     /// so dials to it don't get the adaptive timeout.
@@ -375,7 +376,8 @@ impl Router {
         if self.lost_leader.as_ref() == Some(server) { self.least_timeout() } else { self.attempt_timeout() }
     }
 
-    /// Returns the minimum timeout for each step, which doubles after each pass over the servers.
+    /// Returns the minimum timeout for each step, which doubles after each of the first six passes over the
+    /// servers.
     fn least_timeout(&self) -> Duration {
         let rounds = self.failures / u32::try_from(self.rotation_len().max(1)).unwrap_or(u32::MAX);
         ATTEMPT_TIMEOUT.saturating_mul(1 << rounds.min(6))

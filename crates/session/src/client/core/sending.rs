@@ -15,7 +15,8 @@ use super::{Core, MAX_RESEND_PAUSE, Output, RESEND_PAUSE};
 /// How long linearizable reads go to the leader after the read connection failed or forced a query to be
 /// retried.
 const READER_AVOIDED: Duration = Duration::from_secs(1);
-/// The upper bound for that period, which doubles after each repeated failure.
+/// The longest time for which linearizable reads avoid the read connection. The period starts at
+/// `READER_AVOIDED`, and doubles after each repeated failure.
 const MAX_AVOIDANCE: Duration = Duration::from_secs(30);
 
 /// Determines which queries may use the read connection.

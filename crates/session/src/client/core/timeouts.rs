@@ -29,8 +29,9 @@ impl Core {
     ///
     /// The base value is a quarter of the session timeout, within fixed bounds, which leaves enough time to
     /// find the successor of a frozen leader. Reconnecting doesn't make a slow cluster faster, so the timeout
-    /// doubles for each consecutive main connection that timed out, up to three times. On the main
-    /// connection, signs of a busy leader can also raise it to as much as half the session timeout.
+    /// doubles for each consecutive main connection that timed out, until it is eight times the base value.
+    /// On the main connection, signs of a busy leader can also raise it to as much as half the session
+    /// timeout.
     pub(super) fn response_timeout(&self, role: LinkRole) -> Duration {
         let usual = (self.timeout / 4).clamp(MIN_RESPONSE_TIMEOUT, MAX_RESPONSE_TIMEOUT);
         let Some(link) = self.link.as_ref().filter(|_| role == LinkRole::Main) else {

@@ -51,7 +51,7 @@ pub struct Liveness {
     /// The sessions whose oldest unconfirmed keep-alive is only waiting for a quorum round, sorted by
     /// [`SessionContacts::round`].
     unconfirmed: BTreeSet<(Round, SessionId)>,
-    /// Whether any session from before the election has contacted this leader yet.
+    /// Whether any session has contacted this leader yet.
     has_returns: bool,
     /// The earliest time from which session timeouts are counted, on the stall-free clock. This starts at the
     /// election, and moves forward as sessions reconnect to a leader that has a backlog.
@@ -78,7 +78,8 @@ struct SessionContacts {
     /// The unconfirmed keep-alives, oldest first.
     contacts: VecDeque<KeepAlive>,
     withheld: Option<Withholding>,
-    /// Whether the session was opened before the election and hasn't contacted this leader yet.
+    /// Whether the leader is still waiting for this session to reconnect after the election. This is set for
+    /// every session that was opened before any session contacted this leader.
     is_awaited: bool,
 }
 
@@ -205,8 +206,9 @@ impl Liveness {
             check: Some(check),
             contacts: VecDeque::new(),
             withheld: None,
-            // Sessions that a previous leader opened may be applied after the election. That always happens
-            // before the first contact, so until then, treat every session as an existing one.
+            // A previous leader's entry that opens a session may be applied after the election, but always
+            // before this leader records its first contact. Until then, assume that every session predates
+            // the election.
             is_awaited: !self.has_returns,
         };
         self.sessions.insert(session, record);

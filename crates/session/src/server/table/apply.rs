@@ -57,8 +57,8 @@ impl Table {
         }
         self.end_delegated(None, machine, effects);
         self.expel(effects);
-        // Deliver any remaining events from timers and cleanups. If the entry ran a command, they were
-        // already delivered along with that command's events.
+        // Move any remaining events from timers and cleanups into the outboxes. If the entry ran a command,
+        // they were already moved along with that command's events.
         self.fill_outboxes(false, effects);
     }
 

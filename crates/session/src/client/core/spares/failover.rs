@@ -205,8 +205,8 @@ impl Core {
         let Some(voter) = voter.filter(|_| may_stay) else {
             return self.leave_until(now, LinkRole::Main, next);
         };
-        // A leader that steps down marks the connections of the clients that it invited as spares, so only
-        // the other clients have to send the mark.
+        // Tell the server that this connection is now a spare. An invited client can skip this, because a
+        // leader that steps down treats the connections of its invited clients as spares automatically.
         if !self.spares.is_invited {
             self.outputs.push(Output::Send(link.id, spares::mark()));
         }

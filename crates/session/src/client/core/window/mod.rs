@@ -270,9 +270,10 @@ impl Window {
             // No caller could retry a reserved command, so it is never skipped for a temporary reason.
             Some(command) if command.is_reserved && is_temporary(reason) => false,
             Some(command) if command.is_reserved && reason == NotLogged::Limit(Limit::StateBytes) => false,
-            // This rejection is temporary too: a majority of the servers doesn't currently support the
-            // resource type. If a release were skipped, the command that closes its handle could still
-            // succeed later, and the lock would then remain held even after the session ended.
+            // This rejection is temporary too: too few of the connected servers currently support the
+            // command's resource type or operation. If a release were skipped, the command that closes its
+            // handle could still succeed later, and the lock would then remain held even after the session
+            // ended.
             Some(command)
                 if command.is_reserved
                     && reason == NotLogged::Level
