@@ -49,11 +49,10 @@ pub struct Options {
     /// This value affects what log entries do, so it must be the same on all servers. For that reason, users
     /// can't configure it.
     pub sessions: usize,
-    /// The maximum number of commands that one session can have in flight, including its reserved capacity.
-    /// Like `sessions`, this value must be the same on all servers.
+    /// The maximum number of commands that one session can have in flight, including those reserved for
+    /// releases and cancellations. Like `sessions`, this value must be the same on all servers.
     pub window: u64,
-    /// The maximum number of unacknowledged events for one session. The leader abandons a session that has
-    /// more.
+    /// The maximum number of unacknowledged events for one session. The leader ends a session that has more.
     pub outbox_events: u64,
     /// The maximum total size of one session's unacknowledged events, in bytes.
     pub outbox_bytes: u64,

@@ -70,8 +70,8 @@ impl QueueMeters {
             return;
         }
         self.next_page_at = now + INTERVAL;
-        // Cluster time only advances when an entry is applied, but tasks keep aging, so add the local time
-        // that has passed since.
+        // Tasks keep aging even while no entry is applied, so add the local time that has passed since the
+        // last one.
         self.take(sizes.queues(&self.after, applied.plus(now.since(self.applied.1))));
     }
 

@@ -1,7 +1,8 @@
 //! Finds *shared addresses*, which are configured host names that resolve to several servers.
 //!
 //! The engine needs to know about them when it checks that its data directory belongs to the listed servers'
-//! cluster, because a response from one server says nothing about the others at the same address.
+//! cluster, and when a restored server checks that those servers are empty. A response from one server says
+//! nothing about the others at the same address.
 
 use std::time::Duration;
 

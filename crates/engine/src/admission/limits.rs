@@ -170,7 +170,8 @@ pub(crate) fn check_session(node: &mut Node, id: LinkId, client: ClientId) -> Re
     Ok(if max.is_none() && account.starts_with('@') { String::new() } else { account.to_string() })
 }
 
-/// Checks a command against its client's limits. `body` is `None` for a skip.
+/// Checks a command against its client's limits. `body` is `None` for a skip, which is the empty command that
+/// takes the sequence number of a rejected one (S4).
 ///
 /// Returns the amounts to charge to the client's account until the command is applied, if any.
 pub(crate) fn check_command(

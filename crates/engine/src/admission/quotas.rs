@@ -78,8 +78,9 @@ impl Quota {
 
     /// Returns how a command may affect the usage of this quota.
     pub(crate) fn growth(self, node: &Node, session: SessionId, command: &Bytes) -> Growth {
-        // An instance's ID is the index of the entry that opened it. If that entry isn't applied yet, the
-        // resource is unknown, so assume that the command stores data.
+        // An operation refers to its resource by an instance ID, which is the index of the entry that opened
+        // the resource. If that entry isn't applied yet, the resource is unknown, so assume that the command
+        // stores data.
         let (applied, _) = node.table.applied();
         let is_ahead = matches!(Envelope::decode(command), Ok(Envelope::Operation(operation, _)) if operation.instance.0 > applied.0);
         match (node.machine.sizes().filter(|_| !is_ahead), self) {
@@ -179,9 +180,10 @@ pub(crate) fn check(
             _ => {}
         }
     }
-    // Wait until the previous exchange is applied, because it may remove the data that this command relies on
-    // removing. Its index is capped at the end of the log, because its entry may never have been logged, or
-    // may have been truncated by a later leader.
+    // An exchange is a command that is allowed at a quota because it removes as much data as it stores. Wait
+    // until the previous one is applied, because it may remove the same data that this command would remove
+    // or overwrite. The exchange's index is capped at the end of the log, because its entry may never have
+    // been logged, or may have been truncated by a later leader.
     if (exchanges || replaces) && applied < node.accounts.last_exchange.min(last) {
         return Err(NotLogged::Busy);
     }

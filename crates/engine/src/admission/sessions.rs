@@ -56,8 +56,8 @@ pub(crate) fn is_ahead(node: &Node, id: LinkId) -> bool {
     node.links.client(id).and_then(|client| client.seen).is_some_and(|seen| !node.table.has_seen(&seen))
 }
 
-/// Tells a client which leader's no-op was applied most recently (S12), and how much of the waiting period
-/// after a restore remains (S13).
+/// Tells a client about the latest leader in the applied log, so that the client can detect lost history
+/// later (S12). Also says how much of the waiting period after a restore remains (S13).
 pub(crate) fn tell_history(node: &mut Node, id: LinkId) {
     let leadership = node.table.leadership();
     let settled_in_ms = millis(settled_in(node));

@@ -53,7 +53,7 @@ pub(crate) struct DiskWatch {
     probe: Option<LocalTime>,
     /// When the last write or probe completed.
     idle_since: LocalTime,
-    /// When `look` was last called.
+    /// When `look` last checked whether the process had been paused.
     looked: LocalTime,
     /// The durations of the most recent writes and probes, oldest first.
     recent: VecDeque<Duration>,
@@ -61,7 +61,7 @@ pub(crate) struct DiskWatch {
     typical: Duration,
     hangs: bool,
     slow: Option<SlowDisk>,
-    /// When to call `compare_disks` next.
+    /// When to next call `compare_disks`, which lets an idle leader compare its disk with the followers'.
     compare_at: Option<LocalTime>,
 }
 

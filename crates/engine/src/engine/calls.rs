@@ -30,7 +30,7 @@ pub(super) struct Calls {
     pub(super) scheduler: CallScheduler,
     /// The call that currently has the replicated state.
     running: Option<Running>,
-    /// The point from which the time of the next or current call is measured.
+    /// The time from which the duration of the current or next call is measured.
     since: LocalTime,
     /// The time spent on calls since the last [`Engine::drain`].
     pub(super) slice: Duration,

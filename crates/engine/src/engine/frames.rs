@@ -348,7 +348,7 @@ impl Engine {
     }
 
     /// Passes on the work that one part left for the others: cleaning up after closed connections, and
-    /// running the queries that the leader released.
+    /// resuming the queries that were waiting for event acknowledgments.
     pub(super) fn follow_up(&mut self) {
         while let Some((id, stage)) = self.node.links.closed.pop_front() {
             self.connections.forget(&mut self.node, id, &stage);
@@ -406,8 +406,8 @@ fn park_or_redirect(node: &mut Node, id: LinkId, request: ClientRequest) {
     }
 }
 
-/// Rejects the peer on connection `id` if this server has learned of a reason to since the handshake. Returns
-/// whether the peer was rejected.
+/// Rejects the peer on connection `id` if a reason for rejecting it came to light after the handshake.
+/// Returns whether the peer was rejected.
 fn refuses_peer(node: &mut Node, id: LinkId) -> bool {
     if identity::shows_anothers_id(node, id) {
         identity::refuse_id(node, id);

@@ -126,7 +126,7 @@ impl Engine {
     }
 
     /// Records that clients' connections or frames had to wait for this server for an additional `time`. The
-    /// leader then gives their sessions more time to reconnect (S7).
+    /// leader uses this to give sessions more time after an election or during a reconnect storm (S7).
     pub fn note_backlog(&mut self, time: core::time::Duration) {
         if let Some(leader) = &mut self.leader {
             leader.on_backlog(time);

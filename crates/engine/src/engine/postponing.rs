@@ -38,7 +38,8 @@ pub(super) struct Postponed {
     bytes: usize,
     /// The sessions that clients tried to attach to, each with the key that the client presented.
     attempts: BTreeSet<(SessionId, u128)>,
-    /// Whether `check_clients` must run once the call returns.
+    /// Whether `check_clients` must recheck the client connections once the call returns, because the
+    /// configuration changed.
     pub(super) checks_clients: bool,
     /// Whether the event loop ran during the call. If it didn't, nothing can have been postponed.
     pub(super) has_turned: bool,

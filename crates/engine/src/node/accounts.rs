@@ -45,8 +45,9 @@ impl Amounts {
 
 /// The two separately limited write rates of a client.
 ///
-/// Every rejected command is followed by a skip. With a single rate, the skips of a client that keeps
-/// retrying would use up all of it.
+/// A client normally follows a rejected command with a *skip*, an empty command that fills the gap in its
+/// sequence numbers (S4). With a single rate, the skips of a client that keeps retrying would use up all of
+/// it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Rate {
     Commands,

@@ -67,7 +67,7 @@ impl Differences {
     }
 
     /// Marks a difference as no longer current if it was last found before `since`, and `is_settled` returns
-    /// `true` for all of its odd members.
+    /// `true` for every member in its `Split::odd`.
     pub(crate) fn settle(&mut self, since: LocalTime, is_settled: impl Fn(ServerId) -> bool) {
         for record in self.0.iter_mut().filter(|record| record.found < since) {
             record.is_current &= !record.split.odd.iter().all(|member| is_settled(*member));

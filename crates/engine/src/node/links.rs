@@ -68,7 +68,8 @@ impl Link {
 pub(crate) enum LinkStage {
     /// This server is still dialing.
     Dialing,
-    /// A connection to a seed, used only to ask for its nameplate.
+    /// A connection to a seed, used only to ask for its `Nameplate`, which identifies its process and
+    /// cluster.
     Surveying,
     /// A connection to this server's former address, used only to check whether a process with the same
     /// identity is still running there (I7).
@@ -157,8 +158,8 @@ pub enum LinkUse {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PeerLink {
     pub(crate) server: ServerId,
-    /// The incarnation from the handshake. Invariant: once the record for `server` has a different
-    /// incarnation, no frame from this connection is acted on.
+    /// The incarnation from the handshake, which identifies the other server's data directory. Invariant:
+    /// once the record for `server` has a different incarnation, no frame from this connection is acted on.
     pub(crate) incarnation: Incarnation,
     pub(crate) boot_nonce: BootNonce,
 }

@@ -240,8 +240,8 @@ impl Node {
         self.options.autopilot.is_some() && own().is_some_and(|own| own.kind == MemberKind::Reserve)
     }
 
-    /// Returns the current leader, if known. A reserve member with an automatic role doesn't receive
-    /// heartbeats, so it returns the leader that contacted it recently and is still connected.
+    /// Returns the current leader, if known. A reserve member doesn't receive regular heartbeats. If it has
+    /// an automatic role, it returns the leader that contacted it recently and is still connected.
     pub(crate) fn known_leader(&self) -> Option<ServerId> {
         if !self.is_managed_reserve() {
             return self.raft.as_ref()?.leader();

@@ -54,8 +54,8 @@ pub(crate) struct Target {
     pub(crate) report: Option<(Configuration, LocalTime)>,
     /// Whether the last response at this address came from this server itself.
     pub(crate) is_this_server: bool,
-    /// Whether this address can only lead to this server itself. That is known for a seed's address, which
-    /// always belongs to a single server.
+    /// Whether this address can only lead to this server itself. This is set only if the server started from
+    /// seeds, because seeds are resolved to addresses that each belong to a single server.
     is_only_this_server: bool,
     /// The member that last responded at this address.
     server: Option<ServerId>,

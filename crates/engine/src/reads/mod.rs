@@ -48,7 +48,7 @@ pub(crate) struct Reads {
     /// The `Attach` requests for which that check succeeded, each with the index that must be applied before
     /// the request is decided.
     confirmed: VecDeque<(Index, LinkId, Attach)>,
-    /// The most recent leader's no-op entry that was reported to the read-only connections (S12).
+    /// The latest leader that the read-only connections were told about, identified by its no-op entry (S12).
     reported: Option<Leadership>,
 }
 
@@ -96,8 +96,8 @@ impl Reads {
         self.waiting.begin(read, node.now + wait, is_charged)
     }
 
-    /// Releases the memory and limits charged for a read. The read must already have been removed from its
-    /// stage.
+    /// Stops counting a read toward the limits of this server, its connection and its client. The read must
+    /// already have been removed from its stage.
     fn end(&mut self, node: &mut Node, WaitingRead { read, is_charged, .. }: WaitingRead) -> Read {
         self.waiting.end(&read);
         if let Some(client) = node.links.client_mut(read.link) {

@@ -27,8 +27,8 @@ use crate::snapshots::restore::{LoadedState, RetiredState, StateLoader};
 
 /// On a full disk, the log size that triggers a snapshot is divided by this number.
 const FULL_SHARE: u64 = 8;
-/// The pause after a snapshot ran out of disk space. Each attempt temporarily uses all the free space, which
-/// the log may need.
+/// The pause after a snapshot ran out of disk space. Each failed attempt temporarily uses all the free space,
+/// which the log may need.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
 /// The progress of the snapshot that is being taken or installed. There is at most one at a time.

@@ -29,8 +29,8 @@ const SHRUNK_SHARE: u64 = 4;
 const SHRUNK_LOG_SHARE: u64 = 16;
 /// The divisor for the lower thresholds that apply when the disk is full or nearly full.
 const TIGHT_SHARE: u64 = 64;
-/// The space kept free for the next snapshot exceeds its estimated size by that size divided by this number.
-/// The margin avoids having to update storage after every command.
+/// Storage keeps a margin free on top of the next snapshot's estimated size, so that it doesn't need a new
+/// estimate after every command. The margin is that size divided by this number, plus a small fixed amount.
 const MARGIN_SHARE: u64 = 32;
 
 /// The state that determines when a reclaiming snapshot is due, and the progress of the current one (D9).
