@@ -267,9 +267,9 @@ impl Deliveries {
     pub fn fold(&mut self, table: &Table) -> Vec<Acknowledged> {
         let mut list = Vec::new();
         let mut done = Vec::new();
-        let rotation_len =
+        let rotation =
             self.untrimmed.range(self.last_folded..).chain(self.untrimmed.range(..self.last_folded));
-        let rest = rotation_len.filter(|session| !self.worth_logging.contains(session));
+        let rest = rotation.filter(|session| !self.worth_logging.contains(session));
         for session in self.worth_logging.iter().chain(rest) {
             if list.len() >= FOLDED {
                 break;
