@@ -1,10 +1,10 @@
-//! Parses lists of addresses as people write them.
+//! Parses the address lists that users enter, and explains common mistakes.
 
 use std::net::Ipv6Addr;
 
 use atomix_transport::TransportError;
 
-/// Maximum length of an address in bytes. A host name has at most 253.
+/// The maximum length of an address in bytes. A host name is at most 253 bytes long.
 const ITEM_BYTES: usize = 512;
 
 /// Parses a list of addresses of the form `host:port`.
@@ -39,7 +39,7 @@ pub fn addresses(written: &[impl AsRef<str>]) -> Result<Vec<String>, TransportEr
 }
 
 fn check(item: &str) -> Result<(), String> {
-    // The other messages repeat the item.
+    // Check the length first, because the other error messages quote the whole item.
     if item.len() > ITEM_BYTES {
         return Err(format!("an address is {} bytes long, but the limit is {ITEM_BYTES}", item.len()));
     }
@@ -69,11 +69,11 @@ fn check(item: &str) -> Result<(), String> {
 
 enum Problem<'a> {
     NoPort,
-    /// An IPv6 address alone.
+    /// A bare IPv6 address, without brackets or a port.
     NoBrackets,
-    /// The port that was given.
+    /// The host is missing. Holds the port to suggest in the error message.
     NoHost(&'a str),
-    /// The host that was given.
+    /// The port is empty or invalid. Holds the host.
     BadPort(&'a str),
 }
 
@@ -83,7 +83,7 @@ fn problem(address: &str) -> Option<Problem<'_>> {
         let is_host = address.is_empty() || !is_port(address);
         return Some(if is_host { Problem::NoPort } else { Problem::NoHost(address) });
     };
-    // `::1:8701` counts as host and port, because name lookups read it that way too.
+    // Accept `::1:8701` as a host and a port, because name resolution also reads it that way.
     let is_host = !host.contains(':') || host.starts_with('[') || host.parse::<Ipv6Addr>().is_ok();
     match (host, port) {
         _ if !is_host => Some(Problem::NoBrackets),

@@ -1,22 +1,23 @@
-//! The layout of a frame, and the extraction of frames from received bytes.
+//! Defines the frame format, and extracts frames from received bytes. Each frame is laid out as follows:
 //!
 //! ```text
-//! magic    u32 LE   detects foreign protocols, and a stream that lost its frame boundary
+//! magic    u32 LE   detects foreign protocols, and streams that are out of sync with the frame boundaries
 //! length   u32 LE   length of the payload
-//! crc      u32 LE   CRC-32C of the payload: TCP's own checksum misses one corrupt segment in some millions
+//! crc      u32 LE   CRC-32C of the payload, because TCP's own checksum lets some corrupt segments through
 //! payload
 //! ```
 
 use atomix_transport::TransportError;
 use bytes::{Buf, Bytes, BytesMut};
 
-/// Length of the header.
+/// The size of a frame's header.
 pub(crate) const HEADER_BYTES: usize = 12;
 
-/// The bytes `AtxF`.
+/// The first four bytes of every frame.
 const MAGIC: u32 = u32::from_le_bytes(*b"AtxF");
 
-/// Returns the header of a payload. The caller has checked its length.
+/// Returns the frame header for `payload`. The caller must already have checked the payload's length against
+/// the limit.
 pub(crate) fn header(payload: &[u8]) -> [u8; HEADER_BYTES] {
     let length = u32::try_from(payload.len()).expect("the limit of a frame fits in its length field");
     let mut header = [0; HEADER_BYTES];
@@ -26,17 +27,20 @@ pub(crate) fn header(payload: &[u8]) -> [u8; HEADER_BYTES] {
     header
 }
 
-/// First frame of a buffer.
+/// The result of parsing the first frame in a buffer.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Parsed {
-    /// Payload of a complete frame, which was removed from the buffer. It shares the buffer's memory.
+    /// The payload of a complete frame, which was removed from the buffer. The payload shares the buffer's
+    /// memory.
     Frame(Bytes),
-    /// The frame is incomplete. The buffer needs at least this many bytes to continue.
+    /// The frame is incomplete. Parsing can continue once the buffer holds this many bytes in total.
     Incomplete(usize),
 }
 
-/// Removes the first frame from the buffer. The header is checked as soon as it is complete, before the
-/// buffer grows for the payload.
+/// Removes the first frame from `buffer`, if it is complete.
+///
+/// The header is validated as soon as it arrives, so an invalid or oversized frame is rejected before the
+/// buffer grows to hold its payload.
 pub(crate) fn take(buffer: &mut BytesMut, limit: usize) -> Result<Parsed, TransportError> {
     let Some((header, rest)) = buffer.split_first_chunk::<HEADER_BYTES>() else {
         return Ok(Parsed::Incomplete(HEADER_BYTES));
@@ -61,7 +65,8 @@ pub(crate) fn take(buffer: &mut BytesMut, limit: usize) -> Result<Parsed, Transp
     Ok(Parsed::Frame(buffer.split_to(length).freeze()))
 }
 
-/// Explains the first four bytes of something that isn't a frame. The usual cause is a wrong port.
+/// Builds the error message for data that doesn't start with the magic number. The usual cause is a wrong
+/// port, so the message names the protocol if it is recognizable.
 fn describe_other_protocol(start: &[u8]) -> String {
     let protocol = match start {
         b"HTTP" | b"GET " | b"HEAD" | b"POST" | b"PUT " | b"DELE" | b"OPTI" | b"PATC" | b"PRI " => "HTTP",

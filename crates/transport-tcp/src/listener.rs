@@ -1,4 +1,4 @@
-//! Accepts connections, also after single ones have failed.
+//! The TCP listener, which keeps accepting connections after an error.
 
 use std::io;
 use std::time::{Duration, Instant};
@@ -11,17 +11,17 @@ use tracing::{debug, warn};
 use crate::loopback::is_loopback;
 use crate::transport::{TcpOptions, connection};
 
-/// Pause after the system ran out of file descriptors or memory. Without it the listener would retry at
-/// once, in an endless loop.
+/// How long to wait after an error such as running out of file descriptors or memory. Without the pause, the
+/// listener would retry in a busy loop.
 const EXHAUSTED_PAUSE: Duration = Duration::from_millis(50);
-/// Minimum time between two warnings of that.
+/// The minimum time between two warnings about failing to accept connections.
 const WARNING_PAUSE: Duration = Duration::from_secs(10);
 
 pub(crate) struct TcpFrameListener {
     pub(crate) socket: TcpListener,
     pub(crate) address: String,
     pub(crate) options: TcpOptions,
-    /// Time of the last warning.
+    /// When the listener last warned that it can't accept connections.
     pub(crate) warned: Option<Instant>,
 }
 

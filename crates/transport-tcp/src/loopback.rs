@@ -31,12 +31,13 @@ pub(crate) fn is_loopback(address: SocketAddr) -> bool {
     address.ip().to_canonical().is_loopback()
 }
 
-/// Also accepts the abbreviations that resolvers understand, such as `127.1`.
+/// Returns whether `host` looks like an IP address, including abbreviations that resolvers accept, such as
+/// `127.1`.
 fn is_ip_address(host: &str) -> bool {
     host.contains(':') || host.chars().all(|c| c.is_ascii_digit() || c == '.')
 }
 
-/// Returns whether `host` is one of the conventional names with which people ask for loopback.
+/// Returns whether `host` is a conventional name for the loopback address, such as `localhost`.
 fn is_name_for_loopback(host: &str) -> bool {
     const NAMES: [&str; 6] =
         ["localhost", "localhost4", "localhost6", "loopback", "ip6-localhost", "ip6-loopback"];

@@ -1,11 +1,11 @@
-//! Name lookups that continue after a connection attempt was given up.
+//! Resolves host names, and chooses the order in which to try their addresses.
 //!
-//! A resolver may need seconds, for example when its first server is down. A client gives up a connection
-//! attempt much sooner, and tries another server. So the lookup continues without the attempt, and the next
-//! attempt uses its result.
+//! A lookup can take seconds, for example when the first DNS server is down. A client abandons a connection
+//! attempt much sooner than that and tries another server. Each lookup therefore runs in its own task, which
+//! outlives the attempt and keeps the result for the next one.
 //!
-//! The addresses of a name take turns. A server that accepts connections may still be frozen or cut off,
-//! which only the caller notices.
+//! Successive attempts rotate through a name's addresses, even if they succeed. A server that accepts
+//! connections may still be frozen or partitioned, and only the caller can detect that.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -19,19 +19,20 @@ use tokio::time::{Instant, timeout};
 
 use crate::race;
 
-/// How long an attempt waits for a new result if an earlier one is known. Then it begins with the earlier one.
+/// How long an attempt waits for a lookup before it falls back to the name's previous addresses, if there are
+/// any.
 const LOOKUP_TIMEOUT: Duration = Duration::from_millis(100);
-/// How long an unused result stays valid. After that the name may point to another address.
+/// How long a lookup's unused result remains valid. After that, the name may point somewhere else.
 const MAX_AGE: Duration = Duration::from_secs(30);
-/// Maximum number of names that are remembered.
+/// The maximum number of cached names. When the cache is full, adding a name clears it.
 const NAMES: usize = 1_000;
 
 type Answer = Result<Vec<SocketAddr>, String>;
 
-/// Result of a lookup with the time at which it arrived; `None` until then.
+/// A channel that holds a lookup's completion time and result, or `None` while the lookup is running.
 type LookUp = watch::Receiver<Option<(Instant, Answer)>>;
 
-/// Names that were looked up.
+/// The lookup state of each host name that the transport has used.
 #[derive(Debug, Default)]
 pub(crate) struct Names {
     names: Mutex<BTreeMap<String, Name>>,
@@ -39,19 +40,21 @@ pub(crate) struct Names {
 
 #[derive(Debug, Default)]
 struct Name {
-    /// The running lookup, or a result that no attempt has used yet.
+    /// The running lookup, or a finished one whose result no attempt has used yet.
     current: Option<LookUp>,
-    /// Addresses found last.
+    /// The addresses from the last successful lookup that an attempt used.
     last: Option<Vec<SocketAddr>>,
-    /// Addresses that were dialled, the latest one last. A position would not do, because resolvers change
-    /// their order.
+    /// The addresses that were tried, from least to most recent. An index into the lookup's result wouldn't
+    /// work, because resolvers reorder their results.
     dialled: Vec<SocketAddr>,
 }
 
 impl Names {
-    /// Connects to one of the addresses of a name. If the lookup is slow, the attempt begins with the addresses
-    /// found last, and adds new ones when they arrive. A replaced pod's previous address does not even refuse
-    /// a connection, so it would use up the attempt's timeout.
+    /// Connects to one of a name's addresses, using `ask` to look up the name.
+    ///
+    /// If the lookup is slow, the attempt starts with the previously known addresses, and also tries any new
+    /// ones as soon as they arrive. Waiting for the old addresses to fail could use up the attempt's whole
+    /// timeout, because the address of a replaced pod doesn't respond at all.
     pub(crate) async fn connect<T, A, C>(
         &self,
         name: &str,
@@ -80,8 +83,8 @@ impl Names {
         }
     }
 
-    /// Waits for the running lookup. Returns the addresses that it adds to `known`, if there are any. The
-    /// result stays for the next attempt.
+    /// Waits for the running lookup, and returns the addresses that aren't in `known`, if there are any. The
+    /// lookup's result remains available for the next attempt.
     async fn new_addresses(&self, name: &str, known: &[SocketAddr]) -> Option<Vec<SocketAddr>> {
         let mut current =
             self.names.lock().unwrap_or_else(PoisonError::into_inner).get(name)?.current.clone()?;
@@ -91,8 +94,10 @@ impl Names {
         (!found.is_empty()).then_some(found)
     }
 
-    /// Returns the addresses of `address`. Joins the running lookup, or starts one with `ask`. The lookup
-    /// continues if this future is dropped.
+    /// Resolves `address` by joining the running lookup or starting a new one with `ask`. The lookup
+    /// continues even if this future is dropped.
+    ///
+    /// If the lookup is slow or fails, returns the name's previous addresses, if there are any.
     pub(crate) async fn find<F>(
         &self,
         address: &str,
@@ -104,7 +109,7 @@ impl Names {
         let (mut current, last) = self.begin(address, ask);
         let answered = async {
             let answer = current.wait_for(Option::is_some).await.ok().and_then(|answer| answer.clone());
-            // The sender is dropped without a result when the runtime that ran the lookup has ended.
+            // There is no result if the runtime that was running the lookup shut down.
             answer.map_or_else(|| Err("the DNS lookup was aborted".into()), |(_, answer)| answer)
         };
         let answer = match &last {
@@ -118,8 +123,8 @@ impl Names {
         answer.or_else(|error| last.ok_or(error)).map_err(io::Error::other)
     }
 
-    /// Sorts the addresses of a name: first those that were never dialled, then those that were dialled
-    /// longest ago.
+    /// Sorts a name's addresses so that untried ones come first, followed by the others from least to most
+    /// recently tried.
     fn in_dial_order(&self, address: &str, mut found: Vec<SocketAddr>) -> Vec<SocketAddr> {
         let mut names = self.names.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(name) = names.get_mut(address) {
@@ -130,7 +135,7 @@ impl Names {
         found
     }
 
-    /// Notes that one of the addresses of a name is being dialled.
+    /// Records `dialled` as the name's most recently tried address.
     fn note_attempt(&self, address: &str, dialled: SocketAddr) {
         let mut names = self.names.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(name) = names.get_mut(address) {
@@ -139,6 +144,7 @@ impl Names {
         }
     }
 
+    /// Returns the name's current lookup, starting one if necessary, and its previous addresses.
     fn begin<F>(&self, address: &str, ask: impl FnOnce(String) -> F) -> (LookUp, Option<Vec<SocketAddr>>)
     where
         F: Future<Output = io::Result<Vec<SocketAddr>>> + Send + 'static,
@@ -161,7 +167,8 @@ impl Names {
         (current, name.last.clone())
     }
 
-    /// Removes a result that an attempt has used, so that the next attempt starts a new lookup.
+    /// Marks a lookup's result as used, so that the next attempt starts a new lookup. A successful result is
+    /// kept as the fallback.
     fn take(&self, address: &str, answer: &Answer) {
         let mut names = self.names.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(name) = names.get_mut(address) {
@@ -171,7 +178,7 @@ impl Names {
     }
 }
 
-/// Whether a lookup is running, or has a result that is still valid.
+/// Returns whether a lookup is still running or has a result that hasn't expired.
 fn is_useful(current: &LookUp) -> bool {
     match &*current.borrow() {
         Some((at, _)) => at.elapsed() < MAX_AGE,

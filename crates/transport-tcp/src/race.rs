@@ -1,4 +1,4 @@
-//! Connects to one of several addresses, of which some may be dead.
+//! Races connection attempts to several addresses, so that an unresponsive address doesn't block the others.
 
 use std::io;
 use std::net::SocketAddr;
@@ -7,12 +7,14 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-/// Head start of an attempt before the next one begins. A client gives its first connection 250 ms, which is
-/// enough for three addresses.
+/// How long an attempt runs before the next one starts. A client's initial connection timeout is 250 ms,
+/// which is enough to try three addresses.
 const HEAD_START: Duration = Duration::from_millis(100);
 
-/// Returns the first connection that succeeds, or the last error. The attempts begin in order, and each
-/// continues while later ones run.
+/// Returns the first connection that succeeds, or the last error if all attempts fail.
+///
+/// The attempts start in order, each after `HEAD_START` or as soon as another one fails. Earlier attempts
+/// keep running when later ones start.
 pub(crate) async fn first<T, F>(
     addresses: &[SocketAddr],
     mut connect: impl FnMut(SocketAddr) -> F,

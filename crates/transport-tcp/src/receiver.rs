@@ -16,29 +16,37 @@ use tokio::time::{Sleep, sleep};
 
 use crate::frame::{Parsed, take};
 
-/// Room for the first read after a wait, and least room for further reads.
+/// The size of the scratch buffer, and the minimum free capacity for each additional read into a connection's
+/// own buffer.
 const READ_BYTES: usize = 128 << 10;
-/// Approximate limit of one call, so that a busy connection can't fill the memory of its reader.
+/// Roughly the most that one call reads from the socket, so that a fast sender can't exhaust the receiver's
+/// memory.
 const CALL_BYTES: usize = 1 << 20;
-/// Maximum wait for the rest of a frame.
+/// How long to wait for the rest of a partially received frame.
 const FRAME_TIMEOUT: Duration = Duration::from_secs(30);
-/// The timeout of a frame runs in this many steps. A freeze of this process uses up only one of them.
+/// The frame timeout is divided into this many consecutive timers. If this process freezes, it uses up only
+/// one of them instead of the whole timeout.
 const STEPS: u32 = 10;
 
 thread_local! {
-    /// Takes the first read after a wait. So a waiting connection needs no buffer, and a short frame holds no
-    /// large one.
+    /// The buffer for the first read after a wait, shared by all connections on the thread.
+    ///
+    /// Only the bytes that arrived are copied out of it. An idle connection therefore needs no buffer, and a
+    /// small frame doesn't keep a large allocation alive.
     static SCRATCH: RefCell<Vec<u8>> = RefCell::new(vec![0; READ_BYTES]);
 }
 
 pub(crate) struct TcpReceiver {
     socket: OwnedReadHalf,
     limit: usize,
-    /// Set only with an allowance. Other users may have a runtime without timers.
+    /// The timeout for completing a frame. It is enabled only together with an allowance, because other users
+    /// of the transport may have a runtime without timers.
     frame_timeout: Option<Duration>,
-    /// Received bytes that were not returned yet. Between two calls this is less than one frame.
+    /// Bytes that were received but not returned yet. Between calls, the buffer never holds a complete, valid
+    /// frame.
     buffer: BytesMut,
-    /// Number and timer of the current step, after a wait within a frame.
+    /// The number and timer of the frame timeout's current step, once the receiver has had to wait in the
+    /// middle of a frame.
     step: Option<(u32, Pin<Box<Sleep>>)>,
     allowance: Option<Allowance>,
 }
@@ -55,8 +63,8 @@ impl TcpReceiver {
         }
     }
 
-    /// Removes all complete frames from the buffer. A bad frame behind good ones is reported by the next
-    /// call.
+    /// Moves all complete frames from the buffer to `frames`, and returns whether there were any. If an
+    /// invalid frame follows valid ones, the next call reports it.
     fn take_complete(&mut self, frames: &mut Vec<Bytes>) -> Result<bool, TransportError> {
         let before = frames.len();
         loop {
@@ -68,13 +76,14 @@ impl TcpReceiver {
         }
         self.step = None;
         if self.buffer.len() < READ_BYTES {
-            // Leaves the memory to the frames, so that it is freed with them.
+            // Copy the remainder into a new buffer, so that the old allocation is freed as soon as the
+            // returned frames are dropped.
             self.buffer = BytesMut::from(&self.buffer[..]);
         }
         Ok(true)
     }
 
-    /// Appends what has arrived to the buffer. Returns `false` at the end of the stream.
+    /// Appends the available data to the buffer. Returns `false` at the end of the stream.
     fn poll_read(&mut self, context: &mut Context<'_>) -> Poll<io::Result<bool>> {
         let read = ready!(SCRATCH.with_borrow_mut(|scratch| {
             let mut scratch = ReadBuf::new(scratch);
@@ -83,21 +92,22 @@ impl TcpReceiver {
                 scratch.filled().len()
             })
         }))?;
-        // A read that did not fill its room has emptied the socket.
+        // Keep reading only while reads fill their buffer. A shorter read means that the socket is drained.
         let mut taken = read;
         let mut filled = read == READ_BYTES;
         while filled && taken < CALL_BYTES {
-            // The length field of a frame is not trusted: the buffer grows only with the bytes that have
-            // arrived.
+            // Don't preallocate based on the frame's length field, which is untrusted. The buffer grows only
+            // as data actually arrives.
             self.buffer.reserve(READ_BYTES);
-            // An error or the end of the stream is reported by the next call, after the frames before it.
+            // Leave an error or the end of the stream for the next call, so that the frames before it are
+            // returned first.
             taken += self.socket.try_read_buf(&mut self.buffer).unwrap_or(0);
             filled = self.buffer.len() == self.buffer.capacity();
         }
         Poll::Ready(Ok(read > 0))
     }
 
-    /// Becomes ready when a frame that has begun has used up its time.
+    /// Resolves to an error when a partially received frame times out.
     fn poll_overdue(&mut self, context: &mut Context<'_>) -> Poll<TransportError> {
         let Some(limit) = self.frame_timeout.filter(|_| !self.buffer.is_empty()) else {
             return Poll::Pending;

@@ -11,8 +11,8 @@ use tokio::net::tcp::OwnedWriteHalf;
 
 use crate::frame::{HEADER_BYTES, header};
 
-/// Payloads up to this length are copied into one buffer. For the system, a few short copies cost less than a
-/// write of many pieces.
+/// Payloads of up to this size are copied into a shared buffer, because a few small copies are cheaper than a
+/// vectored write with many pieces.
 const GATHER_BYTES: usize = 4 << 10;
 
 pub(crate) struct TcpSender {
@@ -22,7 +22,8 @@ pub(crate) struct TcpSender {
 
 impl TcpSender {
     fn lay_out(frames: &mut Vec<Bytes>) -> Pieces {
-        // Each write has its own buffer for headers and short payloads, so an idle connection keeps none.
+        // Allocate the buffer for headers and small payloads per write, so that an idle connection doesn't
+        // hold one.
         let short: usize = frames.iter().map(Bytes::len).filter(|length| *length <= GATHER_BYTES).sum();
         let mut gathered = BytesMut::with_capacity(frames.len() * HEADER_BYTES + short);
         let mut pieces = Pieces { pieces: VecDeque::new(), length: 0 };
@@ -53,11 +54,12 @@ impl FrameSender for TcpSender {
     }
 }
 
-/// The pieces that remain to be written. They are written in as few system calls as possible.
+/// The chunks that remain to be written, exposed as a `Buf` so that vectored writes can send them in few
+/// system calls.
 struct Pieces {
-    /// Invariant: no piece is empty.
+    /// The chunks in order. None of them is empty.
     pieces: VecDeque<Bytes>,
-    /// Invariant: total length of `pieces`.
+    /// The total length of `pieces`.
     length: usize,
 }
 

@@ -18,7 +18,8 @@ use crate::names::Names;
 use crate::receiver::TcpReceiver;
 use crate::sender::TcpSender;
 
-/// Connections that may wait to be accepted. The system may allow fewer.
+/// The maximum number of connections that can wait to be accepted. The operating system may impose a lower
+/// limit.
 const BACKLOG: i32 = 4_096;
 
 /// Settings for a [`TcpTransport`].
@@ -98,8 +99,8 @@ impl Transport for TcpTransport {
             Err(_) => self.names.connect(address, look_up, TcpStream::connect).await,
         };
         let stream = stream.map_err(|error| unreachable(error.to_string()))?;
-        // The system may choose the target port as the local port of the attempt, if both ends are on this
-        // machine and no server listens. Then the socket is connected to itself.
+        // When nothing is listening on a local port, the operating system may choose that same port as the
+        // source port. The socket is then connected to itself.
         if matches!((stream.local_addr(), stream.peer_addr()), (Ok(local), Ok(peer)) if local == peer) {
             return Err(unreachable("no server listens there".into()));
         }
@@ -111,10 +112,11 @@ impl Transport for TcpTransport {
             address: address.into(),
             reason: error.to_string(),
         };
-        // On Unix this also succeeds while earlier connections of the address are still closing.
+        // On Unix, tokio sets `SO_REUSEADDR`, so binding succeeds even while old connections on this address
+        // are still closing.
         let socket = TcpListener::bind(address).await.map_err(cannot)?;
-        // Longer than the default queue: when a leader fails, all its clients connect at once. A client that
-        // finds the queue full waits for a second.
+        // Enlarge the accept queue, because all clients connect at the same time when a leader fails. A
+        // client that finds the queue full has to wait a second for TCP to retry.
         rustix::net::listen(&socket, BACKLOG).map_err(|error| cannot(error.into()))?;
         let bound = socket.local_addr().map_err(cannot)?;
         warn_of_loopback_name(address, bound);
@@ -142,7 +144,8 @@ impl Transport for TcpTransport {
             return false;
         }
         let found = BTreeSet::from_iter(self.names.find(address, look_up).await.unwrap_or_default());
-        // One server often has an address of each family, as `localhost` has.
+        // Count each address family separately, because a single server often has both an IPv4 and an IPv6
+        // address, as `localhost` does.
         let ipv4 = found.iter().filter(|address| address.is_ipv4()).count();
         ipv4 > 1 || found.len() - ipv4 > 1
     }
@@ -157,7 +160,7 @@ async fn look_up(address: String) -> io::Result<Vec<SocketAddr>> {
 }
 
 pub(crate) fn connection(stream: TcpStream, remote: String, options: &TcpOptions) -> io::Result<Connection> {
-    // Frames are batched before they are sent, so waiting for more data would only add delay.
+    // Disable Nagle's algorithm. Frames are already batched, so waiting for more data would only add latency.
     stream.set_nodelay(true)?;
     if let Some(keepalive) = options.keepalive {
         sockopt::set_socket_keepalive(&stream, true)?;
@@ -165,7 +168,7 @@ pub(crate) fn connection(stream: TcpStream, remote: String, options: &TcpOptions
         sockopt::set_tcp_keepintvl(&stream, (keepalive / 3).max(Duration::from_secs(1)))?;
         sockopt::set_tcp_keepcnt(&stream, 3)?;
     }
-    // Maximum size of a payload that the length field can express.
+    // A payload's size must fit in the header's 32-bit length field.
     let limit = options.frame_bytes.min(u32::MAX as usize);
     let (receiver, sender) = stream.into_split();
     Ok(Connection {

@@ -1,4 +1,4 @@
-//! Creates a CA and issues certificates. All keys are ECDSA P-256.
+//! Creates a certificate authority (CA) and issues certificates. All keys are ECDSA P-256.
 
 use std::fmt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -219,8 +219,10 @@ impl Authority {
     }
 }
 
-/// The subject follows from the key, so two CAs in one bundle differ. Loading a CA relies on this rule, so it
-/// must not change.
+/// Returns the certificate parameters for a CA with the given key.
+///
+/// The subject is derived from the key, so that two CAs in one bundle have different names. This derivation
+/// must never change, because `Authority::from_pem` uses it to reconstruct the subject of an existing CA.
 fn ca_params(key: &KeyPair) -> CertificateParams {
     let id: String = key.public_key_raw().iter().skip(1).take(8).map(|byte| format!("{byte:02x}")).collect();
     let mut params = CertificateParams::default();

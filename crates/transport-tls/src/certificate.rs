@@ -1,4 +1,4 @@
-//! Names and validity of a certificate. Signatures are checked in `verifier`.
+//! Extracts the names and the expiration time from a certificate. Signatures are checked in `verifier`.
 
 use std::time::SystemTime;
 
@@ -11,7 +11,7 @@ const NAME_RULE: &str = "use 1 to 128 ASCII letters, digits and `-_.@`, with a l
 
 /// The fields of an X.509 certificate that rustls does not expose.
 pub(crate) struct Fields {
-    /// Subject alternative names that begin with [`SCHEME`].
+    /// The subject alternative names that are URIs starting with [`SCHEME`].
     pub(crate) uris: Vec<String>,
     not_after: SystemTime,
 }
@@ -22,7 +22,7 @@ impl Fields {
         let signed = parts.first().map_or(&[][..], Vec::as_slice);
         yasna::parse_der(signed, |r| {
             r.read_sequence(|r| {
-                // Version, serial number, algorithm and issuer.
+                // Skip the version, serial number, signature algorithm and issuer.
                 for _ in 0..4 {
                     r.next().read_der()?;
                 }
@@ -40,23 +40,25 @@ impl Fields {
     }
 }
 
-/// Returns the end of a certificate of any version. Old CAs have version 1, which has no field for the
-/// version.
+/// Returns a certificate's expiration time.
+///
+/// Unlike `Fields::parse`, this function also accepts X.509 version 1 certificates, which have no version
+/// field. Some old CAs use them.
 pub(crate) fn not_after(der: &[u8]) -> Option<SystemTime> {
     let parts = |der: &[u8]| yasna::parse_der(der, |r| r.collect_sequence_of(|r| r.read_der())).ok();
     let fields = parts(parts(der)?.first()?)?;
     const VERSION_TAG: u8 = 0xa0;
     let has_version = fields.first()?.first() == Some(&VERSION_TAG);
-    // Serial number, algorithm and issuer come first.
+    // The validity period follows the serial number, signature algorithm and issuer.
     let validity = parts(fields.get(3 + usize::from(has_version))?)?;
     yasna::parse_der(validity.get(1)?, read_time).ok()
 }
 
-/// Returns the last common name in the subject of a certificate of version 3.
+/// Returns the last common name in the subject of an X.509 version 3 certificate.
 pub(crate) fn common_name(der: &[u8]) -> Option<String> {
     const COMMON_NAME: [u8; 3] = [0x55, 4, 3];
     let parts = |der: &[u8]| yasna::parse_der(der, |r| r.collect_sequence_of(|r| r.read_der())).ok();
-    // Version, serial number, algorithm, issuer and validity come first.
+    // The subject follows the version, serial number, signature algorithm, issuer and validity period.
     let subject = parts(parts(der)?.first()?)?.into_iter().nth(5)?;
     let attribute = |r: BERReader<'_, '_>| r.collect_sequence_of(|r| r.read_tagged_der());
     let sets = yasna::parse_ber(&subject, |r| r.collect_sequence_of(|r| r.collect_set_of(attribute))).ok()?;
@@ -74,7 +76,8 @@ fn read_time(reader: BERReader<'_, '_>) -> ASN1Result<SystemTime> {
     Ok(time.max(OffsetDateTime::UNIX_EPOCH).into())
 }
 
-/// Reads one extension, and returns its Atomix URIs.
+/// Reads one certificate extension. If it holds the subject alternative names, returns the Atomix URIs among
+/// them.
 fn read_uris(reader: BERReader<'_, '_>) -> ASN1Result<Vec<String>> {
     const SUBJECT_ALT_NAME: [u8; 3] = [0x55, 29, 17];
     let parts = reader.collect_sequence_of(|r| r.read_tagged_der())?;
@@ -89,13 +92,13 @@ fn read_uris(reader: BERReader<'_, '_>) -> ASN1Result<Vec<String>> {
     Ok(uris.map(|uri| String::from_utf8_lossy(uri.value()).into_owned()).collect())
 }
 
-/// The holder of a certificate.
+/// The identity of a certificate's holder, according to the certificate's Atomix URIs.
 #[derive(Clone, Debug)]
 pub(crate) struct Holder {
     pub(crate) cluster: String,
-    /// Empty for a client.
+    /// The `NAME` part of each server URI, which is an address or a server ID. Empty for a client.
     pub(crate) server_names: Vec<String>,
-    /// All URIs, joined by one blank.
+    /// All of the Atomix URIs, separated by single spaces. This is the value of `Connection::peer`.
     pub(crate) peer: String,
     pub(crate) expires_at: SystemTime,
 }
@@ -126,12 +129,15 @@ impl Holder {
         !self.server_names.is_empty()
     }
 
-    /// Returns the server names that are not ids.
+    /// Returns the server names that are addresses rather than server IDs.
     pub(crate) fn addresses(&self) -> impl Iterator<Item = &str> {
         self.server_names.iter().map(String::as_str).filter(|name| name.parse::<u64>().is_err())
     }
 
-    /// Whether both name only addresses, and none in common. An id may stand for any address.
+    /// Returns whether the two certificates certainly belong to different servers.
+    ///
+    /// That is the case if both list only addresses and have none in common. A server ID proves nothing,
+    /// because it could refer to any address.
     pub(crate) fn is_another_server_than(&self, other: &Holder) -> bool {
         let has_no_id = |holder: &Holder| holder.addresses().count() == holder.server_names.len();
         let is_shared = |own: &str| other.addresses().any(|name| name.eq_ignore_ascii_case(own));
@@ -139,7 +145,7 @@ impl Holder {
     }
 }
 
-/// Returns cluster, role and name.
+/// Validates an Atomix URI and splits it into its cluster, role and name.
 fn split(uri: &str) -> Result<[&str; 3], String> {
     if !uri.bytes().all(|byte| byte.is_ascii_graphic()) {
         return Err(format!("{uri:?} contains a space or a character that is not printable ASCII"));
@@ -169,12 +175,12 @@ pub(crate) fn check_name(kind: &str, name: &str) -> Result<(), String> {
     if valid { Ok(()) } else { Err(format!("{name:?} is not a {kind} name: {NAME_RULE}")) }
 }
 
-/// Returns an address without its port and brackets.
+/// Returns the host part of an address, without any IPv6 brackets.
 pub(crate) fn host(address: &str) -> &str {
     address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']'])
 }
 
-/// Formats seconds since 1970 for a message.
+/// Formats a Unix timestamp for an error message.
 pub(crate) fn date(seconds: u64) -> String {
     match OffsetDateTime::from_unix_timestamp(seconds.cast_signed()) {
         Ok(at) => format!("{} {:02}:{:02}:{:02} UTC", at.date(), at.hour(), at.minute(), at.second()),

@@ -1,4 +1,4 @@
-//! Checks the own certificate, and takes replacements.
+//! Validates this process's own certificate, and reloads the TLS files when they change.
 
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -22,11 +22,12 @@ use crate::verifier::{Endpoint, Verifier};
 
 const EXPIRY: &str = "atomix_tls_certificate_expiry_timestamp_seconds";
 
-/// CAs, certificate and key that fit together.
+/// The trusted CAs and, optionally, this process's certificate and key, after they were validated together.
 pub(crate) struct Credentials {
     pub(crate) verifier: Verifier,
     pub(crate) own: Option<(Holder, Arc<SingleCertAndKey>)>,
-    /// Earliest end in the chain of the own certificate, if there is one.
+    /// The earliest expiration time in the chain of this process's certificate, or `None` without a
+    /// certificate.
     pub(crate) chain_expiry: Option<SystemTime>,
 }
 
@@ -96,7 +97,8 @@ impl Credentials {
     }
 }
 
-/// Checks the own certificate as the other end will.
+/// Validates this process's certificate in the same way as the other end will, so that mistakes are reported
+/// when the files are loaded.
 fn check_own(
     verifier: &Verifier,
     ca: &Pem,
@@ -112,7 +114,7 @@ fn check_own(
     };
     let mut chain = certificate.certificates()?;
     let now = UnixTime::now();
-    // Some tools write a chain with the CA first.
+    // Move the leaf to the front, because some tools write a chain with the CA first.
     let leaf = chain.iter().position(|der| Holder::of(der).is_ok()).unwrap_or(0);
     chain.swap(0, leaf);
     let holder = Holder::of(&chain[0]).map_err(|problem| refused(Cause::BAD_IDENTITY.with(problem)))?;
@@ -133,7 +135,8 @@ fn check_own(
     Ok((holder, pair(chain, certificate, key, &verifier.provider)?))
 }
 
-/// Joins the chain of the file `certificate` with its key.
+/// Combines a certificate chain with its private key, and checks that they match. `certificate` is the file
+/// that the chain came from.
 pub(crate) fn pair(
     chain: Vec<CertificateDer<'static>>,
     certificate: &Pem,
@@ -148,18 +151,20 @@ pub(crate) fn pair(
     })
 }
 
-/// The credentials in use, and their origin.
+/// Holds the current credentials, and replaces them when their files change.
 pub(crate) struct Store {
-    /// Locked while files are read. `current` has its own lock, so that its readers never wait for a disk.
+    /// Where the credentials came from. This lock is held while the files are read, so `current` has a
+    /// separate lock and its readers never wait for the disk.
     origin: Mutex<Origin>,
     pub(crate) current: Mutex<Arc<Credentials>>,
-    /// [`Credentials::chain_expiry`] of `current`, for listeners.
+    /// Publishes the [`Credentials::chain_expiry`] of `current` to listeners.
     pub(crate) chain_expiry: watch::Sender<SystemTime>,
 }
 
 struct Origin {
     files: TlsFiles,
     in_use: Contents,
+    /// The error from the last reload, which is remembered so that it isn't logged repeatedly.
     warned: Option<TlsError>,
 }
 
@@ -189,8 +194,11 @@ impl Store {
         self.current.lock().clone()
     }
 
-    /// Reads the files again, which blocks. Compares contents, because times and sizes miss some
-    /// replacements. Refused contents are checked again each time: a certificate may have become valid.
+    /// Reloads the files and returns the credentials to use. This method blocks.
+    ///
+    /// Changes are detected by comparing contents, because modification times and sizes can miss a
+    /// replacement. Rejected contents are validated again on every call, because a certificate may have
+    /// become valid in the meantime.
     pub(crate) fn refresh(&self) -> Arc<Credentials> {
         let mut origin = self.origin.lock();
         let refused = origin.files.read().and_then(|contents| self.take(&mut origin, contents)).err();
@@ -211,6 +219,7 @@ impl Store {
         Ok(())
     }
 
+    /// Switches to `contents` if they are valid and keep this process's cluster, role and server identity.
     fn take(&self, origin: &mut Origin, contents: Contents) -> Result<(), TlsError> {
         if contents == origin.in_use {
             return Ok(());

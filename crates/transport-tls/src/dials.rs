@@ -1,8 +1,8 @@
-//! Limits the handshakes that the tasks of one runtime dial to one address at once.
+//! Limits the number of concurrent outgoing handshakes, called *dials*, from one runtime to one address.
 //!
-//! When a leader fails, all sessions of a process dial together. Without a limit, each handshake would be
-//! so slow that it times out, or that the listener drops it as stalled. All transports share the limit, because
-//! a program may create one for each session.
+//! When a leader fails, all sessions in a process reconnect at the same time. Without a limit, each handshake
+//! would be so slow that it would time out or the listener would evict it as stalled. All transports share
+//! the limit, because an application may create a transport for each session.
 
 use std::collections::HashMap;
 use std::pin::pin;
@@ -19,26 +19,30 @@ use tokio::time::timeout;
 
 use crate::listener::HANDSHAKES_PER_HOST;
 
-/// Maximum for one queue. Both queues of an address together stay within the share of a host.
+/// The maximum number of concurrent dials in one queue. An address can have two queues, which together stay
+/// within the listener's limit for one host.
 pub(crate) const DIALS: usize = HANDSHAKES_PER_HOST / 2;
-/// Time until a dial first checks whether other dials succeed. It is below a session's shortest timeout for a
-/// dial.
+/// How long a dial waits before it first checks whether other dials are succeeding. This is shorter than a
+/// session's shortest connection timeout.
 const FIRST_CHECK: Duration = Duration::from_millis(200);
-/// Time between later checks. Thousands of dials may wait, so they must wake rarely.
+/// The interval between later checks while a dial is queued. Thousands of dials can be waiting, so they must
+/// not wake often.
 const LATER_CHECK: Duration = Duration::from_millis(500);
 
 pub(crate) static ALL_DIALS: LazyLock<Dials> = LazyLock::new(Dials::default);
 
-/// Queues by runtime, by address, and by whether the dial shows a server's certificate. A server's gateways
-/// dial without it, and must not delay its links to other servers.
+/// The dial queues, keyed by runtime, address and whether the dial presents a server certificate.
+///
+/// A server's gateways dial without that certificate. They get a separate queue so that they can't delay the
+/// server's connections to other servers.
 #[derive(Default)]
 pub(crate) struct Dials(Mutex<HashMap<(runtime::Id, String, bool), Weak<Queue>>>);
 
 pub(crate) struct Queue {
     free: Semaphore,
-    /// Number of dials that have begun.
+    /// The number of dials that have started. Dials are numbered in that order, starting at 1.
     begun: AtomicU64,
-    /// Highest number of a dial that has succeeded. The first dial has the number 1.
+    /// The highest number among the dials that succeeded, or 0 if none did.
     succeeded: AtomicU64,
 }
 
@@ -57,7 +61,7 @@ impl Dials {
 }
 
 impl Queue {
-    /// Runs a dial when its turn has come.
+    /// Waits for a free slot, and then runs `dial`.
     pub(crate) async fn run<T, E>(
         &self,
         mut dial: impl Future<Output = Result<T, E>> + Unpin,
@@ -68,8 +72,8 @@ impl Queue {
             if let Ok(dialed) = timeout(FIRST_CHECK, &mut dial).await {
                 break dialed;
             }
-            // An address may stand for several servers. A dial that later ones have overtaken has probably
-            // met a frozen server, and such dials would soon fill all places.
+            // Release the slot if a later dial already succeeded. An address can refer to several servers, so
+            // this dial probably reached a frozen one, and such dials would soon occupy every slot.
             if self.succeeded.load(Relaxed) > number {
                 drop(turn);
                 break dial.await;
@@ -78,8 +82,8 @@ impl Queue {
         dialed.inspect(|_| _ = self.succeeded.fetch_max(number, Relaxed))
     }
 
-    /// Waits for a free place. While earlier dials succeed, the wait does not count towards the caller's
-    /// timeout.
+    /// Waits for a free slot. As long as other dials keep succeeding, the wait doesn't count toward the
+    /// caller's timeout.
     async fn wait_for_slot(&self) -> SemaphorePermit<'_> {
         let mut turn = pin!(self.free.acquire());
         let mut pause = FIRST_CHECK;

@@ -1,4 +1,4 @@
-//! The time until which the whole chain of the own certificate is valid.
+//! Determines when the chain of this process's certificate stops being valid.
 
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -10,12 +10,14 @@ use rustls::server::WebPkiClientVerifier;
 
 use crate::certificate::not_after;
 
-/// Returns the earliest end among a certificate, its intermediates and its trusted CA. `chain` begins with
-/// the certificate, and `own_end` is its end.
+/// Returns the earliest expiration time among a certificate, its intermediates and its trusted CA.
 ///
-/// Certificates that the chain does not need don't count, such as the previous CA during a replacement. Of
-/// several ways to a CA, the one that lasts longest counts. Names can't tell the way, because a new CA may
-/// have the name of the old one. So each end is tried, with only the certificates that last until then.
+/// `chain` starts with the certificate itself, which expires at `own_end`. Certificates that the chain
+/// doesn't need are ignored, such as the previous CA during a rotation. If there are several paths to a CA,
+/// the one that is valid longest determines the result.
+///
+/// The path can't be found by name, because a new CA may have the same name as the old one. Instead, each
+/// candidate time is tested by verifying the chain with only the certificates that are still valid then.
 pub(crate) fn of_chain(
     chain: &[CertificateDer<'static>],
     own_end: SystemTime,
@@ -41,7 +43,8 @@ pub(crate) fn of_chain(
     let mut ends = Vec::from_iter(intermediates.iter().chain(&cas).map(|(end, _)| *end));
     ends.sort();
     ends.dedup();
-    // A chain that lasts until one end also lasts until each earlier one.
+    // A binary search works, because a chain that is valid until one time is also valid until every earlier
+    // time.
     let lasting = ends.partition_point(lasts_until);
     ends.get(lasting.saturating_sub(1)).copied().unwrap_or(own_end)
 }

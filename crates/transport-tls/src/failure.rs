@@ -1,4 +1,4 @@
-//! The causes of a failed handshake, with their messages, warnings and counters.
+//! Classifies failed handshakes, and reports them through error messages, warnings and metrics.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,14 +12,15 @@ use tracing::warn;
 use crate::certificate::date;
 
 const FAILURES: &str = "atomix_tls_handshake_failures_total";
-/// Minimum time between two warnings of one cause.
+/// The minimum time between two warnings with the same cause.
 const WARNING_PAUSE: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Cause {
-    /// Name in metrics and on the wire. It never changes.
+    /// The name of the cause in metrics and in the notice that is sent to the other end. It must never
+    /// change.
     pub(crate) label: &'static str,
-    /// `{}` stands for the certificate in question.
+    /// A description of the problem, in which `{}` is a placeholder for the certificate concerned.
     problem: &'static str,
     remedy: &'static str,
 }
@@ -73,13 +74,15 @@ impl Cause {
 pub(crate) struct Failure {
     pub(crate) cause: Cause,
     detail: String,
-    /// True if the other end found the failure.
+    /// Whether the other end detected the failure and reported it to us.
     pub(crate) reported: bool,
 }
 
 impl Failure {
-    /// Reads a notice of the other end. A notice is not authenticated, so it only selects one of the known
-    /// texts.
+    /// Creates a failure from the label in the other end's notice.
+    ///
+    /// Notices aren't authenticated, so the label only selects one of our own messages and is never shown
+    /// itself.
     pub(crate) fn from_notice(label: &[u8]) -> Self {
         let cause = Cause::ALL.iter().find(|cause| cause.label.as_bytes() == label);
         Failure { reported: true, ..cause.unwrap_or(&Cause::CLOSED).with("reported by the other end") }
@@ -138,13 +141,16 @@ impl From<TransportError> for Failure {
     }
 }
 
-/// Counts and logs failures. Keeps for each cause the time of the next warning, and the failures since the
-/// last one.
+/// Counts failed handshakes and logs them with a rate limit.
+///
+/// For each cause, the map holds the earliest time for the next warning and the number of warnings suppressed
+/// since the last one.
 #[derive(Default)]
 pub(crate) struct FailureLog(Mutex<BTreeMap<&'static str, (Instant, u64)>>);
 
 impl FailureLog {
-    /// Publishes all counters, so that the first failure shows as an increase.
+    /// Registers the counter for every cause at zero, so that monitoring sees the first failure as an
+    /// increase.
     pub(crate) fn register() {
         metrics::describe_counter!(FAILURES, "Number of failed TLS handshakes, by cause.");
         for cause in Cause::ALL {

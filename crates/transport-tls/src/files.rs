@@ -1,4 +1,4 @@
-//! Reads PEM from files or memory.
+//! Reads PEM data from files or memory.
 
 use std::fmt;
 use std::fs::File;
@@ -13,7 +13,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use crate::provider::Provider;
 
-/// Maximum size of a file that is read.
+/// The maximum number of bytes that are read from a file.
 const FILE_BYTES: u64 = 4 << 20;
 
 /// An error from loading or issuing certificates. The message identifies the file and the cause, and says how
@@ -127,7 +127,7 @@ pub(crate) enum Source {
     Memory(Vec<u8>),
 }
 
-/// Never shows the content, which may be a key.
+/// Never prints the contents, which may be a private key.
 impl fmt::Debug for Source {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -164,7 +164,7 @@ impl Source {
     }
 }
 
-/// What [`TlsFiles`] contained at one moment.
+/// The contents of a [`TlsFiles`] at the time when it was read.
 #[derive(PartialEq)]
 pub(crate) struct Contents {
     pub(crate) ca: Pem,
@@ -184,7 +184,7 @@ impl Pem {
         TlsError::File { file: self.file.clone(), reason: reason.into() }
     }
 
-    /// Returns at least one certificate.
+    /// Parses all certificates in the PEM data. Fails if there are none.
     pub(crate) fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, TlsError> {
         self.sections("CERTIFICATE", "x509")
     }
@@ -198,8 +198,8 @@ impl Pem {
     }
 
     fn sections<T: PemObject>(&self, kind: &str, tool: &str) -> Result<Vec<T>, TlsError> {
-        // Editors add byte order marks and indentation. `cat` joins two lines if a file has no final line
-        // break.
+        // Tolerate the byte order marks and indentation that editors add. Also start a new line before each
+        // section, because `cat` joins two lines if a file doesn't end with a newline.
         let text = String::from_utf8_lossy(&self.bytes).replace("-----BEGIN", "\n-----BEGIN");
         let lines: Vec<&str> = text.split(['\r', '\n', '\u{feff}']).map(str::trim).collect();
         let sections: Result<Vec<T>, _> = T::pem_slice_iter(lines.join("\n").as_bytes()).collect();

@@ -1,4 +1,5 @@
-//! Client certificates that were not made for Atomix. Their common name is the client's name.
+//! Accepts HTTPS client certificates that weren't issued for Atomix and have no Atomix URI. The common name
+//! of such a *foreign* certificate becomes the client's name.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -19,11 +20,11 @@ use crate::failure::Cause;
 use crate::files::{Pem, Source, TlsError};
 use crate::verifier::{Verifier, forward_signatures};
 
-/// A file with the CA certificates of such clients.
+/// The CAs that are trusted to issue foreign client certificates, loaded from a file.
 pub(crate) struct ClientCa {
     path: PathBuf,
     provider: Arc<CryptoProvider>,
-    /// The content that was read last, and the verifier of the last usable content.
+    /// The contents from the last read (`None` if it failed), and the verifier for the last valid contents.
     state: Mutex<(Option<Pem>, Arc<dyn ClientCertVerifier>)>,
 }
 
@@ -34,7 +35,7 @@ impl ClientCa {
         Ok(ClientCa { path, provider, state: Mutex::new((Some(pem), webpki)) })
     }
 
-    /// Takes a changed file. It blocks while it reads.
+    /// Reloads the file, and keeps the previous CAs if it can't be used. This method blocks.
     pub(crate) fn refresh(&self) {
         let read = Source::File(self.path.clone()).read("CA of clients");
         let (last, webpki) = &mut *self.state.lock();
@@ -48,7 +49,7 @@ impl ClientCa {
         *last = read.ok();
     }
 
-    /// Returns a verifier that accepts these clients beside those of the cluster.
+    /// Returns a verifier that accepts both foreign certificates and the cluster's own.
     pub(crate) fn combined_with(&self, cluster: Verifier) -> EitherCa {
         let webpki = self.state.lock().1.clone();
         let hints = [cluster.webpki.root_hint_subjects(), webpki.root_hint_subjects()].concat();
@@ -65,9 +66,11 @@ fn verifier_of(pem: &Pem, provider: &Arc<CryptoProvider>) -> Result<Arc<dyn Clie
     built.map_err(|error| pem.error(error.to_string()))
 }
 
-/// Returns the name of the client. Each character that a name can't have becomes `_`.
+/// Derives a client name from a foreign certificate's common name, replacing each disallowed character with
+/// `_`.
 pub(crate) fn client_name(leaf: &[u8]) -> Result<String, String> {
-    // Only the cluster's CA may give a certificate such a name, and each cluster accepts only its own.
+    // A certificate with an Atomix URI must pass the cluster's own checks. It must not be accepted as a
+    // foreign one, because it could belong to another cluster.
     if !Fields::parse(leaf).is_ok_and(|fields| fields.uris.is_empty()) {
         return Err("it has an atomix URI, but is not a certificate of this cluster".into());
     }

@@ -1,9 +1,12 @@
-//! The handshake. Each flight of TLS records is one inner frame. There are two additions to TLS:
+//! Performs the TLS handshake between the *dialer*, which opened the connection, and the listener.
 //!
-//! - The listener confirms with the encrypted byte [`ACCEPTED`]. In TLS 1.3 a dialer finishes before its
-//!   certificate is checked.
-//! - An end that gives up sends a plain notice: [`NOTICE`], then the label of the cause. TLS alerts can't
-//!   tell the causes apart.
+//! A *flight* is the group of TLS records that one end sends before it waits for the other. Each flight is
+//! sent as one frame of the inner transport. The handshake adds two things to TLS:
+//!
+//! - The listener confirms success by sending the encrypted byte [`ACCEPTED`]. In TLS 1.3, the dialer would
+//!   otherwise finish before the listener had checked its certificate.
+//! - An end that aborts the handshake sends an unencrypted *notice*, which is [`NOTICE`] followed by the
+//!   label of the cause. TLS alerts aren't specific enough to distinguish the causes.
 
 use std::collections::VecDeque;
 use std::io::{Read, Write};
@@ -30,22 +33,24 @@ use crate::verifier::Endpoint;
 use crate::workers::Workers;
 
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Wait for the first frame after which a handshake counts as stalled.
+/// How long the other end can take to send its first frame before the handshake counts as stalled.
 pub(crate) const FIRST_FRAME_STALL: Duration = Duration::from_millis(100);
-/// The same for a later frame, which the other end must compute.
+/// How long the other end can take for a later frame, which it has to compute first, before the handshake
+/// counts as stalled.
 pub(crate) const LATER_FRAME_STALL: Duration = Duration::from_secs(2);
 const FLIGHT_BYTES: usize = 64 << 10;
 const FLIGHTS: usize = 4;
 const ACCEPTED: u8 = 1;
 const NOTICE: u8 = 0xff;
 
-/// Start of the current wait for the other end, and the duration after which the handshake counts as stalled.
+/// When a handshake started waiting for the other end, and how long that wait can last before it counts as
+/// stalled. `None` while the handshake isn't waiting for the other end.
 pub(crate) type Waiting = Arc<Mutex<Option<(Instant, Duration)>>>;
 
 pub(crate) struct Handshake {
     pub(crate) inner: Connection,
     pub(crate) waiting: Waiting,
-    /// Number of frames that were taken from the other end.
+    /// The number of handshake frames that were read from the other end so far.
     pub(crate) flights: usize,
     received: VecDeque<Bytes>,
     endpoint: Endpoint,
@@ -76,7 +81,8 @@ impl Handshake {
 
     pub(crate) async fn accept(&mut self, store: Arc<Store>) -> Result<rustls::Connection, Failure> {
         let first = self.next().await?;
-        // A dialer that has given up during its wait is not worth a signature.
+        // Check whether the dialer already gave up and closed the connection, so that we don't waste a
+        // signature on it.
         let mut further = Vec::new();
         if now_or_never(self.inner.receiver.receive(&mut further)).transpose()? == Some(false) {
             return Err(Cause::CLOSED.with(""));
@@ -90,7 +96,7 @@ impl Handshake {
         Ok(tls)
     }
 
-    /// Returns the encrypted connection after a successful handshake.
+    /// Turns a successful handshake into an encrypted connection.
     pub(crate) fn finish(mut self, tls: rustls::Connection, store: &Store) -> Connection {
         let leaf = tls.peer_certificates().and_then(<[_]>::first);
         let holder = leaf.map(|leaf| Holder::of(leaf).expect("the verifier has accepted this certificate"));
@@ -100,7 +106,7 @@ impl Handshake {
         records::wrap(self.inner, tls, self.received.into(), expires_at)
     }
 
-    /// Tells the other end the cause, if that is possible without waiting.
+    /// Tells the other end why the handshake failed, if the message can be sent without waiting.
     pub(crate) fn refuse(&mut self, failure: &Failure) {
         let frame = match failure.cause {
             _ if failure.reported => return,
@@ -115,10 +121,11 @@ impl Handshake {
         now_or_never(self.inner.sender.send(&mut vec![frame]));
     }
 
-    /// Tells a dialer that the listener has no room.
+    /// Tells the dialer that the listener is overloaded, and closes the connection.
     pub(crate) async fn reject_as_busy(mut self) {
         let _ = timeout(FIRST_FRAME_STALL, self.inner.sender.send(&mut vec![notice(Cause::BUSY)])).await;
-        // A close with unread bytes resets the connection, which may lose the notice.
+        // Read what the dialer already sent. Closing a socket with unread data resets the connection, which
+        // could discard the notice.
         now_or_never(self.next());
     }
 
@@ -177,7 +184,7 @@ fn notice(cause: Cause) -> Bytes {
     [&[NOTICE], cause.label.as_bytes()].concat().into()
 }
 
-/// Returns the output of a future, if it needs no wait.
+/// Polls `future` once, and returns its output if it is ready.
 pub(crate) fn now_or_never<T>(future: impl Future<Output = T>) -> Option<T> {
     match pin!(unconstrained(future)).poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(output) => Some(output),
@@ -185,9 +192,9 @@ pub(crate) fn now_or_never<T>(future: impl Future<Output = T>) -> Option<T> {
     }
 }
 
-/// Returns the name that the certificate of the listener at `host` must have.
+/// Returns the name that the listener's certificate must contain when dialing `host`.
 pub(crate) fn expected_name(endpoint: Endpoint, host: &str) -> Result<ServerName<'static>, Failure> {
-    // The verifier ignores the name of a bus.
+    // The verifier doesn't check the host name of a message bus, so any placeholder works.
     let host = if endpoint == Endpoint::Bus { "bus" } else { host };
     ServerName::try_from(host.to_owned())
         .map_err(|_| Cause::WRONG_NAME.with(format!("`{host}` is neither a DNS name nor an IP address")))

@@ -1,4 +1,4 @@
-//! The certificates of an HTTPS server beside the cluster's own port.
+//! Manages the certificates of an HTTPS server that runs alongside the cluster's own port.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -23,7 +23,7 @@ use crate::transport::TlsTransport;
 use crate::verifier::{Endpoint, Verifier};
 
 const EXPIRY: &str = "atomix_http_certificate_expiry_timestamp_seconds";
-/// Validity of the name of a caller without a certificate.
+/// The validity period reported for the default client, which has no certificate that could expire.
 const CENTURY: Duration = Duration::from_hours(100 * 365 * 24);
 
 /// The certificates and TLS settings for an HTTPS server that runs alongside the cluster's own port.
@@ -54,7 +54,7 @@ pub struct Https {
     provider: Arc<CryptoProvider>,
     separate: Option<Arc<Mutex<OwnCertificate>>>,
     client_ca: Option<Arc<ClientCa>>,
-    /// The client as which a caller without a certificate counts.
+    /// The client name that is assigned to callers without a certificate.
     default_client: Option<Arc<str>>,
 }
 
@@ -133,7 +133,7 @@ impl Https {
         self.uri_of("").map(drop).ok_or_else(|| TlsError::Invalid(problem.into()))
     }
 
-    /// Returns the name of a client as the cluster writes it.
+    /// Returns the URI that identifies `client` in this cluster, or `None` if the cluster doesn't use TLS.
     fn uri_of(&self, client: &str) -> Option<String> {
         let credentials = self.cluster.as_ref()?.store.current();
         Some(format!("{SCHEME}{}/client/{client}", credentials.verifier.cluster.as_ref()?))
@@ -193,7 +193,7 @@ impl Https {
             None => builder.with_no_client_auth(),
         };
         let mut config = builder.with_cert_resolver(key);
-        // A resumed session would skip the checks of the caller's certificate.
+        // Disable session resumption, because it would skip the verification of the caller's certificate.
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
         config.alpn_protocols = vec![Endpoint::Https.protocol().into(), b"http/1.0".into()];
@@ -217,7 +217,8 @@ impl Https {
         if self.client_ca.is_none() {
             return Holder::of(leaf).ok().map(|holder| (holder.peer, holder.expires_at));
         }
-        // The handshake does not tell which CA has accepted the certificate.
+        // The handshake doesn't record which CA the certificate was accepted under, so check it against the
+        // cluster's CAs again.
         match self.cluster.as_ref()?.store.current().verifier.member(leaf, chain, UnixTime::now()) {
             Ok(holder) => Some((holder.peer, holder.expires_at)),
             Err(_) => self.uri_of(&foreign::client_name(leaf).ok()?).zip(not_after(leaf)),
@@ -241,7 +242,7 @@ impl fmt::Debug for Https {
     }
 }
 
-/// A certificate that is not the cluster's, with its key.
+/// A separate certificate and key for HTTPS, which are used instead of the cluster's.
 struct OwnCertificate {
     paths: [PathBuf; 2],
     in_use: [Pem; 2],
@@ -256,14 +257,18 @@ impl OwnCertificate {
         let [certificate, key] = &in_use;
         let pair: CertifiedKey = pair(certificate.certificates()?, certificate, key, provider)?;
         let expires_at = pair.cert.first().and_then(|leaf| not_after(leaf));
-        // A refusal would keep the server from starting, although consensus does not need this certificate.
+        // Only warn about an expired certificate. An error would keep the whole server from starting, even
+        // though consensus doesn't need this certificate.
         if expires_at.is_some_and(|end| end < SystemTime::now()) {
             warn!("the {} has expired, so callers will reject it: replace it", certificate.file);
         }
         Ok(OwnCertificate { paths, in_use, key: Arc::new(pair.into()), expires_at, warned: None })
     }
 
-    /// Takes changed files. A renewal writes two files, so they may not match for a moment.
+    /// Reloads the files if they changed, and returns the certificate to use.
+    ///
+    /// If the new files can't be used, the previous certificate is kept. This can happen briefly during a
+    /// renewal, when only one of the two files has been replaced.
     fn refresh(&mut self, provider: &CryptoProvider) -> Arc<SingleCertAndKey> {
         if !read(&self.paths).is_ok_and(|contents| contents == self.in_use) {
             match OwnCertificate::open(self.paths.clone(), provider) {

@@ -28,6 +28,7 @@
 //! | `workers` | Runs handshake computations on other threads |
 //! | `records` | Implements the two halves of an established connection |
 //! | `https` | Manages the certificates of an HTTPS server: [`Https`] |
+//! | `foreign` | Accepts HTTPS client certificates that have no Atomix URI |
 //! | `authority` | Issues certificates: `Authority`, which requires the `issue` feature |
 
 #![forbid(unsafe_code)]

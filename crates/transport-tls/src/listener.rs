@@ -1,10 +1,12 @@
-//! Runs a bounded number of handshakes at once.
+//! The TLS listener, which runs a limited number of handshakes concurrently.
 //!
-//! A host with more than its share of handshakes loses its stalled ones. Handshakes that make progress are
-//! never dropped, because all clients of one host connect at once when a leader fails.
+//! If a host has more than its share of the handshakes, the listener *evicts* (aborts) those that have
+//! stalled. Handshakes that are making progress are never evicted, because all clients on one host
+//! legitimately connect at the same time when a leader fails.
 //!
-//! Connections that have waited too long for a handshake are told to come back later. Otherwise the listener
-//! would spend all its time on dialers that are about to give up, and no handshake would finish.
+//! When connections have been waiting too long for a handshake slot, the listener rejects them and tells them
+//! to retry later. Otherwise, it would spend all of its time on dialers that are about to time out, and no
+//! handshake would finish.
 
 use std::collections::HashMap;
 use std::future::poll_fn;
@@ -30,26 +32,33 @@ use crate::handshake::{
 use crate::transport::{BUSY_PAUSES, TlsTransport};
 use crate::workers::Workers;
 
-/// Maximum number of handshakes at once: a quarter of the usual limit of open files. Further connections wait in the inner
-/// listener.
+/// The maximum number of concurrent handshakes, which is a quarter of the usual open file limit. Additional
+/// connections wait in the inner listener.
 pub(crate) const HANDSHAKES: usize = 256;
-/// Number of unfinished handshakes that count as a backlog even while all of them wait for their dialers. A
-/// process dials only twice as many at once, so thousands of its sessions may wait behind them.
+/// With this many unfinished handshakes, the server counts as having a backlog even if all of them are
+/// waiting for their dialers.
+///
+/// A client process runs only twice this many dials at a time, so thousands of its sessions could be queued
+/// behind them.
 pub(crate) const BACKLOG_THRESHOLD: usize = DIALS / 2;
-/// Maximum number of finished handshakes that wait for `accept`. Further ones keep their places.
+/// The maximum number of established connections that can wait for `accept`. Beyond that, finished handshakes
+/// keep occupying their slots.
 pub(crate) const FINISHED: usize = 16;
-/// Time for which connections may wait in the inner listener without a break, before all of them are refused.
+/// How long the inner listener's queue can remain nonempty before connections that find no free slot are
+/// rejected.
 pub(crate) const BACKLOG_WAIT: Duration = Duration::from_millis(500);
-/// Maximum number of those refusals at once. Each needs a file descriptor.
+/// The maximum number of connections that are being rejected as busy at any one time. Each uses a file
+/// descriptor.
 const REFUSALS: usize = 64;
-/// Maximum number of stalled handshakes of one host.
+/// When a host has more unfinished handshakes than this, its stalled ones are evicted.
 pub(crate) const HANDSHAKES_PER_HOST: usize = 128;
-/// A host that used up the long wait gets only the short one for this time. Otherwise it could keep the
-/// listener full.
+/// After a host has a handshake evicted for exceeding `LATER_FRAME_STALL`, its handshakes get only
+/// `FIRST_FRAME_STALL` for this long. Otherwise, the host could keep all slots occupied.
 const HOST_PENALTY: Duration = Duration::from_secs(30);
-/// Time between two searches for stalled handshakes.
+/// The interval between checks for stalled handshakes.
 const SWEEP: Duration = Duration::from_millis(10);
-/// Time between two reads of the files without a new connection. Keeps warnings and the expiry gauge current.
+/// How often the TLS files are reloaded even without new connections, to keep the warnings and the expiry
+/// gauge up to date.
 const REFRESH: Duration = Duration::from_secs(10);
 
 type Accepted = Result<Connection, TransportError>;
@@ -61,8 +70,10 @@ pub(crate) struct TlsListener {
     chain_expiry: watch::Receiver<SystemTime>,
     accepted: mpsc::Receiver<Accepted>,
     backlog: Arc<OnceLock<AcceptBacklog>>,
-    /// Owns the inner listener. `task` only polls it: an aborted task ends later, but a drop must free the
-    /// address at once.
+    /// The future that owns the inner listener and runs the handshakes.
+    ///
+    /// `task` polls the future but doesn't own it. An aborted task is dropped asynchronously, whereas
+    /// dropping the listener must release its address immediately.
     serving: Arc<Mutex<Option<Serving>>>,
     task: JoinHandle<()>,
 }
@@ -73,7 +84,8 @@ impl TlsListener {
         let name = transport.store.current().holder().map(|holder| holder.peer.clone());
         let chain_expiry = transport.store.chain_expiry.subscribe();
         let (ready, accepted) = mpsc::channel(FINISHED);
-        // Not the workers of `transport`: a server's own dials must not wait behind its clients.
+        // Use separate workers from those of `transport`, so that a server's outgoing handshakes don't wait
+        // behind its clients.
         let workers = Workers::default();
         let backlog = workers.backlog.clone();
         let serving: Serving = Box::pin(async move {
@@ -145,22 +157,26 @@ async fn refresh(transport: &TlsTransport) {
     }
 }
 
-/// The connections that wait in the inner listener.
+/// The connections that are waiting in the inner listener.
 struct Backlog {
     inner: Box<dyn Listener>,
-    /// Since when connections may have waited.
+    /// When the listener ran out of handshake slots. Reset when the queue is found empty, or when every
+    /// handshake is only waiting for its dialer.
     since: Option<Instant>,
 }
 
 impl Backlog {
-    /// Returns the next connection. Without room for its handshake, it first waits until the backlog is too
-    /// old. Cancel-safe.
+    /// Returns the next connection. This method is cancel safe.
+    ///
+    /// If there is no free handshake slot, it returns a connection only once the backlog has lasted for
+    /// `BACKLOG_WAIT`. The caller then rejects that connection.
     async fn next(&mut self, has_room: bool) -> Accepted {
         loop {
             if !has_room {
                 sleep_until(*self.since.get_or_insert_with(Instant::now) + BACKLOG_WAIT).await;
             }
-            // Tokio's budget would make a full backlog seem empty, so it is used up separately.
+            // Yield to tokio's cooperative budget here, because `now_or_never` opts out of it. Otherwise, an
+            // exhausted budget would make a full queue look empty.
             consume_budget().await;
             if let Some(accepted) = now_or_never(self.inner.accept()) {
                 return accepted;
@@ -202,8 +218,9 @@ async fn serve(
             }
             Some(_) = refusals.join_next() => {}
             _ = sweep.tick(), if pending.len() > HANDSHAKES_PER_HOST => {
-                // A listener that only waits for its dialers is not overloaded, and eviction makes room. With
-                // refusals, silent connections could keep honest ones out.
+                // If every handshake is waiting for its dialer, the listener isn't overloaded, and eviction
+                // will free slots. Don't start rejecting connections, or idle connections could keep
+                // legitimate clients out.
                 if pending.values().all(|entry| entry.waiting.lock().is_some()) {
                     backlog.since = None;
                 }
@@ -231,7 +248,8 @@ async fn serve(
     }
 }
 
-/// Ends the stalled handshakes of each host that has more than its share.
+/// Evicts the stalled handshakes of every host that has more than its share. When all slots are taken, the
+/// shares shrink so that at least one host exceeds its share.
 fn evict(pending: &mut HashMap<Id, Pending>, distrusted: &mut HashMap<String, Instant>) {
     let mut hosts: HashMap<String, usize> = HashMap::new();
     for entry in pending.values() {
@@ -256,6 +274,7 @@ fn evict(pending: &mut HashMap<Id, Pending>, distrusted: &mut HashMap<String, In
     });
 }
 
+/// Runs one incoming handshake, and passes the connection to `accept` or reports the failure.
 async fn admit(
     mut handshake: Handshake,
     transport: TlsTransport,
@@ -269,14 +288,14 @@ async fn admit(
     };
     match outcome {
         Ok(tls) => drop(ready.send(Ok(handshake.finish(tls, &transport.store))).await),
-        // A health check that only opens the port has not begun a handshake.
+        // Don't report a connection that closed without sending a frame, such as a TCP health check.
         Err(failure) if failure.cause == Cause::CLOSED && handshake.flights == 0 => {}
         Err(failure) => {
             transport.failures.record(&handshake.inner.remote, &failure);
             handshake.refuse(&failure);
             if failure.cause == Cause::NO_TLS {
-                // A plain client may still be sending. A close with unread bytes resets the connection, which
-                // may lose the refusal.
+                // A client without TLS may still be sending, so drain the connection briefly. Closing a
+                // socket with unread data resets the connection, which could discard our error message.
                 let draining =
                     async { while handshake.inner.receiver.receive(&mut Vec::new()).await == Ok(true) {} };
                 let _ = timeout(FIRST_FRAME_STALL, draining).await;

@@ -1,4 +1,4 @@
-//! Chooses the implementation of the cryptography.
+//! Chooses the cryptography provider for rustls.
 
 use std::fmt;
 use std::panic::AssertUnwindSafe;
@@ -12,15 +12,18 @@ use crate::files::TlsError;
 
 static BUILT_IN: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
     let mut provider = aws_lc_rs::default_provider();
-    // An end without post-quantum key exchange takes X25519 from the hybrid share. P-384 would be most of the
-    // work of its handshake.
+    // Prefer X25519 over P-384, so that a peer without post-quantum key exchange can use the X25519 part of
+    // the hybrid key share. P-384 would dominate the cost of its handshake.
     provider
         .kx_groups
         .sort_by_key(|group| !matches!(group.name(), NamedGroup::X25519MLKEM768 | NamedGroup::X25519));
     Arc::new(provider)
 });
 
-/// A provider, compared by identity. It is immutable, so a panic can't leave it half changed.
+/// A cryptography provider that is compared by pointer identity.
+///
+/// Asserting unwind safety is sound because the provider is immutable, so a panic can't leave it partly
+/// modified.
 pub(crate) struct Provider(AssertUnwindSafe<Arc<CryptoProvider>>);
 
 impl Provider {
@@ -28,12 +31,13 @@ impl Provider {
         Provider(AssertUnwindSafe(provider))
     }
 
-    /// Returns the default of the process, if the program has installed one. This crate never installs one.
+    /// Returns the process's default provider if the application installed one, and the built-in provider
+    /// otherwise. This crate never installs a default.
     pub(crate) fn of_process() -> Self {
         Provider::new(CryptoProvider::get_default().unwrap_or_else(|| &BUILT_IN).clone())
     }
 
-    /// Returns the provider, if a handshake with it can succeed.
+    /// Returns the provider after checking that it supports TLS 1.3.
     pub(crate) fn checked(&self) -> Result<Arc<CryptoProvider>, TlsError> {
         let provider = Arc::clone(&self.0);
         match ClientConfig::builder_with_provider(provider.clone()).with_protocol_versions(&[&TLS13]) {

@@ -1,7 +1,8 @@
-//! The halves of an established connection.
+//! The sending and receiving halves of an established TLS connection.
 //!
-//! The plain text is a stream of outer frames, each a length (u32 LE) and a payload. An inner frame contains
-//! whole TLS records.
+//! The caller's frames are called *outer frames*. They are concatenated into one plaintext stream, each as a
+//! little-endian `u32` length followed by the payload. The stream is encrypted into TLS records, which travel
+//! in the wrapped transport's frames, called *inner frames*. An inner frame always contains whole records.
 
 use std::hash::{BuildHasher, RandomState};
 use std::io::{self, BufRead, BufWriter, Write};
@@ -16,18 +17,19 @@ use bytes::{Buf, Bytes, BytesMut};
 use parking_lot::Mutex;
 use tokio::time::{Instant, Sleep, sleep};
 
-/// Maximum size of an outer frame.
+/// The maximum size of an outer frame's payload.
 pub(crate) const FRAME_BYTES: usize = 4 << 20;
-/// Maximum wait for the rest of an outer frame.
+/// How long to wait for the rest of a partially received outer frame.
 const FRAME_TIMEOUT: Duration = Duration::from_secs(30);
-/// Maximum plain text in one TLS record.
+/// The maximum amount of plaintext in one TLS record.
 const RECORD_BYTES: usize = 16 << 10;
 const HEADER_BYTES: usize = 4;
 
-/// State of both halves. The lock is never held while a half waits.
+/// The state that both halves share. Neither half holds the lock across an `await`.
 struct Session {
     tls: Mutex<rustls::Connection>,
-    /// End of the other end's certificate.
+    /// When the connection must close, which is shortly before the other end's certificate expires. `None` if
+    /// the other end has no certificate.
     expires_at: Option<SystemTime>,
 }
 
@@ -42,15 +44,18 @@ impl Session {
     }
 }
 
-/// Returns a random time shortly before the end of a certificate, a minute at most. So the links that began
-/// with one certificate don't all end at once, which followers would take for the loss of their leader.
+/// Returns a random time up to one minute before a certificate expires.
+///
+/// The jitter keeps all connections that use the certificate from closing at the same moment, which followers
+/// would mistake for a leader failure.
 fn jitter_expiry(end: SystemTime) -> SystemTime {
     let left = end.duration_since(SystemTime::now()).unwrap_or_default();
     let window = (left.as_secs() / 4).min(60) * 1_000;
     end - Duration::from_millis(RandomState::new().hash_one(left) % (window + 1))
 }
 
-/// Encrypts `inner`. `sealed` contains the inner frames that arrived behind the handshake.
+/// Wraps `inner` in an established TLS session. `sealed` holds any inner frames that were received along with
+/// the end of the handshake.
 pub(crate) fn wrap(
     inner: Connection,
     tls: rustls::Connection,
@@ -85,7 +90,7 @@ pub(crate) fn are_records(mut frame: &[u8]) -> bool {
     false
 }
 
-/// Takes the records that wait to be sent.
+/// Removes and returns the TLS records that are waiting to be sent.
 pub(crate) fn outgoing(tls: &mut rustls::Connection) -> io::Result<Bytes> {
     let mut records = Vec::new();
     while tls.wants_write() {
@@ -112,7 +117,8 @@ struct TlsSender {
 
 #[async_trait]
 impl FrameSender for TlsSender {
-    /// Waits only for the inner transport, so `Links` usually finishes the call with one poll.
+    /// Encrypts and sends `frames`. The only `await` is on the inner transport, so `Links` usually completes
+    /// the call in a single poll.
     async fn send(&mut self, frames: &mut Vec<Bytes>) -> Result<(), TransportError> {
         self.session.time_left()?;
         frames.iter().try_for_each(|frame| check_length(frame.len()))?;
@@ -122,14 +128,15 @@ impl FrameSender for TlsSender {
     }
 }
 
-/// Turns each write into one inner frame.
+/// A writer that encrypts the data from each `write` call into one inner frame.
 struct Sealer<'a> {
     session: &'a Session,
     sealed: &'a mut Vec<Bytes>,
 }
 
 impl Sealer<'_> {
-    /// Short frames share a record. Long ones bypass the buffer.
+    /// Encrypts `frames` through a buffer, so that small frames share a TLS record. Large frames bypass the
+    /// buffer.
     fn seal(self, frames: &mut Vec<Bytes>) -> io::Result<()> {
         let total: usize = frames.iter().map(|frame| HEADER_BYTES + frame.len()).sum();
         let mut writer = BufWriter::with_capacity(total.min(RECORD_BYTES), self);
@@ -157,14 +164,16 @@ impl Write for Sealer<'_> {
 struct TlsReceiver {
     inner: Box<dyn FrameReceiver>,
     session: Arc<Session>,
-    /// Inner frames that are not decrypted yet.
+    /// Inner frames that were received but not decrypted yet.
     sealed: Vec<Bytes>,
-    /// Beginning of the next outer frame.
+    /// The decrypted part of the next outer frame.
     plain: BytesMut,
-    /// Time by which that frame must be complete.
+    /// The time by which the partial frame in `plain` must be complete.
     deadline: Option<Instant>,
-    /// Rings at least once per [`FRAME_TIMEOUT`], so a new deadline is never before it. A frame therefore
-    /// sets no timer.
+    /// Wakes the receiver to check `deadline` and the certificate's expiration.
+    ///
+    /// The timer is never set more than [`FRAME_TIMEOUT`] ahead, so it always fires before a new deadline
+    /// passes. This avoids resetting a timer for every frame.
     alarm: Pin<Box<Sleep>>,
     failed: Option<TransportError>,
     allowance: Option<Allowance>,
@@ -208,13 +217,15 @@ impl TlsReceiver {
             self.deadline = None;
         }
         if self.deadline.is_none() {
-            // The beginning of the next frame must not keep the memory of earlier ones.
+            // Copy the start of the next frame into a new buffer, so that it doesn't keep the memory of
+            // earlier frames alive.
             self.plain = BytesMut::from(&self.plain[..]);
         }
         Ok(())
     }
 
-    /// Returns the time that is left for an incomplete frame, and starts its clock.
+    /// Returns how long the receiver may wait for more data. If there is a partial frame without a deadline,
+    /// sets its deadline.
     fn receive_timeout(&mut self) -> Result<Duration, TransportError> {
         if self.plain.is_empty() {
             return Ok(FRAME_TIMEOUT);

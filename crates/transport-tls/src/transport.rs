@@ -26,8 +26,8 @@ use crate::workers::Workers;
 ///
 /// Each new connection uses the current contents of the certificate files, so you can renew certificates
 /// without a restart. If the new contents can't be used, the transport keeps using the previous ones. An
-/// established connection remains open until the other end's certificate expires. All clones of a transport
-/// share the same certificates.
+/// established connection remains open until shortly before the other end's certificate expires. All clones
+/// of a transport share the same certificates.
 ///
 /// ```
 /// # #[cfg(feature = "issue")]
@@ -69,7 +69,7 @@ pub struct TlsTransport {
     pub(crate) store: Arc<Store>,
     pub(crate) failures: Arc<FailureLog>,
     pub(crate) workers: Workers,
-    /// Whether the transport dials without its certificate.
+    /// Whether the transport connects without presenting its certificate.
     is_anonymous: bool,
 }
 
@@ -149,12 +149,13 @@ impl TlsTransport {
         self.store.current().verifier.cluster.clone()
     }
 
-    /// Opens one connection to `target`, whose certificate must name `host`.
+    /// Makes one attempt to connect to `target` and complete a handshake. A server's certificate must be
+    /// valid for `host`.
     pub(crate) async fn dial(&self, target: &str, host: &str) -> Result<Connection, DialError> {
         let TlsTransport { endpoint, is_anonymous, .. } = *self;
         let name = expected_name(endpoint, host)?;
-        // The first flight is ready before the connection exists, because a busy listener drops silent
-        // connections.
+        // Compute the first flight before connecting, because a busy listener evicts connections that don't
+        // send anything right away.
         let store = self.store.clone();
         let tls = self.workers.run(move || store.refresh().dial(endpoint, name, is_anonymous)).await?;
         let mut handshake = Handshake::new(self.inner.connect(target).await?, endpoint, self.workers.clone());
@@ -178,17 +179,18 @@ pub(crate) enum DialError {
     Handshake(#[from] Failure),
 }
 
-/// Mean pauses before the retries at a listener that has no room. They are few, because another server may
-/// have room.
+/// The average delay before each retry when a listener is overloaded. There are only two retries, because
+/// another server may have capacity.
 pub(crate) const BUSY_PAUSES: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(1)];
 
-/// Changes a pause by up to half. A listener refuses many dials at once, and they must not return together.
+/// Randomizes a delay by up to 50% in either direction. A listener rejects many dials at the same time, and
+/// they shouldn't all retry together.
 fn with_jitter(pause: Duration) -> Duration {
     let per_mille = 500 + RandomState::new().hash_one(()) % 1_000;
     pause * per_mille as u32 / 1_000
 }
 
-/// Stands between a resolved address and the name that it was found for.
+/// Separates a resolved address from the original one, as in `10.0.0.1:8701 as node:8701`.
 const NAMED: &str = " as ";
 
 #[async_trait]
@@ -230,7 +232,8 @@ impl Transport for TlsTransport {
         Err(TransportError::CannotListen { address: address.into(), reason })
     }
 
-    /// Each address keeps the name, which the certificate there must have.
+    /// Resolves `address`, and appends the original address to each result so that `connect` can still verify
+    /// the certificate against the host name.
     async fn resolve(&self, address: &str) -> Result<Vec<String>, TransportError> {
         let named = |found: String| if found == address { found } else { format!("{found}{NAMED}{address}") };
         Ok(self.inner.resolve(address).await?.into_iter().map(named).collect())
@@ -248,8 +251,8 @@ impl Transport for TlsTransport {
         self.inner.suits_any_runtime()
     }
 
-    /// In the variant, both ends must show a certificate of the cluster, of any role. Host names are not
-    /// checked.
+    /// Returns a variant of this transport for the message bus. Both ends must present a certificate of the
+    /// cluster, either a client's or a server's, and host names aren't checked.
     fn between_clients(&self) -> Option<Arc<dyn Transport>> {
         let inner = self.inner.between_clients().unwrap_or_else(|| self.inner.clone());
         Some(Arc::new(TlsTransport { inner, endpoint: Endpoint::Bus, ..self.clone() }))

@@ -1,4 +1,7 @@
-//! Decides whether the other end's certificate is accepted. rustls checks chains, host names and signatures.
+//! Decides whether to accept the other end's certificate.
+//!
+//! This module checks the cluster and role in the certificate's Atomix URIs, and relies on rustls to check
+//! chains, host names and signatures.
 
 use std::sync::Arc;
 
@@ -13,7 +16,7 @@ use rustls::{DigitallySignedStruct, DistinguishedName, Error, RootCertStore, Sig
 use crate::certificate::Holder;
 use crate::failure::{Cause, Failure};
 
-/// What listens at the end of a connection.
+/// The type of service at the listening end of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Endpoint {
     Server,
@@ -22,8 +25,8 @@ pub(crate) enum Endpoint {
 }
 
 impl Endpoint {
-    /// Returns the ALPN name. It keeps a bus from passing for a server, even if the bus has a server's
-    /// certificate.
+    /// Returns the ALPN protocol name. Distinct names keep a message bus from being mistaken for a server,
+    /// even if the bus has a server certificate.
     pub(crate) fn protocol(self) -> &'static [u8] {
         match self {
             Endpoint::Server => b"atomix/1",
@@ -43,7 +46,10 @@ pub(crate) struct Verifier {
 }
 
 impl Verifier {
-    /// Accepts any certificate of the cluster. Servers dial too, so all of them allow client authentication.
+    /// Verifies that a certificate belongs to a client or server of the cluster, and returns its holder.
+    ///
+    /// The certificate is verified for client authentication. That works for servers too, because they also
+    /// open connections.
     pub(crate) fn member(
         &self,
         leaf: &CertificateDer<'_>,
@@ -60,7 +66,7 @@ impl Verifier {
         }
     }
 
-    /// Checks that the chain allows server authentication.
+    /// Verifies that the certificate chain is valid for server authentication.
     pub(crate) fn may_serve(
         &self,
         leaf: &CertificateDer<'_>,
@@ -72,7 +78,8 @@ impl Verifier {
     }
 }
 
-/// The methods that both of rustls's traits have.
+/// Implements the signature methods that rustls's client and server verifier traits have in common, by
+/// forwarding them to `self.webpki`.
 macro_rules! forward_signatures {
     ($($method:ident),*) => {
         $(fn $method(
@@ -121,7 +128,8 @@ impl ClientCertVerifier for Verifier {
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        // Without a hint, a browser asks its user to choose among all certificates that it has.
+        // Send the CA names to HTTPS callers. Without them, a browser asks its user to choose from all
+        // installed certificates.
         if self.endpoint == Endpoint::Https { self.webpki.root_hint_subjects() } else { &[] }
     }
 

@@ -1,4 +1,5 @@
-//! Runs signature work and file access outside the runtime's threads, which must stay free for heartbeats.
+//! Runs handshake cryptography and file access on blocking threads, so that the runtime's threads remain free
+//! to handle heartbeats.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, OnceLock};
@@ -12,20 +13,23 @@ use crate::failure::{Cause, Failure};
 
 const THREADS: usize = 2;
 
-/// A queue of jobs, and the threads that empty it. With a semaphore, each job would wait for a turn of the
-/// busy runtime.
+/// A job queue that up to `THREADS` blocking threads work through.
+///
+/// Limiting `spawn_blocking` with a semaphore would be slower, because each job would have to wait for the
+/// busy runtime to poll its task before it could start.
 #[derive(Clone, Default)]
 pub(crate) struct Workers {
     queue: Arc<Mutex<Queue>>,
-    /// The backlog of the server for whose listener these threads work. The first `accept` sets it.
+    /// The server's accept backlog, to which jobs add their time. It is set by the listener's first `accept`
+    /// call, and remains unset for workers that only dial.
     pub(crate) backlog: Arc<OnceLock<AcceptBacklog>>,
 }
 
 #[derive(Default)]
 struct Queue {
     jobs: VecDeque<Box<dyn FnOnce() + Send>>,
-    /// Each thread holds a clone. The count stays right if a job panics, or if a runtime ends before the
-    /// thread starts.
+    /// Counts the threads, each of which holds a clone. The count remains correct even if a job panics or the
+    /// runtime shuts down before a thread starts.
     threads: Arc<()>,
 }
 
@@ -54,7 +58,8 @@ impl Workers {
             spawn_blocking(move || {
                 loop {
                     let mut queue = shared.lock();
-                    // The thread leaves the count under the lock, so that a new job never relies on it.
+                    // Drop the count while holding the lock, so that `push` never leaves a new job to a
+                    // thread that is about to exit.
                     let Some(job) = queue.jobs.pop_front() else { return drop(thread) };
                     drop(queue);
                     job();

@@ -1,4 +1,4 @@
-//! The task that passes the connections of a listener to the event loop.
+//! The task that accepts connections from a listener and passes them to the event loop.
 
 use std::sync::Arc;
 
@@ -8,19 +8,24 @@ use tokio::task::coop::unconstrained;
 use crate::inbox::Notice;
 use crate::{AcceptBacklog, Listener};
 
-/// Accepted connections that may wait for the event loop. When there are more, the listener pauses.
+/// The maximum number of accepted connections that can wait for the event loop. At this limit, the task stops
+/// accepting.
 const ACCEPTED: usize = 128;
-/// With a low limit of links, fewer may wait: each has a file descriptor, also one that will be dropped.
+/// One accepted connection may wait for every this many links that the server allows.
+///
+/// A low connection limit needs a shorter queue, because each waiting connection uses a file descriptor even
+/// if the event loop then drops it.
 const LINKS_PER_ACCEPTED: usize = 32;
 
-/// Accepts connections until the listener or the event loop ends.
+/// Accepts connections until the listener fails or the event loop is gone.
 pub(crate) async fn accept_all(
     mut listener: Box<dyn Listener>,
     notifier: mpsc::UnboundedSender<Notice>,
     max_links: usize,
 ) {
     let room = Arc::new(Semaphore::new((max_links / LINKS_PER_ACCEPTED).clamp(1, ACCEPTED)));
-    // When the task has used up tokio's budget, it yields at the semaphore, where the wait counts as backlog.
+    // `accept` is exempt from tokio's cooperative budget. When the budget runs out, the task yields at the
+    // semaphore instead, where the delay is counted as backlog.
     while let Ok(connection) = unconstrained(listener.accept()).await {
         let entry = AcceptBacklog::current().enter();
         let Ok(permit) = room.clone().acquire_owned().await else { return };

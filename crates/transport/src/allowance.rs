@@ -1,4 +1,4 @@
-//! Bounds the memory that incomplete frames of one client take.
+//! Limits the memory that a client's partially received frames can use, across all of its connections.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,16 +8,17 @@ use std::sync::atomic::{AtomicU64, AtomicUsize};
 use crate::inbox::Inbox;
 use crate::{Connection, TransportError};
 
-/// Bytes that each connection may hold in any case. So large frames of a client don't end its other
-/// connections.
+/// A partial frame of up to this size doesn't count toward the limit. A client that reaches the limit with
+/// large frames therefore keeps the connections that send only small ones.
 const GUARANTEED_BYTES: usize = 16 << 10;
 
 /// One connection's share of the memory that its client may use for partially received frames.
 ///
 /// See [`FrameReceiver::limit`](crate::FrameReceiver::limit).
 pub struct Allowance {
-    /// Bytes that all connections of the client hold.
+    /// The number of bytes that are counted for all of the client's connections.
     total: Arc<AtomicUsize>,
+    /// This allowance's part of `total`.
     own: usize,
     limit: usize,
     inbox: Arc<Inbox>,
@@ -68,18 +69,20 @@ impl std::fmt::Debug for Allowance {
     }
 }
 
-/// The totals of all clients, by authenticated name and host.
+/// Tracks the memory in partial frames for each client. A client is identified by its authenticated name and
+/// its host.
 #[derive(Default)]
 pub(crate) struct Allowances {
     pub(crate) limit: Option<usize>,
     totals: BTreeMap<(Option<String>, String), Arc<AtomicUsize>>,
-    /// Number of totals after unused ones were last removed.
+    /// The size of `totals` after the last cleanup. Unused totals are removed whenever the map has more than
+    /// doubled since then.
     count_after_cleanup: usize,
     refusals: Arc<AtomicU64>,
 }
 
 impl Allowances {
-    /// Gives an accepted connection its allowance, if there is a limit.
+    /// Attaches an allowance to an accepted connection's receiver. Does nothing if no limit is set.
     pub(crate) fn assign(&mut self, connection: &mut Connection, inbox: &Arc<Inbox>) {
         let Some(limit) = self.limit else { return };
         if self.totals.len() > 2 * self.count_after_cleanup {
@@ -93,6 +96,7 @@ impl Allowances {
         connection.receiver.limit(Allowance { total, own: 0, limit, inbox, refusals });
     }
 
+    /// Returns how many times a connection exceeded its client's limit.
     pub(crate) fn refusals(&self) -> u64 {
         self.refusals.load(Relaxed)
     }

@@ -1,4 +1,4 @@
-//! Measures for how long incoming connections wait for a server.
+//! Measures how long incoming connections wait for a server.
 
 use std::mem;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -7,7 +7,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 tokio::task_local! {
-    /// Belongs to the task, so that it passes all listeners that wrap the measuring one.
+    /// The backlog of the server that runs the current task. As a task-local, it reaches a listener even
+    /// through other listeners that wrap it.
     static CURRENT: AcceptBacklog;
 }
 
@@ -34,10 +35,13 @@ pub struct AcceptBacklog(Arc<Mutex<State>>);
 
 #[derive(Debug, Default)]
 struct State {
+    /// The number of live `BacklogEntry` guards.
     entries: usize,
-    /// Time of the last retry that a refused dialer is expected to make.
+    /// The latest time at which a rejected client is expected to retry. That client counts as waiting until
+    /// then.
     last_retry: Option<Instant>,
-    /// Start of the time that `waited` lacks. `None` while no connection waits.
+    /// The start of the waiting time that isn't included in `waited` yet, or `None` if no connection is
+    /// waiting.
     since: Option<Instant>,
     waited: Duration,
 }
@@ -91,7 +95,8 @@ impl AcceptBacklog {
         state
     }
 
-    /// Returns the state, with all waiting so far added to `waited`. An empty backlog reads no clock.
+    /// Locks the state and adds the waiting time so far to `waited`. Doesn't read the clock if no connection
+    /// is waiting.
     fn updated(&self) -> MutexGuard<'_, State> {
         let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(since) = state.since {

@@ -1,6 +1,7 @@
-//! Tells a busy server from a silent one while a connection is being opened.
+//! Distinguishes a busy server from an unresponsive one during a connection attempt.
 //!
-//! A caller that gives up on a busy server loses its place in the queue, and its next attempt adds to the load.
+//! Timing out on a busy server would be counterproductive: the client would lose its position in the server's
+//! queue, and its next attempt would add to the load.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -9,7 +10,8 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 tokio::task_local! {
-    /// Belongs to the task, so that a report passes all transports that wrap the reporting one.
+    /// When the most recently reported wait will be over. As a task-local, it can be set by a transport that
+    /// is wrapped in other transports.
     static BUSY_UNTIL: watch::Sender<Option<Instant>>;
 }
 
@@ -31,7 +33,10 @@ pub fn report_busy(wait: Duration) {
     let _ = BUSY_UNTIL.try_with(|until| until.send_replace(Instant::now().checked_add(wait)));
 }
 
-/// Returns the result of `connect`, or `None` once it has been silent for `limit`. Its reports go to `busy_until`.
+/// Runs `connect` with a timeout of `limit`, and returns `None` if it times out.
+///
+/// Calls to `report_busy` are published on `busy_until`, and move the deadline to `limit` after the end of
+/// the reported wait.
 pub(crate) async fn within<T>(
     limit: Duration,
     busy_until: watch::Sender<Option<Instant>>,

@@ -1,4 +1,4 @@
-//! Writes to many connections, which another thread carries out.
+//! Batches of writes that the event loop hands to another thread.
 
 use std::{fmt, mem};
 
@@ -26,6 +26,7 @@ impl DelegatedWrites {
         DelegatedWrites { links: Vec::new(), writes: Vec::new(), runtime: Handle::current(), notifier }
     }
 
+    /// Adds a write to the batch, and returns the channel that will receive its outcome.
     pub(crate) fn add(&mut self, link: u64, write: Write) -> oneshot::Receiver<Attempt> {
         let (sender, attempt) = oneshot::channel();
         self.links.push(link);
@@ -41,7 +42,7 @@ impl DelegatedWrites {
     ///
     /// This method never waits for a slow connection. A background task finishes any write that would block.
     pub fn run(mut self) {
-        // A transport may use timers and tasks.
+        // Enter the runtime, because a transport may create timers or spawn tasks while it writes.
         let _entered = self.runtime.enter();
         for (write, result) in self.writes.drain(..) {
             let _ = result.send(write.attempt());
@@ -51,7 +52,8 @@ impl DelegatedWrites {
 
 impl Drop for DelegatedWrites {
     fn drop(&mut self) {
-        // The notice comes last, so that the event loop finds each write attempted or dropped.
+        // Drop the remaining writes before notifying the event loop, so that it finds every write either
+        // attempted or dropped.
         self.writes.clear();
         if !self.is_empty() {
             let _ = self.notifier.send(Notice::Attempted(mem::take(&mut self.links)));

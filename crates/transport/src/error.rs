@@ -1,4 +1,4 @@
-//! The errors of a transport.
+//! The error type for transports and their connections.
 
 use thiserror::Error;
 

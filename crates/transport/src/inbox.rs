@@ -1,7 +1,8 @@
-//! The way from the tasks of one link to the event loop.
+//! Carries reports from a link's background tasks to the event loop.
 //!
-//! The reports of a link wait in its own inbox, so they stay in order. Each report puts a notice into one of
-//! two queues. An inbox has a small capacity, so a busy link can't fill a queue at the cost of other links.
+//! Each link has its own *inbox*, which keeps its *reports* in order. For every report, a *notice* is added
+//! to one of two shared queues, one for preferred links and one for all others. Inboxes are small, so a busy
+//! link can't flood a queue and delay the other links.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -11,34 +12,37 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 use crate::{BacklogEntry, Connection, TransportError};
 
-/// Reports of one link that may wait for the event loop. When there are more, its tasks pause.
+/// The maximum number of reports in an ordinary link's inbox. The link's tasks wait while the inbox is full.
 const CAPACITY: usize = 2;
-/// The same limit for a preferred link.
+/// The maximum number of reports in a preferred link's inbox.
 const PREFERRED_CAPACITY: usize = 128;
 
-/// Message from a task of a link to the event loop.
+/// A message from one of a link's tasks to the event loop.
 pub(crate) enum Report {
     Connected(Connection),
     Frames(Vec<Bytes>),
     Ended(TransportError),
+    /// The task that was finishing a blocked write is done.
     Sent,
+    /// A blocked write exceeded its time limit, but is still running.
     Stalled,
 }
 
+/// Tells the event loop that there is work to do.
 pub(crate) enum Notice {
-    /// The inbox of this link may hold a report.
+    /// This link's inbox may contain a report.
     Link(u64),
-    /// Another thread has attempted the writes of these links.
+    /// Another thread attempted or dropped the delegated writes of these links.
     Attempted(Vec<u64>),
-    /// A connection came in. The permit limits the number of these notices.
+    /// The listener accepted a connection. The permit limits how many such connections can be queued.
     Accepted(Connection, OwnedSemaphorePermit, BacklogEntry),
 }
 
-/// What waits for the event loop, either from preferred links or from the others.
+/// The pending work for the event loop. There is one queue for preferred links and one for all others.
 pub(crate) struct Queue {
     pub(crate) notifier: mpsc::UnboundedSender<Notice>,
     pub(crate) notices: mpsc::UnboundedReceiver<Notice>,
-    /// Links whose end was not reported yet.
+    /// The links that were lost, but that haven't been reported as `LinkEvent::Closed` yet.
     pub(crate) lost: VecDeque<(u64, TransportError)>,
 }
 
@@ -59,7 +63,7 @@ struct State {
     reports: VecDeque<Report>,
     notifier: mpsc::UnboundedSender<Notice>,
     preferred: bool,
-    /// Whether incomplete frames count for no allowance.
+    /// Whether the link's partial frames are exempt from its client's `Allowance`.
     exempt: bool,
 }
 
@@ -70,7 +74,8 @@ impl Inbox {
         Arc::new(Inbox { link, free_slots: Semaphore::new(CAPACITY), state: Mutex::new(state) })
     }
 
-    /// Adds a report, and waits while the inbox is full (backpressure). A closed inbox drops the report.
+    /// Adds a report, first waiting for a free slot if the inbox is full. If the inbox is closed, the report
+    /// is dropped.
     pub(crate) async fn post(&self, report: Report) {
         let Ok(room) = self.free_slots.acquire().await else { return };
         room.forget();
@@ -85,7 +90,10 @@ impl Inbox {
         Some(report)
     }
 
-    /// Announces all waiting and later reports in `queue`. The earlier notices do no harm.
+    /// Marks the link as preferred and sends its notices to `queue` from now on.
+    ///
+    /// Reports that are already waiting get a new notice in `queue`. The event loop ignores their old
+    /// notices.
     pub(crate) fn prefer(&self, queue: &Queue) {
         let mut state = self.state();
         state.preferred = true;

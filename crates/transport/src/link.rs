@@ -1,4 +1,4 @@
-//! One connection of `Links`, and the tasks that read from it and finish its writes.
+//! A single connection in `Links`, and the tasks that read from it and finish its blocked writes.
 
 use std::mem;
 use std::pin::Pin;
@@ -18,61 +18,67 @@ use crate::inbox::{Inbox, Report};
 use crate::reader::Reader;
 use crate::{FrameReceiver, FrameSender, TransportError};
 
-/// Maximum number of frames in one event of a link that is not preferred.
+/// The maximum number of frames in one event, unless the link is preferred.
 const EVENT_FRAMES: usize = 256;
-/// Maximum number of frames for which a link keeps capacity after a write.
+/// After a write, the link reuses the emptied frame vector only if its capacity is at most this large.
 const SPARE_FRAMES: usize = 128;
-/// Maximum size of a write under a limit of waiting bytes.
+/// How long a blocked write may take before it is reported as stalled. Applies only after a call to
+/// `Links::limit_waiting`.
 const STALL: Duration = Duration::from_secs(60);
 
 pub(crate) struct Link {
     pub(crate) peer: Option<String>,
-    /// Copy of the inbox's flag, to save its lock.
+    /// A copy of the inbox's `preferred` flag, which can be read without locking the inbox.
     pub(crate) preferred: bool,
     pub(crate) inbox: Arc<Inbox>,
     pub(crate) outgoing: Outgoing,
+    /// The frames that are waiting for the next write.
     pub(crate) queue: Vec<Bytes>,
-    /// Invariant: total length of the frames in `queue`.
+    /// The total size in bytes of the frames in `queue`.
     pub(crate) queued: usize,
-    /// Length of the write that has begun and not ended.
+    /// The size in bytes of the write in progress, or zero if there is none.
     pub(crate) writing: usize,
-    /// Share of this link in `Links::waiting`.
+    /// The number of bytes that `Links::waiting` currently counts for this link.
     pub(crate) waiting: usize,
-    /// Invariant: true if `Links::unflushed` contains this link.
+    /// Whether this link is listed in `Links::unflushed`.
     pub(crate) unflushed: bool,
-    /// Connects, then receives. Ends with the link.
+    /// The task that connects while the link is dialing, and afterward the task that receives frames.
+    /// Dropping the link aborts the task.
     pub(crate) task: Task,
     pub(crate) reader: Reader,
 }
 
+/// The state of a link's sending half.
 pub(crate) enum Outgoing {
-    /// Holds the end of the latest wait that the transport has reported.
+    /// The link is still connecting. The channel holds the end of the last wait that the transport reported
+    /// with `report_busy`.
     Dialing(watch::Receiver<Option<Instant>>),
-    /// Stands in while the sender is being moved.
+    /// A placeholder that is used while the sender is moved between states.
     Taken,
     Idle(Box<dyn FrameSender>),
-    /// A task finishes a write that the connection could not take at once, and then returns the sender.
+    /// A write blocked, and a task is finishing it. The task returns the sender through the channel.
     Sending(oneshot::Receiver<Sent>, Task),
-    /// Another thread begins a write.
+    /// A write was handed to another thread, which returns the outcome through the channel.
     Delegated(oneshot::Receiver<Attempt>),
 }
 
-/// Frames and the sender that is about to write them.
+/// A write that hasn't started yet.
 pub(crate) struct Write {
     sender: Box<dyn FrameSender>,
     frames: Vec<Bytes>,
 }
 
-/// How far a write has come without waiting.
+/// The outcome of polling a write once.
 pub(crate) enum Attempt {
     Ended(Sent),
     Blocked(Pin<Box<dyn Future<Output = Sent> + Send>>),
 }
 
 impl Write {
-    /// Writes as much as the connection takes at once.
+    /// Writes as much as the connection accepts without waiting.
     pub(crate) fn attempt(self) -> Attempt {
-        // Under tokio's budget, all but the first 128 writes of a flush would seem blocked, and need a task.
+        // Opt out of tokio's cooperative budget. Otherwise, every write after the first 128 in a flush would
+        // appear to block and would need a task.
         let mut sending = Box::pin(unconstrained(send(self.sender, self.frames)));
         match sending.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(sent) => Attempt::Ended(sent),
@@ -81,6 +87,8 @@ impl Write {
     }
 }
 
+/// The result of a finished write. On success, the sender and the emptied frame vector are returned for
+/// reuse.
 pub(crate) type Sent = Result<(Box<dyn FrameSender>, Vec<Bytes>), TransportError>;
 
 /// A task that is aborted when this value is dropped.
@@ -91,7 +99,7 @@ impl Task {
         Task(tokio::spawn(future))
     }
 
-    /// With `None`, the task runs on the current runtime.
+    /// Spawns the task on `runtime`, or on the current runtime if that is `None`.
     pub(crate) fn spawn_on(
         runtime: Option<&Handle>,
         future: impl Future<Output = ()> + Send + 'static,
@@ -126,13 +134,13 @@ impl Link {
         }
     }
 
-    /// Takes the queued frames for a write.
+    /// Moves all queued frames into a new write.
     pub(crate) fn begin(&mut self, sender: Box<dyn FrameSender>) -> Write {
         self.writing = mem::take(&mut self.queued);
         Write { sender, frames: mem::take(&mut self.queue) }
     }
 
-    /// Follows up a delegated write, if its thread has attempted it.
+    /// Handles the outcome of a delegated write, if there is one and the other thread already attempted it.
     pub(crate) fn collect_delegated(&mut self, timed: bool) -> Result<(), TransportError> {
         let Outgoing::Delegated(attempt) = &mut self.outgoing else { return Ok(()) };
         match attempt.try_recv() {
@@ -142,8 +150,9 @@ impl Link {
         }
     }
 
-    /// Takes the sender back, or leaves the rest of the write to a task. With `timed`, that task reports a
-    /// stall.
+    /// Takes the sender back if the write finished, and otherwise spawns a task to finish it.
+    ///
+    /// If `timed` is set, the task reports a write that takes longer than `STALL`.
     pub(crate) fn follow_up(&mut self, attempt: Attempt, timed: bool) -> Result<(), TransportError> {
         let mut sending = match attempt {
             Attempt::Blocked(sending) => sending,
@@ -165,7 +174,8 @@ impl Link {
             } else if let Ok(sent) = timeout(STALL, &mut sending).await {
                 sent
             } else {
-                // The event loop decides, because it may have preferred the link meanwhile.
+                // Let the event loop decide whether to close the link, because the link may have become
+                // preferred in the meantime.
                 inbox.post(Report::Stalled).await;
                 sending.await
             };
@@ -177,6 +187,7 @@ impl Link {
     }
 }
 
+/// Posts received frames to the inbox until the connection closes or fails.
 pub(crate) async fn read(mut receiver: Box<dyn FrameReceiver>, inbox: Arc<Inbox>) {
     let error = loop {
         let mut frames = Vec::new();
@@ -203,8 +214,11 @@ async fn send(mut sender: Box<dyn FrameSender>, mut frames: Vec<Bytes>) -> Sent 
     Ok((sender, frames))
 }
 
-/// Sends the remaining frames, then keeps reading until the other end has closed too. If a socket is closed
-/// while it holds unread bytes, the system resets the connection, and the last frames may be lost.
+/// Closes a link gracefully: sends the remaining frames, and waits for the reading task to see the other end
+/// close too.
+///
+/// Closing a socket that still has unread data makes the operating system reset the connection, which could
+/// discard the last frames that we sent.
 pub(crate) async fn finish(mut link: Link) {
     let outgoing = mem::replace(&mut link.outgoing, Outgoing::Taken);
     let Some(mut sender) = free_sender(outgoing).await else { return };
@@ -215,7 +229,8 @@ pub(crate) async fn finish(mut link: Link) {
     let _ = (&mut link.task.0).await;
 }
 
-/// Waits for the end of the write that is in progress. Returns the sender, unless the connection is lost.
+/// Waits for any write in progress and returns the sender. Returns `None` if the connection was lost or never
+/// established.
 async fn free_sender(outgoing: Outgoing) -> Option<Box<dyn FrameSender>> {
     let sent = match outgoing {
         Outgoing::Dialing(_) | Outgoing::Taken => return None,

@@ -1,8 +1,10 @@
-//! Manages many connections by number, for the event loop of a server or client.
+//! Manages the connections of a server's or client's event loop. A managed connection is called a *link*, and
+//! is identified by a number.
 //!
-//! One task per connection receives frames and passes them on in batches. Sending needs no task as a rule:
-//! [`Links::flush`] writes to each connection directly, once per batch. Only a connection that can't take all
-//! bytes at once gets a task that finishes the write. Other threads may take over the writes of a large flush.
+//! Each link has a task that receives frames and passes them to the event loop in batches. Sending normally
+//! needs no task, because [`Links::flush`] writes to each connection directly, once per batch. A task is
+//! spawned only to finish a write that would block. A large flush can also *delegate* its writes to other
+//! threads.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -25,16 +27,21 @@ use crate::reader::Reader;
 use crate::waiting::Waiting;
 use crate::{AcceptBacklog, Connection, DelegatedWrites, Listener, Transport, TransportError, busy};
 
-/// Links that a flush writes itself before it delegates, and most links of one [`DelegatedWrites`]. Their
-/// writes take far longer than the wake-up of a thread.
+/// The number of links that a flush writes itself before it delegates the rest, and the maximum number of
+/// links in one [`DelegatedWrites`].
+///
+/// This many writes take much longer than waking a thread, so delegating them pays off.
 const LINKS_PER_THREAD: usize = 64;
-/// Maximum size of a delegated write. If the threads fall behind, the writes grow. The event loop then does
-/// them itself, and so can't fill the memory with frames.
+/// The maximum size of a delegated write.
+///
+/// Writes get larger when the other threads fall behind. The event loop then has to perform them itself,
+/// which keeps it from filling memory with queued frames.
 const DELEGATED_BYTES: usize = 16 << 10;
-/// With [`Links::serve_on`], few links may delegate longer writes, up to this total.
+/// With [`Links::serve_on`], a link may also delegate a larger write if it fits in the link's equal share of
+/// this many bytes.
 const ALL_DELEGATED_BYTES: usize = 16 << 20;
-/// With [`Links::serve_on`], the event loop writes up to this many frames itself. A single caller would otherwise
-/// wait for a thread to wake up.
+/// With [`Links::serve_on`], the event loop still performs a flush of up to this many frames itself.
+/// Otherwise, a lone client would have to wait for a thread to wake up.
 const OWN_FRAMES: usize = 4;
 
 /// Limits and timeouts for the connections that [`Links`] manages.
@@ -112,12 +119,13 @@ pub struct Links {
     ordinary: Queue,
     links: BTreeMap<u64, Link>,
     preferred_links: BTreeSet<u64>,
-    /// Links with frames that [`Links::flush`] has not written yet.
+    /// The links that the next [`Links::flush`] has to write to.
     unflushed: Vec<u64>,
-    /// The last dial that has failed at a busy server, until [`Links::busy_dials`] returns it.
+    /// The most recent connection attempt that failed after reporting a busy server. It is kept until
+    /// [`Links::busy_dials`] returns it.
     failed_busy_dial: Option<u64>,
     delegate: Option<Box<dyn FnMut(DelegatedWrites) + Send>>,
-    /// The runtime of the accepted connections, if it is not that of the event loop.
+    /// The runtime that serves accepted connections, or `None` to use the event loop's runtime.
     serving: Option<Handle>,
     listening: Option<Task>,
     backlog: AcceptBacklog,
@@ -392,7 +400,8 @@ impl Links {
                     return Poll::Ready(event);
                 }
             }
-            // The result of a delegated write can end a link that is preferred by now.
+            // Handling the ordinary queue can add an event to the preferred one: a delegated write may have
+            // failed on a link that has since become preferred.
             self.try_next_preferred().map_or(Poll::Pending, Poll::Ready)
         })
         .await
@@ -426,7 +435,7 @@ impl Links {
                         return Some(event);
                     }
                 }
-                // Frames may have waited for these writes.
+                // Collect the outcomes, and flush any frames that were queued behind these writes.
                 Notice::Attempted(links) => self.flush_elsewhere(&links),
                 Notice::Accepted(connection, _permit, _entry) if self.links.len() < self.limits.links => {
                     return Some(LinkEvent::Accepted(connection));
@@ -440,7 +449,8 @@ impl Links {
         if preferred { &mut self.preferred } else { &mut self.ordinary }
     }
 
-    /// Handles the next report of a link. A notice is void if the link was closed or preferred after it.
+    /// Handles a link's next report. Does nothing if the notice is stale because the link was closed or
+    /// became preferred.
     fn take(&mut self, link: u64, preferred: bool) -> Option<LinkEvent> {
         let entry = self.links.get_mut(&link).filter(|entry| entry.preferred == preferred)?;
         match entry.inbox.take()? {
@@ -466,7 +476,7 @@ impl Links {
         None
     }
 
-    /// Flushes links on other threads, if there are any.
+    /// Flushes `links`, delegating their writes to other threads if delegation is enabled.
     fn flush_elsewhere(&mut self, links: &[u64]) {
         if self.delegate.is_none() {
             return links.iter().for_each(|link| self.flush_one(*link));
@@ -486,7 +496,11 @@ impl Links {
         self.flush_with(link, None);
     }
 
-    /// Begins to write the queued frames of a link, unless a write is in progress. Then enforces the limits.
+    /// Starts writing a link's queued frames unless a write is already in progress, and then enforces the
+    /// limits on unsent bytes.
+    ///
+    /// If `delegated` is set and the write is eligible, it is added to that batch instead of being performed
+    /// here.
     fn flush_with(&mut self, link: u64, delegated: Option<&mut DelegatedWrites>) {
         let share = if self.serving.is_some() { ALL_DELEGATED_BYTES / self.links.len().max(1) } else { 0 };
         let Some(entry) = self.links.get_mut(&link) else { return };
@@ -510,7 +524,8 @@ impl Links {
         if entry.queued > self.limits.queued_bytes {
             return self.not_reading(link);
         }
-        // A delegated write and the frames behind it wait for a thread, and not for the other end.
+        // Don't count a delegated write or the frames behind it. They are waiting for one of our threads, not
+        // for the other end.
         let is_delegated = matches!(entry.outgoing, Outgoing::Delegated(_));
         self.waiting.set(link, entry, if is_delegated { 0 } else { entry.queued + entry.writing });
         while self.waiting.is_excessive() {
@@ -519,6 +534,7 @@ impl Links {
         }
     }
 
+    /// Takes the sender back from the task that finished a blocked write, and flushes the link again.
     fn sent(&mut self, link: u64) {
         let Some(entry) = self.links.get_mut(&link) else { return };
         let Outgoing::Sending(result, _) = &mut entry.outgoing else { return };
@@ -533,6 +549,7 @@ impl Links {
         }
     }
 
+    /// Drops a link because its other end isn't reading.
     fn not_reading(&mut self, link: u64) {
         let waiting = self.links.get(&link).map_or(0, |entry| entry.queued + entry.writing);
         let reason = format!(
@@ -542,6 +559,7 @@ impl Links {
         self.lost(link, TransportError::Lost(reason));
     }
 
+    /// Removes a link and queues its `Closed` event.
     fn lost(&mut self, link: u64, error: TransportError) {
         if let Some(entry) = self.remove(link) {
             if matches!(&entry.outgoing, Outgoing::Dialing(reports) if reports.borrow().is_some()) {

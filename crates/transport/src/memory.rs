@@ -1,4 +1,4 @@
-//! A network within one process.
+//! An in-process transport that uses channels instead of sockets.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -9,9 +9,9 @@ use tokio::sync::mpsc;
 
 use crate::{Connection, FrameReceiver, FrameSender, Listener, Transport, TransportError};
 
-/// Batches of frames that one direction of a connection holds before the sender waits.
+/// The number of frame batches that a connection buffers in each direction before the sender has to wait.
 const QUEUE_BATCHES: usize = 256;
-/// Connections that may wait to be accepted.
+/// The maximum number of connections that can wait to be accepted.
 const BACKLOG: usize = 128;
 
 /// A [`Transport`] that connects clients and servers within one process, without using sockets.

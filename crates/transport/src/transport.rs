@@ -143,7 +143,8 @@ pub trait Listener: Send {
 pub struct Connection {
     /// The authenticated name of the other end, or `None` if the transport doesn't authenticate.
     pub peer: Option<String>,
-    /// The address of the other end, for use in log messages.
+    /// The address of the other end. It is used in log messages, and its host part is used for per-host
+    /// limits.
     pub remote: String,
     /// The half that sends frames to the other end.
     pub sender: Box<dyn FrameSender>,

@@ -1,4 +1,4 @@
-//! Counts the bytes that wait because other ends do not read.
+//! Tracks the bytes that can't be sent yet because the other ends of connections aren't reading.
 
 use std::collections::BTreeSet;
 use std::mem;
@@ -8,26 +8,28 @@ use tokio::time::Instant;
 
 use crate::link::Link;
 
-/// Factor by which waiting bytes may exceed their limit for a while.
+/// The factor by which the waiting bytes may temporarily exceed their limit.
 const BURST_FACTOR: usize = 4;
-/// Maximum time for which they may do so.
+/// How long the waiting bytes may remain above their limit.
 const BURST_TIME: Duration = Duration::from_secs(5);
 
-/// Bytes that wait for links that are not preferred.
+/// The unsent bytes of all links except the preferred ones.
 #[derive(Default)]
 pub(crate) struct Waiting {
     pub(crate) limit: Option<usize>,
-    /// Invariant: sum of the bytes in `links`.
+    /// The sum of the byte counts in `links`.
     total: usize,
-    /// Bytes and number of each link with waiting bytes.
+    /// A `(bytes, link)` pair for each link that has waiting bytes. The last pair is the link with the most.
     pub(crate) links: BTreeSet<(usize, u64)>,
-    /// Since when the total is above the limit.
+    /// When the total rose above the limit, or `None` if it is within the limit.
     above_since: Option<Instant>,
 }
 
 impl Waiting {
-    /// Returns whether links must be closed. One large event for many clients exceeds the limit for a moment,
-    /// although all of them read.
+    /// Returns `true` if links must be closed to free memory.
+    ///
+    /// Short bursts are tolerated, because sending one large event to many clients can briefly exceed the
+    /// limit even though all of them are reading.
     pub(crate) fn is_excessive(&mut self) -> bool {
         let Some(limit) = self.limit.filter(|limit| self.total > *limit) else {
             self.above_since = None;

@@ -1,4 +1,4 @@
-//! Which certificates and files are accepted, and what the refusals say.
+//! Tests which certificates and files are accepted, and the error messages for those that aren't.
 
 use std::fs;
 

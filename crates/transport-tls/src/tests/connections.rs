@@ -1,4 +1,4 @@
-//! Frames, limits, and ends without TLS.
+//! Tests framing, handshake limits, and connections whose other end doesn't use TLS.
 
 use std::io::Write;
 use std::task::{Context, Poll, Waker};

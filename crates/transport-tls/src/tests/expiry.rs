@@ -1,4 +1,4 @@
-//! The end of a chain of certificates.
+//! Tests how the expiration time of a certificate chain is determined.
 
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, SanType};
 

@@ -1,4 +1,4 @@
-//! Tests over loopback and in memory, and what they share.
+//! Tests of the TLS transport over loopback TCP and the in-memory network, and their shared helpers.
 
 mod certificates;
 mod connections;

@@ -1,4 +1,4 @@
-//! The choice of the cryptography.
+//! Tests the choice of cryptography provider.
 
 use atomix_transport::Transport;
 use rustls::crypto::aws_lc_rs::{default_provider, kx_group};
