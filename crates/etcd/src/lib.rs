@@ -54,7 +54,7 @@ pub use crate::store::PATH;
 /// The maximum command size to configure so that etcd's largest request, which is 1.5 MiB, fits in a command.
 pub const COMMAND_BYTES: usize = atomix::resource::limits::COMMAND_BYTES_MAX;
 
-/// The default quota of the key space, as in etcd.
+/// The default quota of the key space in bytes, which matches etcd's.
 const QUOTA: u64 = 2 << 30;
 
 /// Adds the etcd key space to a server's resource types.

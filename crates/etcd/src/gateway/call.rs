@@ -1,4 +1,4 @@
-//! One call of a caller.
+//! The context that a handler receives for one call, which is either a single request or a stream.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -14,10 +14,11 @@ use super::reply_budget::ReplyWriter;
 use super::{Result, Shared, refusals};
 use crate::wire::messages::Header;
 
-/// Time between two checks of a call that lasts.
+/// How often a long-running call checks whether it has to end.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// What a handler works with. Clones are the same call.
+/// Gives a handler access to the gateway and the caller. Clones refer to the same call, which counts toward
+/// `MAX_CALLS` until the last clone is dropped.
 #[derive(Clone)]
 pub(super) struct CallContext(Arc<CallState>);
 
@@ -25,7 +26,8 @@ pub(super) struct CallState {
     pub(super) shared: Arc<Shared>,
     pub(super) caller: Arc<Caller>,
     pub(super) reply_writer: ReplyWriter,
-    /// Whether the caller would rather use another server than one without a leader.
+    /// Whether the call must fail when this server has no leader, so that the client can switch to another
+    /// server.
     needs_leader: bool,
     _permit: OwnedSemaphorePermit,
 }
@@ -49,8 +51,10 @@ impl CallContext {
         Some(self.shared.cluster.header(revision))
     }
 
-    /// Returns when a stream or a wait must end: the gateway stops, the caller has lost its right, or the
-    /// server has lost its leader.
+    /// Waits until a stream or a blocked call has to end, and returns the error to send.
+    ///
+    /// That happens when the gateway stops, when the caller loses its read permission, or when the call
+    /// requires a leader and the server has been without one for too long.
     pub(super) async fn ended(self) -> Status {
         let mut is_stopping = self.shared.is_stopping.clone();
         let checks = async {
@@ -71,7 +75,7 @@ impl CallContext {
     }
 }
 
-/// Runs long work on a thread of its own, so that other calls go on.
+/// Runs lengthy work on a blocking thread, so that it doesn't delay other calls.
 pub(super) async fn in_background<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T> {
     spawn_blocking(work).await.map_err(|error| refusals::own(tonic::Code::Internal, error))
 }

@@ -1,4 +1,7 @@
-//! Callers and their clients. Each has the rights of its certificate or its login, and never those of the gateway.
+//! Manages the Atomix clients through which the gateway acts for its callers.
+//!
+//! A *caller* is an identity: a client certificate, a login, or anonymous access. All connections with the
+//! same identity share one `Caller`. Its sessions have only that identity's permissions, never the gateway's.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -22,9 +25,9 @@ use crate::store::Store;
 use crate::store::op::Barrier;
 use crate::{COMMAND_BYTES, PATH};
 
-/// Maximum number of callers with different certificates or logins. Each has two sessions.
+/// The maximum number of callers with distinct certificates or logins. Each caller uses two sessions.
 const MAX_CALLERS: usize = 1_024;
-/// Time for which the verdict about a caller's right to read counts.
+/// How long the result of checking a caller's read permission is cached.
 const READ_PERMISSION_TTL: Duration = Duration::from_secs(1);
 
 pub(crate) struct StoreHandle(pub(crate) Handle<Store>);
@@ -38,7 +41,7 @@ impl ResourceHandle for StoreHandle {
 }
 
 pub(super) struct Callers {
-    /// The gateway itself, with the rights of its server.
+    /// The caller for the gateway's own requests, which has the server's permissions.
     pub(super) own: Caller,
     reception: Reception,
     local: Local,
@@ -51,7 +54,8 @@ impl Callers {
         (builder, servers): (AtomixBuilder, Vec<Address>),
         local: Local,
     ) -> Self {
-        // The gateway's own sessions also carry its callers' probes, and the reads that their writes cause.
+        // Don't report the server's process as the owner of these sessions, because they also carry work for
+        // callers: health probes, and the reads that follow their writes.
         let builder = builder.on_behalf_of(&Introduction::default());
         Callers {
             own: Caller::new(builder, servers, local.clone(), false),
@@ -61,7 +65,8 @@ impl Callers {
         }
     }
 
-    /// Returns the caller of a request. As in the cluster, a token takes the place of a certificate.
+    /// Returns the caller for a request, creating it if necessary. As elsewhere in the cluster, a token takes
+    /// precedence over a certificate.
     pub(super) async fn of(&self, peer: &Peer, token: Option<AccessToken>) -> Result<Arc<Caller>> {
         let guest = match (token, &peer.certificate) {
             (Some(token), _) => Guest::Token(token),
@@ -72,14 +77,15 @@ impl Callers {
         if let Some(known) = self.pool.find(&guest) {
             return Ok(known);
         }
-        // This may wait for the cluster. So it takes no turn in the pool, where wrong tokens would delay others.
+        // Validate the token before entering the pool. Validation may have to wait for the cluster, and
+        // invalid tokens would otherwise occupy the pool's admission slots and delay other callers.
         if let Guest::Token(token) = &guest
             && self.client_of(token).await?.is_none()
         {
             return Err(refusals::invalid_token());
         }
-        // A caller that may only read can't create the store, and may arrive before the gateway has done so. If the
-        // gateway fails, the caller's own request reports why.
+        // Create the store if it doesn't exist yet, because a read-only caller can't. Errors are ignored
+        // here, since the caller's own request will report the problem.
         if self.local.lacks_store().await {
             _ = self.own.latest().await;
         }
@@ -93,12 +99,12 @@ impl Callers {
             .map_err(|refusal| refusal.0)
     }
 
-    /// Returns the name of the client that a token stands for.
+    /// Returns the name of the client that `token` belongs to, or `None` if the token is unknown.
     pub(super) async fn client_of(&self, token: &AccessToken) -> Result<Option<String>> {
         if let Some(name) = self.local.client_of(token).await {
             return Ok(Some(name));
         }
-        // The token may be newer than this server's copy.
+        // This server's copy may not have the token yet, so catch up with the leader and check again.
         self.own.latest().await?;
         Ok(self.local.client_of(token).await)
     }
@@ -110,14 +116,15 @@ impl Callers {
 
 pub(super) struct Caller {
     writer: Link,
-    /// Reads have a session of their own, because a query waits for the earlier commands of its session.
+    /// Sends reads to the `serve_reads` task. Reads use a separate session, because a query has to wait for
+    /// all earlier commands in its session.
     reads: mpsc::UnboundedSender<oneshot::Sender<Result<View>>>,
     local: Local,
     is_anonymous: bool,
     verdict: CachedReadPermission,
 }
 
-/// Whether a caller may read, and when that was last examined.
+/// The result of the last check of a caller's read permission, and when it was made.
 type CachedReadPermission = Arc<Mutex<Option<(Result<()>, Instant)>>>;
 
 impl Caller {
@@ -131,7 +138,10 @@ impl Caller {
         Caller { writer: Link::new(builder, servers), reads, local, is_anonymous, verdict }
     }
 
-    /// Sends a command. A change of leader is only a pause, because the session repeats it exactly once.
+    /// Sends a command to the store, and returns its log index and response.
+    ///
+    /// A leader change only delays the command, because the session resends it and the cluster applies it
+    /// exactly once.
     pub(super) async fn command<O: Operation>(&self, command: &O) -> Result<(Index, O::Reply)>
     where
         Store: Apply<O>,
@@ -139,7 +149,8 @@ impl Caller {
         self.command_if_known(command).await?.ok_or_else(refusals::servers_lack_the_store)
     }
 
-    /// As [`Caller::command`]. `None` if the command is not done, because some servers lack it.
+    /// Like [`Caller::command`], but returns `None` if the command wasn't applied because some servers don't
+    /// support it.
     pub(super) async fn command_if_known<O: Operation>(
         &self,
         command: &O,
@@ -151,7 +162,7 @@ impl Caller {
         Ok(done.inspect(|(index, _)| self.local.note_shown(*index)))
     }
 
-    /// Returns a copy that contains each write that was complete before this call.
+    /// Returns a view for a linearizable read. It includes every write that completed before this call.
     pub(super) async fn latest(&self) -> Result<View> {
         let (answer, answered) = oneshot::channel();
         self.reads.send(answer).map_err(|_| refusals::stopped())?;
@@ -159,14 +170,17 @@ impl Caller {
         answered.map_err(|_| refusals::stopped())?
     }
 
-    /// Returns the server's copy, also without a majority.
+    /// Checks the caller's read permission, and returns a view for a serializable read. This doesn't require
+    /// a quorum once the permission is cached.
     pub(super) async fn current_view(&self) -> Result<View> {
         self.admit().await?;
         self.local.current_view().await
     }
 
-    /// Checks the right to read, which the cluster can't do for local reads. While it does not answer, the
-    /// last verdict stays.
+    /// Checks that the caller has read permission, which the gateway must do itself because local reads never
+    /// reach the leader.
+    ///
+    /// The result is cached briefly. While the cluster doesn't respond, the last result remains in effect.
     pub(super) async fn admit(&self) -> Result<()> {
         let last = self.verdict.lock().clone();
         let is_cut_off = !self.local.has_leader.load(Ordering::Relaxed);
@@ -179,7 +193,8 @@ impl Caller {
             *self.verdict.lock() = Some((Ok(()), Instant::now()));
             return Ok(());
         }
-        // The read leaves its verdict, also if it ends after this wait.
+        // A linearizable read updates the cached result as a side effect, even if it finishes after this
+        // timeout.
         let read =
             timeout(if last.is_some() { 2 * READ_PERMISSION_TTL } else { CALL_TIMEOUT }, self.latest()).await;
         match &*self.verdict.lock() {
@@ -189,7 +204,9 @@ impl Caller {
     }
 }
 
-/// Answers all reads that wait with one query. A read that arrives later needs the next one (K1).
+/// Serves a caller's linearizable reads, with one `Barrier` query for all reads that are waiting.
+///
+/// A read that arrives while a query is in flight has to wait for the next query (K1).
 async fn serve_reads(
     link: Link,
     local: Local,
@@ -213,9 +230,10 @@ async fn serve_reads(
     }
 }
 
-/// A client that has the store open. It connects when it is first used, and again after it has ended.
+/// An Atomix client that has the store open. It connects on first use, and reconnects after its session ends.
 ///
-/// It does not recover by itself, because only a new connection reports that its caller has lost its rights.
+/// The client doesn't use automatic session recovery, because only a new connection reports that the caller
+/// lost its permissions.
 struct Link {
     builder: AtomixBuilder,
     servers: Vec<Address>,
@@ -233,7 +251,8 @@ impl Link {
         Link { builder, servers, open: OnDemand::new(|open| *open.states.borrow() == ClientState::Ended) }
     }
 
-    /// Returns `None` if some servers lack the operation.
+    /// Performs an operation on the store, connecting first if necessary. Returns `None` if some servers
+    /// don't support the operation.
     async fn call<T: serde::de::DeserializeOwned>(
         &self,
         call: impl Fn(&Handle<Store>) -> Call<T>,
@@ -247,7 +266,8 @@ impl Link {
                     .map_err(|_| refusals::timed_out())??,
             };
             match call(&open.store).await {
-                // Nothing was done, and this handle can't do anything any more.
+                // The operation had no effect and this handle is no longer usable, so retry once with a new
+                // client.
                 Err(
                     ResourceError::Deleted
                     | ResourceError::NotOpen

@@ -1,4 +1,4 @@
-//! What the gateway tells about its server and the cluster.
+//! Tracks whether this server has a leader, and handles etcd's status, member list and alarm requests.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -19,20 +19,22 @@ use crate::wire::messages::{
     StatusResponse,
 };
 
-/// The release of etcd whose behaviour the gateway has. Clients parse it, and choose features by it.
+/// The etcd release whose behavior the gateway implements. Clients parse this version to decide which
+/// features to use.
 const VERSION: &str = "3.5.30";
 const CLUSTER_VERSION: &str = "3.5.0";
 const ACTIVATE: i32 = 1;
 const NOSPACE: i32 = 1;
-/// Number of election timeouts without a leader after which the gateway ends and refuses the calls that need
-/// one. etcd waits for as many.
+/// After this many election timeouts without a leader, the gateway fails the calls that require one. etcd
+/// waits for the same number.
 const ELECTIONS: u32 = 3;
-/// Minimum of that wait. It is the whole wait at a server that hangs or has ended, which no election helps.
+/// The minimum time that calls wait for a leader. If the server is hung or has stopped, they wait only this
+/// long, because no election can help.
 const MIN_WAIT: Duration = Duration::from_millis(1_500);
 
 pub(super) struct Cluster {
     pub(super) statuses: watch::Receiver<Status>,
-    /// Since when the server has known no leader.
+    /// When the server lost its leader or became stuck, or `None` while it is working and has a leader.
     leaderless: watch::Sender<Option<Instant>>,
     election_timeout: Duration,
 }
@@ -52,17 +54,18 @@ impl Cluster {
         }
     }
 
-    /// Returns for how long the server has known no leader. `None` if it knows one.
+    /// Returns how long the server has been without a leader, or `None` if it has one.
     pub(super) fn leaderless_for(&self) -> Option<Duration> {
         self.leaderless.borrow().map(|since| since.elapsed())
     }
 
-    /// Returns whether the server has lacked a leader for longer than an election takes.
+    /// Returns whether the server has been without a leader for so long that calls should stop waiting for
+    /// one.
     pub(super) fn is_cut_off(&self) -> bool {
         self.leaderless_for().is_some_and(|time| time >= self.leader_timeout())
     }
 
-    /// Returns for how long calls wait for a leader.
+    /// Returns how long calls wait for a leader.
     fn leader_timeout(&self) -> Duration {
         if is_stuck(&self.statuses.borrow()) {
             MIN_WAIT
@@ -71,11 +74,11 @@ impl Cluster {
         }
     }
 
-    /// Waits until the server knows a leader, or fails when it is cut off.
+    /// Waits until the server has a leader, and fails if that takes too long.
     ///
-    /// The clients of a dead leader arrive during the election, and etcd's Go client ends its watches for
-    /// good if a server refuses them. A new call waits here, before its handler, so a refused write has no
-    /// effect.
+    /// Failing immediately would be harmful. The clients of a failed leader arrive during the election, and
+    /// etcd's Go client permanently closes its watches if a server rejects them. A new call waits here before
+    /// its handler runs, so a rejected write has no effect.
     pub(super) async fn require_leader(&self) -> Result<()> {
         let Some(since) = *self.leaderless.borrow() else { return Ok(()) };
         let mut leaderless = self.leaderless.subscribe();
@@ -83,7 +86,7 @@ impl Cluster {
         elected.map(drop).map_err(|_| refusals::no_leader())
     }
 
-    /// Follows the server's status until the server stops.
+    /// Tracks changes to the server's status until the server stops.
     pub(super) async fn follow(&self, local: &Local) {
         let mut statuses = self.statuses.clone();
         loop {
@@ -100,7 +103,7 @@ impl Cluster {
         if follows == self.leaderless.borrow().is_some() {
             self.leaderless.send_replace((!follows).then(Instant::now));
         }
-        // A new leader knows what is committed only after its own first entry.
+        // A new leader doesn't know which entries are committed until its own first entry is.
         let knows_commits = status.role != "leader" || status.commit_index == status.last_index;
         if follows && knows_commits && (status.is_serving() || status.full) {
             local.note_caught_up(status.commit_index);
@@ -108,12 +111,14 @@ impl Cluster {
     }
 }
 
-/// Returns whether a server hangs or has ended. It then applies nothing more, so its watches would be silent.
+/// Returns whether the server is hung or no longer running. Such a server applies no entries, so its watches
+/// would silently stop receiving events.
 fn is_stuck(status: &Status) -> bool {
     status.disk_hangs() || status.resource_hangs() || ending(status).is_some()
 }
 
-/// Returns the way in which a server has ended, in the style of etcd's reasons. `None` while it takes part.
+/// Returns why the server no longer takes part in the cluster, worded like etcd's health check reasons.
+/// Returns `None` if it still does.
 pub(super) fn ending(status: &Status) -> Option<&'static str> {
     match &*status.role {
         "failed" => Some("DISK FAILED"),
@@ -165,7 +170,9 @@ pub(super) async fn members(call: CallContext, _: Empty) -> Result<MemberListRes
     Ok(MemberListResponse { header: call.header(0), members })
 }
 
-/// Lists the alarm of a store above its quota. It ends by itself, so there is nothing to disarm.
+/// Handles an alarm request. The only alarm is `NOSPACE`, which is listed while the store exceeds its quota.
+///
+/// The alarm clears automatically, so a request to disarm it does nothing.
 pub(super) async fn alarms(call: CallContext, request: AlarmRequest) -> Result<AlarmResponse> {
     if request.action == ACTIVATE {
         return Err(refusals::own(
@@ -180,7 +187,7 @@ pub(super) async fn alarms(call: CallContext, request: AlarmRequest) -> Result<A
     Ok(AlarmResponse { header: Some(header), alarms: alarm.into_iter().collect() })
 }
 
-/// Answers a call whose reply has only defaults: there is nothing to defragment.
+/// Responds with only a header. This handles `Defragment`, because the store never needs defragmenting.
 pub(super) async fn nothing(call: CallContext, _: Empty) -> Result<HeaderOnly> {
     Ok(HeaderOnly { header: call.header(call.caller.current_view().await?.revision) })
 }

@@ -1,4 +1,4 @@
-//! The two forms of a call, gRPC and JSON: how messages and errors look in each.
+//! Encodes and decodes messages and errors in the two *forms* that a call can use, gRPC and JSON.
 
 use std::pin::pin;
 
@@ -19,12 +19,12 @@ use tonic_prost::{ProstDecoder, ProstEncoder};
 use super::{Result, refusals};
 use crate::wire::json::Json;
 
-/// Bytes before each message of gRPC.
+/// The size of the header that precedes each gRPC message.
 const PREFIX: usize = 5;
-/// First size of the buffer for requests. Each open stream has one.
+/// The initial size of the buffer for decoding streamed requests. Each open stream has one.
 const BUFFER: usize = 256;
 
-/// A message in both encodings.
+/// A message that has both a protobuf and a JSON encoding.
 pub(super) trait Message: prost::Message + Json + Default + 'static {}
 
 impl<M: prost::Message + Json + Default + 'static> Message for M {}
@@ -42,12 +42,13 @@ impl Form {
         if is_grpc { Form::Grpc } else { Form::Json }
     }
 
-    /// Reads the only message of a request.
+    /// Decodes a request body that contains a single message.
     pub(super) fn decode<M: Message>(self, body: Bytes) -> Result<M> {
         match self {
             Form::Grpc => {
                 let mut messages = grpc_messages(body.len(), usize::MAX, Body::from(body));
-                // The whole body is there, so only a missing message leaves no result.
+                // The body is already complete, so decoding never has to wait. It yields nothing only if
+                // there is no message.
                 let first = messages.next().now_or_never().flatten();
                 first.unwrap_or_else(|| Err(refusals::own(Code::Internal, "the request has no message")))
             }
@@ -56,7 +57,7 @@ impl Form {
         }
     }
 
-    /// Reads the messages of a stream as they arrive. Each has at most `max` bytes.
+    /// Decodes the messages of a request stream as they arrive, limiting each to `max` bytes.
     pub(super) fn decode_all<M: Message>(self, body: Body, max: usize) -> BoxStream<'static, Result<M>> {
         if self == Form::Grpc {
             let too_large = |status: Status| {
@@ -91,10 +92,11 @@ impl Form {
         stream::try_unfold((body.into_data_stream(), Vec::new()), next).boxed()
     }
 
-    /// Encodes a reply. `length` is its length in protobuf.
+    /// Encodes a response. `length` must be the size of its protobuf encoding.
     pub(super) fn encode<M: Message>(self, reply: M, length: usize, is_streamed: bool) -> Bytes {
         if self == Form::Grpc {
-            // An encoder keeps its largest buffer. So each reply has its own, and an idle stream has none.
+            // Use a new encoder for each response. An encoder never shrinks its buffer, so an idle stream
+            // would otherwise hold on to the memory of its largest response.
             let encoder = ProstEncoder::new(BufferSettings::new(PREFIX + length, 0));
             let mut body = pin!(EncodeBody::new_client(encoder, stream::iter([Ok(reply)]), None, None));
             let frame = body.frame().now_or_never().flatten().and_then(|frame| frame.ok()?.into_data().ok());
@@ -107,12 +109,12 @@ impl Form {
         text.into()
     }
 
-    /// Returns the last frame of a response that has begun.
+    /// Returns the frame that ends a response body: the trailers for gRPC, or the error, if any, for JSON.
     pub(super) fn end(self, outcome: Result<()>) -> Option<Frame<Bytes>> {
         match (self, outcome) {
             (Form::Grpc, outcome) => {
                 let mut trailers = HeaderMap::new();
-                // It fails only for details, and these errors have none.
+                // `add_header` can fail only for a status with details, and ours have none.
                 _ = outcome.err().unwrap_or_else(|| Status::ok("")).add_header(&mut trailers);
                 Some(Frame::trailers(trailers))
             }
@@ -126,7 +128,7 @@ impl Form {
         ([(CONTENT_TYPE, HeaderValue::from_static(kind))], body).into_response()
     }
 
-    /// Returns the response to a call that has failed before its first reply.
+    /// Builds the HTTP response for a call that failed before it sent any message.
     pub(super) fn refuse(self, error: Status, is_streamed: bool) -> Response {
         metrics::counter!(super::upkeep::ERRORS, "code" => format!("{:?}", error.code())).increment(1);
         if self == Form::Grpc {
@@ -150,7 +152,7 @@ fn grpc_messages<M: Message>(buffer: usize, max: usize, body: Body) -> Streaming
     )
 }
 
-/// Skips the byte order mark that some editors put before a file.
+/// Strips the byte order mark that some editors add at the start of a file.
 fn without_mark(text: &[u8]) -> &[u8] {
     text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text)
 }

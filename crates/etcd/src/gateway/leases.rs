@@ -1,4 +1,4 @@
-//! The calls about leases.
+//! Handles etcd's lease requests.
 
 use futures_util::{Stream, TryStreamExt as _};
 
@@ -11,7 +11,8 @@ use crate::wire::messages::{
     LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
 };
 
-/// Maximum number of keep-alives of one stream that are in flight. A client sends those of all its leases on one stream.
+/// The maximum number of keep-alives in flight per stream. A client renews all of its leases over a single
+/// stream.
 const MAX_KEEP_ALIVES: usize = 256;
 
 pub(super) async fn grant(call: CallContext, request: LeaseGrantRequest) -> Result<LeaseResponse> {
@@ -36,7 +37,7 @@ pub(super) fn keep_alive(
     requests.map_ok(renew).try_buffered(MAX_KEEP_ALIVES)
 }
 
-/// An unknown lease has the time zero.
+/// Builds the response to a grant or keep-alive. A TTL of zero means that the lease doesn't exist.
 fn response(call: &CallContext, report: LeaseReport) -> LeaseResponse {
     let (ttl, _) = report.seconds.unwrap_or_default();
     LeaseResponse { header: call.header(report.revision), id: report.id, ttl }
@@ -51,7 +52,7 @@ pub(super) async fn inspect(
     let LeaseReport { mut revision, mut seconds, .. } = report?;
     let mut keys = Vec::new();
     if request.keys && seconds.is_some() {
-        // All keys of a lease may not fit into the reply to a command.
+        // Read the keys from the local copy, because they may not fit in a command's response.
         let view = call.caller.latest().await?;
         revision = view.revision;
         match view.leases.get(&id) {

@@ -1,4 +1,4 @@
-//! The server's own copy of the store.
+//! Reads from this server's own copy of the store, without contacting the leader.
 
 use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -15,17 +15,20 @@ use super::{Result, refusals};
 use crate::PATH;
 use crate::store::Store;
 
-/// Maximum time of a call that waits for the cluster, as in etcd.
+/// How long a call waits for the cluster before it times out. etcd uses the same timeout.
 pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(7);
-/// Maximum wait of a local read for the writes that this gateway has acknowledged.
+/// How long a serializable read waits for the local copy to include the writes that this gateway
+/// acknowledged.
 const OWN_WRITES_TIMEOUT: Duration = Duration::from_secs(1);
-/// Pause between two reads at a server without a copy.
+/// How long to wait before retrying a read on a server that has no copy of the data.
 const NO_COPY_PAUSE: Duration = Duration::from_millis(100);
 
-/// The store before a client has created it.
+/// The empty store that reads see until the resource is created.
 static EMPTY: LazyLock<Store> = LazyLock::new(Store::default);
 
-/// The store after one entry of the log. It keeps its history alive, so no caller may hold it while it waits
+/// An immutable copy of the store at one log index.
+///
+/// A view keeps its whole history in memory, even after a compaction, so you must not hold one while waiting
 /// for a client.
 #[derive(Clone)]
 pub(super) struct View(LocalState<Store>);
@@ -51,11 +54,13 @@ impl Deref for View {
 #[derive(Clone)]
 pub(super) struct Local {
     reader: LocalReader,
-    /// Highest index that an answer of this gateway has reflected.
+    /// The log index that serializable reads wait for. It is the index of the newest command that this
+    /// gateway acknowledged, or the commit index at which the server caught up.
     shown: Arc<AtomicU64>,
-    /// Whether the server has caught up since its start. Before that, its copy may be as old as its snapshot.
+    /// Whether the server has caught up with the leader since it started. Until then, its copy may be as old
+    /// as its last snapshot.
     has_caught_up: watch::Sender<bool>,
-    /// Whether the server follows a leader, or is one.
+    /// Whether the server is working and either has a leader or is the leader.
     pub(super) has_leader: Arc<AtomicBool>,
 }
 
@@ -80,24 +85,26 @@ impl Local {
         }
     }
 
-    /// Waits for a copy that contains the entry `index`.
+    /// Waits until the local copy has applied the entry at `index`, and returns a view of it.
     pub(super) async fn reach(&self, index: Index) -> Result<View> {
         loop {
             match self.reader.read_from(PATH, index).await {
-                // The server has no copy until the leader makes it a standby again.
+                // A reserve member has no copy of the data, so wait until the leader promotes this server.
                 Err(atomix::Error::Refused(_)) => tokio::time::sleep(NO_COPY_PAUSE).await,
                 read => return read.map(View).map_err(|_| refusals::stopped()),
             }
         }
     }
 
-    /// As [`Local::reach`], within the time of a call.
+    /// Like [`Local::reach`], but fails after `CALL_TIMEOUT`.
     pub(super) async fn at_least(&self, index: Index) -> Result<View> {
         timeout(CALL_TIMEOUT, self.reach(index)).await.map_err(|_| refusals::timed_out())?
     }
 
-    /// Returns the current copy, without a majority. As in etcd, a client sees its writes through this
-    /// gateway.
+    /// Returns a view for a serializable read, without contacting other servers.
+    ///
+    /// As in etcd, a client sees the writes that it made through this gateway, unless the local copy lags by
+    /// more than `OWN_WRITES_TIMEOUT`.
     pub(super) async fn current_view(&self) -> Result<View> {
         if !*self.has_caught_up.borrow() {
             let mut caught_up = self.has_caught_up.subscribe();
@@ -108,23 +115,25 @@ impl Local {
         if let Ok(view) = timeout(OWN_WRITES_TIMEOUT, self.reach(Index(shown))).await {
             return view;
         }
-        // The server is cut off. Later reads need not wait for the same entry again.
+        // The server is partitioned or lagging. Serve what it has, and don't make later reads wait for the
+        // same entry again.
         _ = self.shown.compare_exchange(shown, 0, Ordering::Relaxed, Ordering::Relaxed);
         self.reach(Index::ZERO).await
     }
 
-    /// Returns whether this server has a copy of the data, and the store is not in it.
+    /// Returns `true` if this server has a copy of the cluster's data, but the store doesn't exist in it.
     pub(super) async fn lacks_store(&self) -> bool {
         self.reader.read::<Store>(PATH).await.is_ok_and(|store| store.get().is_none())
     }
 
-    /// Returns the name of the client that a token stands for in this copy.
+    /// Looks up the name of the client that `token` belongs to in the local copy of the permissions.
     pub(super) async fn client_of(&self, token: &AccessToken) -> Option<String> {
         let rules = self.reader.read::<Permissions>(permissions::PATH).await.ok()?;
         rules.get()?.client_of(token).map(Into::into)
     }
 
-    /// Returns whether the cluster is known to have neither rules nor tokens.
+    /// Returns `true` if the server has caught up and its copy shows that the cluster has neither ACL rules
+    /// nor access tokens.
     pub(super) async fn has_no_rules(&self) -> bool {
         let has_caught_up = *self.has_caught_up.borrow();
         let rules = self.reader.read::<Permissions>(permissions::PATH).await;

@@ -1,6 +1,8 @@
-//! Logins. The user is a client of the cluster, and its password is a token of that client.
+//! Implements etcd's logins. The user name is an Atomix client's name, and the password is one of that
+//! client's access tokens.
 //!
-//! The gateway keeps nothing of a login: etcd's token contains the password, so each server accepts it.
+//! The gateway stores nothing about a login. The etcd token that it returns contains the access token itself,
+//! so every server can validate it.
 
 use atomix::AccessToken;
 use atomix_http::Peer;
@@ -11,10 +13,11 @@ use super::call::CallContext;
 use super::{Result, Shared, refusals};
 use crate::wire::messages::{AuthStatusResponse, AuthenticateRequest, AuthenticateResponse, Empty};
 
-/// The beginning of etcd's token. Other texts in its headers come from a proxy or an earlier etcd, and don't count.
+/// The prefix of the etcd tokens that the gateway issues. Header values without it come from a proxy or a
+/// previous etcd cluster, and are ignored.
 const PREFIX: &str = "atomix.";
 
-/// Returns the token of a request that follows a login.
+/// Extracts the access token from the headers of a request by a logged-in client.
 pub(super) fn token_in(headers: &HeaderMap) -> Option<AccessToken> {
     let mut shown =
         ["token", "authorization"].into_iter().filter_map(|name| headers.get(name)?.to_str().ok());
@@ -27,9 +30,10 @@ pub(super) async fn authenticate(
     request: AuthenticateRequest,
 ) -> Result<AuthenticateResponse> {
     let token = AccessToken::new(&request.password);
-    // After this error, clients go on without a token.
+    // etcd clients react to this error by continuing without a token.
     let is_off = || refusals::known(Code::FailedPrecondition, "authentication is not enabled");
-    // Without a leader, the checks below would fail, although the client needs no login for local reads.
+    // Handle a cluster without ACL rules or tokens first. The checks below need a leader, and would block a
+    // client that needs no login for its local reads.
     if shared.cluster.leaderless_for().is_some()
         && shared.local.has_no_rules().await
         && shared.callers.of(peer, None).await.is_ok()
@@ -40,7 +44,8 @@ pub(super) async fn authenticate(
         let header = Some(shared.cluster.header(shared.local.current_view().await?.revision));
         return Ok(AuthenticateResponse { header, token: format!("{PREFIX}{}", token.expose()) });
     }
-    // A client may still have the password of an earlier etcd, and need none here.
+    // The password may be left over from a previous etcd cluster. If the client has access without a login,
+    // tell it that authentication is disabled.
     let without_login = async { shared.callers.of(peer, None).await?.admit().await };
     Err(match without_login.await {
         Ok(()) => is_off(),

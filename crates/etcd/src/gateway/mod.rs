@@ -1,5 +1,5 @@
-//! The gateway. It sends writes to the leader as commands, and answers reads and watches from its server's
-//! own copy of the store.
+//! The gateway, which serves etcd's API. It sends writes to the leader as commands, and serves reads and
+//! watches from its own server's copy of the store.
 
 mod call;
 mod callers;
@@ -39,28 +39,28 @@ use self::upkeep::Gauges;
 use self::watch::Hub;
 use crate::QUOTA;
 
-/// Maximum number of calls and streams at a time.
+/// The maximum number of concurrent calls, including streams.
 const MAX_CALLS: usize = 65_536;
-/// Maximum bytes of requests that are arriving, or that wait for their answer.
+/// The maximum total size in bytes of the requests that are being received or handled.
 const REQUEST_BUDGET: usize = 256 << 20;
-/// Maximum number of long reads at a time. Each takes a thread.
+/// The maximum number of concurrent large reads. Each one occupies a thread.
 const MAX_SCANS: usize = 2;
 
 type Result<T> = std::result::Result<T, tonic::Status>;
 
-/// What all calls share.
+/// The state that all calls and background tasks share.
 struct Shared {
     quota: Arc<AtomicU64>,
     cluster: Cluster,
     local: Local,
     callers: Callers,
     hub: Hub,
-    /// Memory for large replies.
+    /// Limits the memory that large responses use.
     reply_budget: Arc<ReplyBudget>,
     calls: Arc<Semaphore>,
     request_budget: Arc<Semaphore>,
     scans: Arc<Semaphore>,
-    /// Signals each finished write.
+    /// Notified after each write, so that `propagate_commits` can tell when a burst of writes is over.
     written: Notify,
     is_stopping: tokio::sync::watch::Receiver<bool>,
 }
@@ -71,21 +71,23 @@ impl Shared {
     }
 }
 
-/// A server for etcd's clients, beside a [`Replica`]. Dropping it begins a graceful stop.
+/// A server for etcd clients that runs alongside a [`Replica`]. Dropping the gateway starts a graceful
+/// shutdown.
 ///
-/// If the replica has TLS, the gateway shows its certificate, and callers need one of the cluster or a login.
-/// The cluster's rules at [`PATH`](crate::PATH) apply to each caller. The [crate's page](crate) has an example.
+/// If the replica uses TLS, the gateway presents the replica's certificate by default, and callers must
+/// either present a certificate of the cluster or log in. Each caller is subject to the cluster's ACL rules
+/// for [`PATH`](crate::PATH). See the [crate documentation](crate) for an example.
 #[must_use = "the gateway stops when it is dropped"]
 pub struct Gateway {
     server: Server,
     quota: Arc<AtomicU64>,
-    /// Dropping it ends all streams.
+    /// Ends all streams when it is set to `true` or dropped.
     is_stopping: tokio::sync::watch::Sender<bool>,
     _tasks: JoinSet<()>,
 }
 
 impl Gateway {
-    /// Returns a builder for a gateway at this replica.
+    /// Returns a builder for a gateway that serves the key space through `replica`.
     pub fn builder(replica: &Replica) -> GatewayBuilder {
         GatewayBuilder {
             reception: Reception::from(&replica.atomix()),
@@ -109,13 +111,14 @@ impl Gateway {
         self.server.address()
     }
 
-    /// Returns the scheme and that address, such as `http://127.0.0.1:2379`.
+    /// Returns the gateway's URL, such as `http://127.0.0.1:2379`.
     #[must_use]
     pub fn url(&self) -> String {
         self.server.url()
     }
 
-    /// Replaces the [quota](GatewayBuilder::quota) for later calls. `None` restores the default.
+    /// Changes the [quota](GatewayBuilder::quota) for subsequent requests. Pass `None` to restore the
+    /// default.
     ///
     /// ```
     /// # fn example(gateway: &atomix_etcd::Gateway) {
@@ -126,8 +129,10 @@ impl Gateway {
         self.quota.store(bytes.unwrap_or(QUOTA), Ordering::Relaxed);
     }
 
-    /// Ends all streams, so that their clients move to other servers. Returns when the calls in flight have
-    /// their answers. The replica must still run for that.
+    /// Stops the gateway, and waits until the calls in progress have been answered.
+    ///
+    /// All streams are closed, so that their clients switch to other servers. You should call this method
+    /// before you shut down the replica, because the remaining calls still need it.
     pub async fn stop(self) {
         self.is_stopping.send_replace(true);
         self.server.stop().await;
@@ -140,7 +145,7 @@ impl fmt::Debug for Gateway {
     }
 }
 
-/// Settings of a [`Gateway`].
+/// A builder that configures and starts a [`Gateway`].
 ///
 /// ```
 /// # fn example(replica: &atomix::Replica) {
@@ -166,52 +171,61 @@ pub struct GatewayBuilder {
 }
 
 impl GatewayBuilder {
-    /// Sets the host and port that the list of members shows to clients. The default is the listener's
-    /// address. If that is a wildcard, the host is the one of the replica.
+    /// Sets the `host:port` that etcd clients see for this gateway in the member list.
+    ///
+    /// The default is the listener's address. If that is a wildcard address, the replica's host is used with
+    /// the listener's port.
     pub fn advertise(mut self, address: impl Into<String>) -> Self {
         self.advertised = Some(address.into());
         self
     }
 
-    /// Sets the memory of keys and history above which puts are refused, 2 GiB by default.
+    /// Sets the quota for the memory used by keys, their history and leases. Puts and new leases are rejected
+    /// above the quota. The default is 2 GiB.
     pub fn quota(mut self, bytes: u64) -> Self {
         self.quota = bytes;
         self
     }
 
-    /// Compacts the history that is older than this time. By default only clients compact.
+    /// Automatically compacts history that is older than `time`. By default, the history is compacted only
+    /// when a client requests it.
     pub fn retention(mut self, time: Duration) -> Self {
         self.retention = Some(time);
         self
     }
 
-    /// Sets the memory for all large replies together, 512 MiB by default. Further ones wait, and a larger
-    /// one is refused.
+    /// Sets the total amount of memory for large responses. The default is 512 MiB.
+    ///
+    /// When this memory is in use, additional large responses wait. A request fails if its response alone
+    /// would exceed the limit.
     pub fn reply_bytes(mut self, bytes: usize) -> Self {
         self.reply_bytes = bytes;
         self
     }
 
-    /// Serves TLS with these certificates, in place of the replica's. They may also accept
-    /// [further clients](Https::client_ca), or [clients without a certificate](Https::default_client).
+    /// Serves TLS with this configuration instead of the replica's certificate.
+    ///
+    /// The configuration can also accept [clients from another CA](Https::client_ca) or [clients without a
+    /// certificate](Https::default_client).
     pub fn https(mut self, https: Https) -> Self {
         self.https = Some(https);
         self
     }
 
-    /// Sets the limits of connections. The default allows 65,536, and three quarters of the open files.
+    /// Sets the connection limits. By default, the gateway accepts up to 65,536 connections, and uses at most
+    /// three quarters of the process's open file limit.
     pub fn limits(mut self, limits: ConnectionLimits) -> Self {
         self.limits = limits;
         self
     }
 
-    /// Starts to serve on the current runtime. Calls wait until the replica has caught up.
+    /// Starts serving on the current runtime. Calls wait until the replica has caught up with the cluster.
     ///
     /// # Errors
-    /// If the listener or the replica's certificate can't be used.
+    /// Returns an error if the listener or the replica's certificate can't be used.
     ///
     /// # Panics
-    /// Outside of a tokio runtime with I/O and timers.
+    /// Panics if it is called outside of a tokio runtime that has I/O and timers enabled.
     pub fn start(self, listener: TcpListener) -> io::Result<Gateway> {
         let https = match self.https {
             Some(https) => Some(https),
@@ -255,8 +269,10 @@ impl GatewayBuilder {
     }
 }
 
-/// Each of etcd's clients keeps a connection, and all share the sessions of their name. So the gateway needs few
-/// other descriptors.
+/// Returns the default connection limits, which let connections use most of the file descriptors.
+///
+/// Every etcd client keeps a connection open. The gateway needs few other descriptors, because clients with
+/// the same identity share their sessions.
 fn default_limits() -> ConnectionLimits {
     let mut limits = ConnectionLimits::default();
     limits.connections = MAX_CALLS;
@@ -264,7 +280,7 @@ fn default_limits() -> ConnectionLimits {
     limits
 }
 
-/// Returns the address of a listener as other machines reach it.
+/// Returns the address to advertise for a listener, replacing a wildcard IP address with the replica's host.
 fn reachable(listener: SocketAddr, replica: &Address) -> String {
     match replica.as_str().rsplit_once(':') {
         Some((host, _)) if listener.ip().is_unspecified() => format!("{host}:{}", listener.port()),

@@ -1,4 +1,4 @@
-//! The probes of load balancers and orchestrators. They need no certificate.
+//! Serves the health probes for load balancers and orchestrators. Probes don't require authentication.
 
 use atomix_http::Peer;
 use axum::body::Body;
@@ -15,7 +15,7 @@ use super::requests::{Requests, answer_unauthenticated};
 use super::{Result, Shared, refusals};
 use crate::wire::messages::{HealthRequest, HealthResponse};
 
-/// The states of gRPC's health service.
+/// The status values of gRPC's health service.
 const SERVING: i32 = 1;
 const NOT_SERVING: i32 = 2;
 const SERVICE_UNKNOWN: i32 = 3;
@@ -23,13 +23,14 @@ const SERVICE_UNKNOWN: i32 = 3;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Probe {
     Version,
-    /// The process works.
+    /// Passes unless the server has stopped.
     Live,
-    /// The server's own copy can be read.
+    /// Passes if the server's local copy can be read.
     Copy,
-    /// Linearizable reads work. A full store is ready, because renewals and the compaction must still reach it.
+    /// Passes if linearizable reads work. A store that exceeds its quota is still ready, because lease
+    /// renewals and compactions must be able to reach it.
     Ready,
-    /// Writes work too.
+    /// Like `Ready`, but also fails if the store exceeds its quota.
     Healthy,
     Grpc,
 }
@@ -42,7 +43,7 @@ pub(super) const PROBES: &[(&str, Probe)] = &[
     ("/readyz/linearizable_read", Probe::Ready),
     ("/readyz/serializable_read", Probe::Copy),
     ("/readyz/data_corruption", Probe::Copy),
-    // Unlike a learner of etcd, each member with a copy serves all calls.
+    // Unlike an etcd learner, a standby can serve every call, so having a copy of the data is enough.
     ("/readyz/non_learner", Probe::Copy),
     ("/health", Probe::Healthy),
     ("/grpc.health.v1.Health/Check", Probe::Grpc),
@@ -63,7 +64,10 @@ pub(super) async fn answer(probe: Probe, shared: &Shared, peer: &Peer, uri: &Uri
     }
 }
 
-/// As in etcd, a server without a leader still serves. Kubernetes takes this probe for liveness too.
+/// Returns the status for gRPC's health service.
+///
+/// As in etcd, a server without a leader still reports `SERVING`, because Kubernetes also uses this probe to
+/// check liveness.
 fn state(shared: &Shared, request: &HealthRequest) -> i32 {
     if !request.service.is_empty() {
         SERVICE_UNKNOWN
@@ -74,7 +78,7 @@ fn state(shared: &Shared, request: &HealthRequest) -> i32 {
     }
 }
 
-/// Reports the state of gRPC's health service, and then each change.
+/// Streams the current status of gRPC's health service, followed by each change.
 pub(super) fn watch(
     call: CallContext,
     requests: Requests<HealthRequest>,
@@ -95,7 +99,8 @@ pub(super) fn watch(
     })
 }
 
-/// A server whose disk has failed still runs, and reports that.
+/// Responds to a liveness probe. A server whose disk failed still counts as live, because it keeps running
+/// and reports the failure.
 fn liveness(shared: &Shared) -> Response {
     if shared.cluster.statuses.borrow().role == "stopped" {
         return (StatusCode::SERVICE_UNAVAILABLE, "the server has stopped\n").into_response();
@@ -103,7 +108,10 @@ fn liveness(shared: &Shared) -> Response {
     Response::new("ok\n".into())
 }
 
-/// Only a caller with a certificate learns the details of an end, which may name files.
+/// Responds to a health or readiness probe.
+///
+/// Over HTTPS, only a caller with a certificate sees the details of why the server stopped working, because
+/// they may contain file names.
 async fn health(probe: Probe, shared: &Shared, peer: &Peer, query: Option<&str>) -> Response {
     let is_stranger = peer.is_https && peer.certificate.is_none();
     let ended = || {
@@ -120,7 +128,7 @@ async fn health(probe: Probe, shared: &Shared, peer: &Peer, query: Option<&str>)
     (status, Form::Json.respond(body.to_string().into())).into_response()
 }
 
-/// Returns why a probe fails. The text is empty if it passes.
+/// Returns the reason why a probe fails, or an empty string if it passes.
 async fn why_unhealthy(probe: Probe, shared: &Shared, query: Option<&str>) -> String {
     let has = |option| query.unwrap_or_default().split('&').any(|given| given == option);
     let is_local = probe == Probe::Copy || has("serializable=true") || has("exclude=linearizable_read");

@@ -1,4 +1,7 @@
-//! Errors as etcd's clients know them. They compare the texts that begin with `etcdserver: `.
+//! Builds the gRPC errors that the gateway returns.
+//!
+//! etcd clients match on the text of messages that start with `etcdserver: `, so those messages must be
+//! exactly the same as etcd's.
 
 use atomix::guests::PoolError;
 use atomix::{Denial, Error, NotDone, ResourceError};
@@ -8,17 +11,17 @@ use crate::PATH;
 use crate::store::op::Refusal;
 use crate::store::{MANY_KEYS, MAX_KEYS};
 
-/// Returns one of etcd's own errors.
+/// Returns an error that etcd also has. `text` must match etcd's message.
 pub(super) fn known(code: Code, text: &str) -> Status {
     Status::new(code, format!("etcdserver: {text}"))
 }
 
-/// Returns an error that etcd does not have.
+/// Returns an error that is specific to Atomix.
 pub(super) fn own(code: Code, text: impl std::fmt::Display) -> Status {
     Status::new(code, format!("atomix: {text}"))
 }
 
-/// The error of a read without an answer, and of a write with an unknown outcome.
+/// Returns the error for a read that got no response, or a write whose outcome is unknown.
 pub(super) fn timed_out() -> Status {
     known(Code::Unavailable, "request timed out")
 }
@@ -47,7 +50,7 @@ pub(super) fn no_certificate() -> Status {
     )
 }
 
-/// After this error, clients log in again.
+/// Returns the error that makes etcd clients log in again.
 pub(super) fn invalid_token() -> Status {
     known(Code::Unauthenticated, "invalid auth token")
 }
@@ -69,7 +72,7 @@ pub(super) fn too_many_keys_for_earlier_servers() -> Status {
     )
 }
 
-/// An error that the pool of callers can report too.
+/// Wraps a `Status` so that it can be converted from a `PoolError`, as `Pool` and `OnDemand` require.
 pub(super) struct OfPool(pub(super) Status);
 
 impl From<PoolError> for OfPool {
@@ -124,7 +127,7 @@ impl From<Refusal> for Status {
     }
 }
 
-/// Translates an error of a client of the cluster.
+/// Converts an error from an Atomix client into the error for an etcd client.
 pub(super) fn of_client(error: Error) -> Status {
     use ResourceError::{NotDone as Refused, NotUnderstood, UnknownKind, WrongKind};
     match error {

@@ -1,4 +1,7 @@
-//! Memory for large replies. A caller that does not read gives way to those that do.
+//! Limits the memory that large responses use.
+//!
+//! A large response must get a *permit* for its size, and holds it until the response has been sent. If a
+//! client stops reading, its response is dropped when another response needs the memory.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -11,33 +14,37 @@ use tonic::Code;
 
 use super::{Result, refusals};
 
-/// Maximum size of a reply that needs no permit. The limit of calls bounds the memory of those.
+/// Responses of up to this size need no permit. The limit on concurrent calls already bounds their memory.
 pub(super) const SMALL: usize = 8 << 10;
-/// Maximum bytes of a large reply that a connection gets at a time.
+/// A large response is passed to its connection in chunks of at most this size.
 const PART: usize = 32 << 10;
-/// Time without progress after which a reply loses its permit, if another one needs it.
+/// If a response makes no progress for this long while another one is waiting for memory, it is dropped and
+/// loses its permit.
 const STALL: Duration = Duration::from_secs(5);
-/// About the memory that a key of a reply needs beside its bytes.
+/// The approximate memory that each entry in a response needs in addition to its key and value.
 const ENTRY_OVERHEAD: usize = 160;
 
-/// Returns about the memory of a reply with so many entries, and so many bytes in them.
+/// Estimates the memory for a response with `entries` entries whose keys and values total `bytes` bytes.
 pub(super) fn size_of(entries: usize, bytes: usize) -> usize {
     entries * ENTRY_OVERHEAD + bytes + bytes / 3
 }
 
 pub(super) struct ReplyBudget {
-    /// Counts KiB.
+    /// The unused memory, with one semaphore permit per KiB.
     free: Arc<Semaphore>,
     pub(super) bytes: usize,
-    /// The replies that have had a permit.
+    /// The responses that were given a permit, so that stalled ones can be found. Finished ones are removed
+    /// lazily.
     replies: Mutex<Vec<Weak<Mutex<PendingReply>>>>,
 }
 
-/// A large reply on its way.
+/// A large response that is being built or sent.
 struct PendingReply {
+    /// The encoded bytes that haven't been passed to the connection yet.
     rest: Bytes,
-    /// `None` after the reply has lost its permit.
+    /// The response's share of the budget, or `None` if the response was dropped because it stalled.
     permit: Option<OwnedSemaphorePermit>,
+    /// When the response last made progress.
     moved: Instant,
 }
 
@@ -63,7 +70,7 @@ impl ReplyBudget {
     }
 }
 
-/// The way of one call's replies, one after the other.
+/// Passes one call's large responses to its connection, one response at a time.
 pub(super) struct ReplyWriter {
     budget: Arc<ReplyBudget>,
     pending: Mutex<Option<Arc<Mutex<PendingReply>>>>,
@@ -74,7 +81,8 @@ impl ReplyWriter {
         ReplyWriter { budget, pending: Mutex::default() }
     }
 
-    /// Waits for a permit for the next reply, unless that is small or has one.
+    /// Waits for a permit of `bytes` bytes for the next response, unless that response is small or already
+    /// has one. Fails if the response is larger than the whole budget.
     pub(super) async fn reserve(&self, bytes: usize) -> Result<()> {
         if bytes <= SMALL || self.pending.lock().is_some() {
             return Ok(());
@@ -112,7 +120,8 @@ impl ReplyWriter {
         Ok(())
     }
 
-    /// Takes an encoded reply. Returns it if it is small. Otherwise [`ReplyWriter::next`] has its parts.
+    /// Hands over an encoded response. If the response has a permit, the writer keeps it and
+    /// [`ReplyWriter::next`] returns it in chunks. Otherwise, it is returned to be sent directly.
     pub(super) fn load(&self, reply: Bytes) -> Option<Bytes> {
         let Some(pending) = &*self.pending.lock() else { return Some(reply) };
         let mut pending = pending.lock();
@@ -121,7 +130,8 @@ impl ReplyWriter {
         None
     }
 
-    /// Returns the next part of a large reply, or an error if the reply has lost its permit.
+    /// Returns the next chunk of the current large response, if any, or an error if that response lost its
+    /// permit.
     pub(super) fn next(&self) -> Option<Result<Bytes>> {
         let mut slot = self.pending.lock();
         let mut pending = slot.as_ref()?.lock();
@@ -131,7 +141,8 @@ impl ReplyWriter {
                 "the response was dropped because the client didn't read it in time",
             )));
         }
-        // A copy, so that the buffers of a stalled connection don't keep the whole reply alive.
+        // Copy the chunk, because a slice in a stalled connection's buffers would keep the whole response in
+        // memory.
         let part = Bytes::copy_from_slice(&pending.rest[..pending.rest.len().min(PART)]);
         pending.rest.advance(part.len());
         pending.moved = Instant::now();

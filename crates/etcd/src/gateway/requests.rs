@@ -1,4 +1,5 @@
-//! Takes a request to its handler, and the replies back. All of it needs bounded memory.
+//! Reads requests, passes them to their handlers and sends the responses, while limiting the memory that each
+//! stage uses.
 
 use std::time::Duration;
 
@@ -19,23 +20,23 @@ use super::forms::{Form, Message};
 use super::reply_budget::SMALL;
 use super::{Result, refusals};
 
-/// Maximum size of a request in protobuf, as in etcd.
+/// The maximum size of a request's protobuf encoding, which matches etcd's default.
 const REQUEST_BYTES: usize = 1_536 << 10;
-/// Maximum size of the body of such a request in JSON.
+/// The maximum size of a JSON request body.
 const JSON_BYTES: usize = 4 << 20;
-/// Maximum size of a request on a stream. Such requests have keys, but no values.
+/// The maximum size of a request on a stream. These requests contain keys but no values.
 const STREAMED_BYTES: usize = 64 << 10;
-/// Maximum size of a login, or probe.
+/// The maximum size of a login request or a probe.
 const UNAUTHENTICATED_BYTES: usize = 4 << 10;
-/// Maximum time in which the body of a request must arrive.
+/// How long a client can take to send a request's body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
-/// Length from which a reply is encoded on a thread of its own.
+/// Responses of at least this size are encoded on a blocking thread.
 const BACKGROUND_ENCODING_BYTES: usize = 256 << 10;
 
-/// The requests of a stream.
+/// The decoded requests of a streaming call.
 pub(super) type Requests<M> = BoxStream<'static, Result<M>>;
 
-/// A call whose body is not read yet.
+/// A call whose body hasn't been read yet.
 pub(super) struct IncomingCall {
     pub(super) call: CallContext,
     pub(super) form: Form,
@@ -43,7 +44,7 @@ pub(super) struct IncomingCall {
 }
 
 impl IncomingCall {
-    /// Answers a call with one request and one reply.
+    /// Handles a call that has one request and one response.
     pub(super) async fn unary<Q: Message, R: Message, F: Future<Output = Result<R>>>(
         self,
         handler: impl FnOnce(CallContext, Q) -> F,
@@ -65,7 +66,8 @@ impl IncomingCall {
         }
     }
 
-    /// As [`IncomingCall::unary`], for a handler that may wait without a limit.
+    /// Like [`IncomingCall::unary`], but for a handler that can wait indefinitely. The handler is canceled if
+    /// the call has to end, for example because the gateway is stopping.
     pub(super) async fn waiting<Q: Message, R: Message, F: Future<Output = Result<R>>>(
         self,
         handler: impl FnOnce(CallContext, Q) -> F,
@@ -79,7 +81,7 @@ impl IncomingCall {
         .await
     }
 
-    /// Answers a call with a stream of replies.
+    /// Handles a call that has a stream of responses.
     pub(super) async fn streaming<Q: Message, R: Message, S: Stream<Item = Result<R>> + Send + 'static>(
         self,
         handler: impl FnOnce(CallContext, Requests<Q>) -> S,
@@ -94,7 +96,8 @@ impl IncomingCall {
             async move { send(&call, form, reply?, true).await }
         });
         let mut replies = until(replies.boxed(), call.clone());
-        // JSON has no trailers, so its status tells whether the first request was accepted.
+        // JSON has no trailers, so wait for the first response. The HTTP status can then show whether the
+        // first request was accepted.
         let first = if form == Form::Json { replies.next().await } else { None };
         match first.transpose() {
             Ok(first) => respond(call, form, first.flatten(), replies),
@@ -103,7 +106,8 @@ impl IncomingCall {
     }
 }
 
-/// Answers a call with a small request from a caller that is not known yet. It takes none of the gateway's places.
+/// Handles a small request from a client that hasn't been authenticated. The call doesn't count toward
+/// `MAX_CALLS` or the memory budgets.
 pub(super) async fn answer_unauthenticated<Q: Message, R: Message>(
     form: Form,
     body: Body,
@@ -124,7 +128,8 @@ pub(super) async fn answer_unauthenticated<Q: Message, R: Message>(
     }
 }
 
-/// A reply in the buffers of a connection. Its call counts until it has left them.
+/// A response that is still in the connection's buffers. It holds the call's context, so that the call counts
+/// toward `MAX_CALLS` until the response has been written.
 struct Unsent {
     bytes: Bytes,
     _call: CallContext,
@@ -136,10 +141,11 @@ impl AsRef<[u8]> for Unsent {
     }
 }
 
-/// Encoded replies. A large one is `None`, and waits in the call's reply writer.
+/// A stream of encoded responses. `None` stands for a large response, which is waiting in the call's
+/// `ReplyWriter`.
 type Replies = BoxStream<'static, Result<Option<Bytes>>>;
 
-/// Ends the replies with an error when the call must end.
+/// Forwards `replies` until the call has to end, and then yields the reason as an error.
 fn until(replies: Replies, call: CallContext) -> Replies {
     let next = |(mut replies, mut ended): (Replies, BoxFuture<'static, Status>)| async move {
         let reply = tokio::select! {
@@ -152,7 +158,8 @@ fn until(replies: Replies, call: CallContext) -> Replies {
     stream::try_unfold((replies, Box::pin(call.ended()) as _), next).fuse().boxed()
 }
 
-/// Reads the only request of a call. Its memory is reserved until the returned permit is dropped.
+/// Reads and decodes the single request of a unary call. The returned permit reserves the request's memory
+/// until it is dropped.
 async fn receive<Q: Message>(
     call: &CallContext,
     form: Form,
@@ -179,7 +186,8 @@ async fn collect(
         if whole.len() + part.len() > max {
             return Err(refusals::too_large());
         }
-        // A small request needs no permit, so that keep-alives and reads pass while large writes are refused.
+        // Small requests need no permit, so keep-alives and reads still work while large writes are being
+        // rejected.
         if whole.len() + part.len() > 1 << 10 {
             let more = call.shared.request_budget.clone().try_acquire_many_owned(part.len() as u32);
             let more = more.map_err(|_| refusals::too_many_requests())?;
@@ -193,7 +201,8 @@ async fn collect(
     Ok((whole.into(), permit))
 }
 
-/// Encodes a reply once it has a permit. Returns it if it is small.
+/// Reserves memory for a response and encodes it. Returns a small response directly, and leaves a large one
+/// in the call's `ReplyWriter`.
 async fn send<R: Message>(
     call: &CallContext,
     form: Form,
@@ -210,12 +219,14 @@ async fn send<R: Message>(
     }))
 }
 
-/// Returns a response that takes the next reply only when the connection has taken the last one.
+/// Builds an HTTP response with a streamed body. The next message is produced only after the connection has
+/// accepted the previous one.
 fn respond(call: CallContext, form: Form, first: Option<Bytes>, replies: Replies) -> Response {
     let next = move |going: Option<(CallContext, Replies)>| async move {
         let (call, mut replies) = going?;
         loop {
-            // After a part of a message, only a reset can end the response.
+            // If a large response was dropped, part of its message may already have been sent. Return a body
+            // error, which resets the stream, because no error message could follow.
             if let Some(part) = call.reply_writer.next() {
                 let going = part.is_ok().then_some((call, replies));
                 return Some((part.map(Frame::data), going));

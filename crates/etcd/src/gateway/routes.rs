@@ -1,4 +1,4 @@
-//! Finds the handler of a request, and refuses what the gateway leaves out.
+//! Routes each request to its handler, and rejects the calls that the gateway doesn't support.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ use super::{Result, Shared, cluster, kv, leases, login, recipes, refusals, watch
 
 type Handler = fn(IncomingCall) -> BoxFuture<'static, Response>;
 
-/// Each call with its method in gRPC, and its path in JSON below the version.
+/// The supported calls, each with its gRPC method, its JSON path after the version prefix, and its handler.
 const CALLS: &[(&str, &str, Handler)] = &[
     ("/etcdserverpb.KV/Range", "kv/range", |it| it.unary(kv::range).boxed()),
     ("/etcdserverpb.KV/Put", "kv/put", |it| it.unary(kv::put).boxed()),
@@ -51,11 +51,11 @@ const CALLS: &[(&str, &str, Handler)] = &[
     ("/grpc.health.v1.Health/Watch", "health/watch", |it| it.streaming(probes::watch).boxed()),
 ];
 
-/// The call that needs no caller, in both forms.
+/// The gRPC and JSON paths of the login call, which doesn't require authentication.
 const LOGIN: [&str; 3] =
     ["/etcdserverpb.Auth/Authenticate", "/v3/auth/authenticate", "/v3beta/auth/authenticate"];
 
-/// The beginnings of the calls that are left out, in both forms, with what to use instead.
+/// The gRPC and JSON path prefixes of the unsupported calls, each with advice on what to use instead.
 const UNSUPPORTED: &[(&str, &str, &str)] = &[
     ("/etcdserverpb.Cluster/", "cluster/member/", "use `atomix member`"),
     (
@@ -102,7 +102,7 @@ async fn answer(State(shared): State<Arc<Shared>>, request: Request) -> Response
         check(&head.method, &head.headers)?;
         let is_set = |name| head.headers.get(name).is_some_and(|value| value == "true");
         let needs_leader = is_set("hasleader") || is_set("grpc-metadata-hasleader");
-        // This comes first, because the search for the caller may wait for the cluster.
+        // Check for a leader first, because identifying the caller may have to wait for the cluster.
         if needs_leader {
             shared.cluster.require_leader().await?;
         }
@@ -123,7 +123,7 @@ fn find(form: Form, path: &str) -> Result<Handler> {
                 .iter()
                 .find_map(|version| path.strip_prefix(version))
                 .unwrap_or_default();
-            // Older clients have the calls about leases below `kv`.
+            // Older clients send lease calls to paths under `kv/`.
             name.strip_prefix("kv/").filter(|name| name.starts_with("lease/")).unwrap_or(name)
         }
     };
@@ -147,7 +147,8 @@ fn check(method: &Method, headers: &HeaderMap) -> Result<()> {
     if method != Method::POST {
         return Err(refusals::own(Code::Unimplemented, "this API only accepts POST requests"));
     }
-    // A browser would give any page its network and its certificates. It sends this header with each POST.
+    // Reject requests from browsers, which send this header with every POST. Otherwise, any web page could
+    // use its visitor's network access and client certificates to call this API.
     if headers.contains_key(ORIGIN) {
         return Err(refusals::own(
             Code::PermissionDenied,

@@ -1,4 +1,4 @@
-//! The tasks that run for as long as the gateway does.
+//! The background tasks that run for the lifetime of the gateway.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -21,14 +21,14 @@ const BYTES: &str = "atomix_etcd_bytes";
 const QUOTA: &str = "atomix_etcd_quota_bytes";
 const WATCHES: &str = "atomix_etcd_watches";
 
-/// Time between two rounds of metrics and checks.
+/// The interval between metric updates and other periodic checks.
 const ROUND: Duration = Duration::from_secs(1);
-/// Pause after a write from which no further one is expected.
+/// A burst of writes is considered over when no write finishes for this long.
 const QUIET: Duration = Duration::from_millis(1);
-/// Maximum number of compactions within one retention time.
+/// How many times automatic compaction runs per retention period, at most.
 const COMPACTIONS: u32 = 10;
 
-/// Tells `atomix doctor` about the quota, through the server.
+/// Publishes the store's size and quota as gauges of the server, where `atomix doctor` reads them.
 pub(super) struct Gauges(pub(super) Arc<SetGauge>);
 
 type SetGauge = dyn Fn(&'static str, u64) + Send + Sync;
@@ -81,9 +81,12 @@ async fn feed_watches(shared: Arc<Shared>) {
     shared.hub.follow(&shared.local).await;
 }
 
-/// A follower learns of a commit with the leader's next message. After the last write of a burst, that would
-/// be a heartbeat, and watches at followers would wait for it. A linearizable read makes the leader send one
-/// now.
+/// Sends a linearizable read after each burst of writes, so that watches on followers see the writes
+/// promptly.
+///
+/// A follower learns that an entry is committed from the leader's next message. After the last write of a
+/// burst, that would normally be the next heartbeat. The read makes the leader contact its followers
+/// immediately.
 async fn propagate_commits(shared: Arc<Shared>) {
     loop {
         shared.written.notified().await;
@@ -91,12 +94,14 @@ async fn propagate_commits(shared: Arc<Shared>) {
         while shared.written.notified().now_or_never().is_some() {
             sleep(QUIET).await;
         }
-        // This server may lag, and the next burst must not wait for it.
+        // Use a short timeout. The read also waits for this server to catch up, which must not delay the read
+        // for the next burst.
         _ = timeout(ROUND / 20, shared.callers.own.latest()).await;
     }
 }
 
-/// Keeps the gateway's URL in the store. That also creates the store, which a reader may not do.
+/// Keeps this gateway's URL up to date in the store, for the member list. This also creates the store, which
+/// read-only callers can't do.
 async fn announce(shared: Arc<Shared>, url: String) {
     let mut failures = 0_u64;
     loop {
@@ -125,7 +130,7 @@ async fn announce_once(shared: &Shared, url: &str) -> Result<()> {
     Ok(())
 }
 
-/// Publishes the metrics, and warns of a store above its quota.
+/// Periodically publishes the metrics, warns when the store exceeds its quota, and closes idle callers.
 async fn observe(shared: Arc<Shared>, gauges: Gauges) {
     let mut was_full = false;
     while let Ok(view) = shared.local.reach(atomix::Index::ZERO).await {
@@ -156,8 +161,10 @@ fn publish(shared: &Shared, view: View) {
     gauge!(WATCHES).set(shared.hub.watches() as f64);
 }
 
-/// Compacts to the revision that the store had `retention` ago. All gateways may do so: the store refuses the
-/// later ones.
+/// Periodically compacts the history up to the revision that the store had `retention` ago.
+///
+/// Several gateways can safely do this at the same time, because the store rejects a revision that is already
+/// compacted.
 async fn compact(shared: Arc<Shared>, retention: Duration) {
     let mut samples = VecDeque::new();
     let mut resource = None;
@@ -171,7 +178,7 @@ async fn compact(shared: Arc<Shared>, retention: Duration) {
             let goal = samples.drain(..old).next_back().filter(|(_, revision)| *revision > view.compacted);
             drop(view);
             if let Some((_, revision)) = goal {
-                // After a failure, the next round compacts further.
+                // Ignore failures, because the next compaction covers this revision too.
                 _ = shared.callers.own.command(&Compact { revision, quota: shared.quota() }).await;
             }
         }

@@ -1,4 +1,4 @@
-//! Copies a running etcd into an empty key space.
+//! Copies the keys and leases of a running etcd cluster, the *source*, into an empty key space.
 
 mod source;
 mod target;
@@ -21,26 +21,28 @@ use crate::wire::client::Client;
 use crate::wire::messages::{AuthenticateRequest, AuthenticateResponse, RangeRequest};
 use crate::{PATH, QUOTA};
 
-/// Maximum number of keys in a page of the source. The first page is small, and the pages then grow while their values
-/// are.
+/// The maximum number of keys in a page that is read from the source, and the target size of a page. The
+/// first page is small, and later pages grow as long as the values are small enough.
 const PAGE_KEYS: usize = 8_192;
 const PAGE_BYTES: usize = 16 << 20;
-/// Maximum size of a page that the import accepts. A page is longer than planned if its values are larger
-/// than those before.
+/// The maximum size of a page with several keys. A page can exceed `PAGE_BYTES` if its values are larger than
+/// those in the previous page.
 const MAX_PAGE: usize = 2 * PAGE_BYTES;
-/// Maximum number of keys and of bytes in one command, unless it has a single key.
+/// The maximum number of keys and bytes in one import command. A larger entry is sent on its own.
 const BATCH_KEYS: usize = 2_000;
 const BATCH_BYTES: usize = 512 << 10;
-/// Maximum wait for the connection to the source, and for each of its answers.
+/// The timeouts for connecting to the source and for each of its responses.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// The copy of an etcd into a cluster whose key space is empty.
+/// Copies the data of a running etcd cluster into an Atomix cluster whose etcd key space is empty.
 ///
-/// It copies all keys at one revision, each with its revisions, version and lease. Each lease gets its whole
-/// time again when the copy is complete. The history is not copied, so watchers read all keys again.
+/// The import copies all keys as of one revision, and preserves each key's revisions, version and lease.
+/// Every lease restarts with its full TTL when the import finishes. The history isn't copied, so watchers
+/// have to read their keys again.
 ///
-/// The gateways refuse clients until the copy is complete. After a failure, run the import again.
+/// The gateways reject clients' requests until the import is complete. If the import fails, you can run it
+/// again.
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -63,45 +65,45 @@ pub struct Import {
     allows_open_cluster: bool,
 }
 
-/// How far an [`Import`] is.
+/// The progress of an [`Import`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Progress {
-    /// Keys that are copied.
+    /// The number of keys copied so far.
     pub keys: u64,
-    /// Keys of the source.
+    /// The total number of keys in the source.
     pub all_keys: u64,
-    /// Bytes of the copied keys and values.
+    /// The total size in bytes of the keys and values copied so far.
     pub bytes: u64,
 }
 
-/// The result of an [`Import`].
+/// The result of a successful [`Import`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Imported {
-    /// Number of keys.
+    /// The number of keys that were copied.
     pub keys: u64,
-    /// Number of leases.
+    /// The number of leases that were copied.
     pub leases: u64,
-    /// The revision of the source that was copied.
+    /// The source's revision at which the keys were copied.
     pub source_revision: i64,
-    /// The revision at which the key space continues. It is above all revisions of the source.
+    /// The key space's revision after the import, which is higher than any revision of the source.
     pub revision: i64,
-    /// Whether the source has users. They are not copied, and neither are their passwords and roles.
+    /// Whether the source uses authentication. Its users, passwords and roles aren't copied.
     pub has_users: bool,
 }
 
-/// Why an [`Import`] has failed.
+/// The reason why an [`Import`] failed.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum ImportError {
-    /// The address or the certificates of the source can't be used.
+    /// The source's address or the TLS certificates for connecting to it can't be used.
     #[error("{0}")]
     Settings(String),
-    /// The source can't be reached, or has refused.
+    /// The source couldn't be reached, or it rejected a request.
     #[error("can't read from etcd: {0}")]
     Source(String),
-    /// Clients have written to the source during the copy.
+    /// Clients wrote to the source during the import.
     #[error(
         "clients wrote to etcd during the import (its revision went from {copied} to {present}): stop \
          those clients, and import again"
@@ -109,26 +111,27 @@ pub enum ImportError {
     Changed {
         /// The revision that was copied.
         copied: i64,
-        /// The source's revision at the end.
+        /// The source's revision after the keys were copied.
         present: i64,
     },
-    /// The source has users, and this cluster would let each caller read and write the keys.
+    /// The source uses authentication, but this cluster would let any client access the keys.
     #[error(
         "etcd protects its keys with users and passwords, but this cluster would serve them to any \
          client that can connect: before importing, add ACL rules for {PATH} with `atomix permit`"
     )]
     OpenCluster,
-    /// The key space has refused the copy.
+    /// The key space rejected the import, for example because it isn't empty.
     #[error("{0}")]
     Refused(String),
-    /// The cluster has failed to answer.
+    /// A request to the Atomix cluster failed.
     #[error(transparent)]
     Cluster(#[from] atomix::Error),
 }
 
 impl Import {
-    /// Returns an import from the etcd at `source`, which is `HOST:PORT` or a URL. Of a list, it uses the
-    /// first.
+    /// Creates an import from the etcd server at `source`, which is either `HOST:PORT` or a URL.
+    ///
+    /// If `source` is a comma-separated list, only the first address is used.
     pub fn from_etcd(source: impl Into<String>) -> Self {
         Import {
             source: source.into(),
@@ -140,48 +143,54 @@ impl Import {
         }
     }
 
-    /// Connects to the source with TLS, and trusts these CA certificates in PEM.
+    /// Connects to the source with TLS, trusting the CA certificates in the PEM data `pem`.
     pub fn ca(mut self, pem: &[u8]) -> Self {
         self.tls = Some(self.tls.unwrap_or_default().ca_certificate(Certificate::from_pem(pem)));
         self
     }
 
-    /// Shows this certificate to the source. Both arguments are in PEM.
+    /// Presents a client certificate to the source. The certificate and its key must be in PEM format.
     pub fn identity(mut self, certificate: &[u8], key: &[u8]) -> Self {
         self.tls = Some(self.tls.unwrap_or_default().identity(Identity::from_pem(certificate, key)));
         self
     }
 
-    /// Authenticates as a user of the source, who must be allowed to read all keys.
+    /// Logs in to the source as the given user, who must have permission to read all keys.
     pub fn user(mut self, name: impl Into<String>, password: impl Into<String>) -> Self {
         self.user = Some(AuthenticateRequest { name: name.into(), password: password.into() });
         self
     }
 
-    /// Sets the quota of the gateways, 2 GiB by default. A larger source is refused.
+    /// Sets the quota of the key space, which should match the quota of the gateways. The default is 2 GiB.
+    ///
+    /// The import fails if the source's data doesn't fit.
     pub fn quota(mut self, bytes: u64) -> Self {
         self.quota = bytes;
         self
     }
 
-    /// Completes the copy also if clients have written to the source meanwhile. The copy lacks their writes.
+    /// Finishes the import even if clients wrote to the source in the meantime. Those writes aren't copied.
     pub fn despite_changes(mut self) -> Self {
         self.allows_changes = true;
         self
     }
 
-    /// Copies a source with users also into a cluster without rules, in which any caller can use the keys.
+    /// Allows importing from a source that uses authentication even if this cluster would let any client
+    /// access the keys.
     pub fn despite_open_cluster(mut self) -> Self {
         self.allows_open_cluster = true;
         self
     }
 
-    /// Copies the source. Calls `report` after each page. For values above 1 MiB, `atomix` needs
+    /// Runs the import, calling `report` with the progress after each page of keys.
+    ///
+    /// To import values larger than 1 MiB, you must configure the `atomix` client with
     /// [`COMMAND_BYTES`](crate::COMMAND_BYTES).
     ///
     /// # Errors
-    /// If the source can't be read or has changed, the key space is not empty, or the cluster fails. Also if the
-    /// source has users, and the cluster has no rules.
+    /// Returns an error if the source can't be read or changes during the import, if the key space isn't
+    /// empty, or if a request to the cluster fails. Also returns an error if the source uses authentication
+    /// but the cluster's ACL rules don't protect the keys.
     pub async fn run(
         self,
         atomix: &Atomix,
@@ -193,7 +202,7 @@ impl Import {
         if has_users && !self.allows_open_cluster && is_open(atomix).await? {
             return Err(ImportError::OpenCluster);
         }
-        // Without their holders, leases soon end. So they are read first.
+        // Read the leases before the keys, because they expire quickly once their holders are stopped.
         let leases = read_leases(&source).await?;
         let StoreHandle(store) = atomix.get(PATH).await?;
         let import = command(&store, &BeginImport {}).await?;

@@ -1,4 +1,4 @@
-//! The requests to the etcd that is copied.
+//! Reads from the etcd cluster that is being imported.
 
 use std::collections::BTreeSet;
 use std::error::Error as _;
@@ -26,7 +26,7 @@ pub(super) fn all_from(key: &'static [u8]) -> RangeRequest {
     }
 }
 
-/// Reads a page, with fewer keys than requested if it would be too long.
+/// Reads one page of keys. If the response would exceed `MAX_PAGE`, retries with fewer keys.
 pub(super) async fn read_page(
     source: &Client,
     mut request: RangeRequest,
@@ -41,14 +41,17 @@ pub(super) async fn read_page(
     source.call(RANGE, request).await.map_err(unreadable)
 }
 
-/// Returns the source's current revision, and its number of keys.
+/// Returns the source's current revision and its number of keys.
 pub(super) async fn count(source: &Client) -> Result<(i64, u64), ImportError> {
     let request = RangeRequest { count_only: true, ..all_from(b"\0") };
     let response: RangeResponse = source.call(RANGE, request).await.map_err(unreadable)?;
     Ok((response.header.map_or(0, |header| header.revision), response.count.unsigned_abs()))
 }
 
-/// A source may refuse the question to all but its administrators. One before etcd 3.5 does not know it.
+/// Returns whether the source has authentication enabled.
+///
+/// A permission error counts as yes, because the source may allow only administrators to ask. Any other error
+/// counts as no, because etcd versions before 3.5 don't support this call.
 pub(super) async fn has_users(source: &Client) -> bool {
     match source.call::<AuthStatusResponse>("/etcdserverpb.Auth/AuthStatus", Empty {}).await {
         Ok(status) => status.enabled,
@@ -56,7 +59,7 @@ pub(super) async fn has_users(source: &Client) -> bool {
     }
 }
 
-/// Returns the id and the granted seconds of each lease.
+/// Returns the ID and the granted TTL in seconds of each lease.
 pub(super) async fn read_leases(source: &Client) -> Result<Vec<(i64, i64)>, ImportError> {
     let list: LeaseLeasesResponse =
         source.call("/etcdserverpb.Lease/LeaseLeases", Empty {}).await.map_err(unreadable)?;
@@ -70,7 +73,8 @@ async fn inspect(source: &Client, id: i64) -> Result<LeaseTimeToLiveResponse, Im
     source.call("/etcdserverpb.Lease/LeaseTimeToLive", request).await.map_err(unreadable)
 }
 
-/// Returns whether all changes in these revisions are the ends of leases.
+/// Returns `true` if every change from revision `first` to `last` deleted a key whose lease no longer exists.
+/// Such changes don't make the import fail.
 pub(super) async fn only_leases_ended(source: &Client, first: i64, last: i64) -> Result<bool, Status> {
     let list: LeaseLeasesResponse = source.call("/etcdserverpb.Lease/LeaseLeases", Empty {}).await?;
     let alive = BTreeSet::from_iter(list.leases.iter().map(|lease| lease.id).chain([NO_LEASE]));
@@ -112,7 +116,7 @@ pub(super) fn unreadable(status: Status) -> ImportError {
     ImportError::Source(format!("{cause}{remedy}"))
 }
 
-/// Returns an error with its innermost cause. The outer ones say only "transport error".
+/// Formats an error together with its root cause, because the outer errors say only "transport error".
 pub(super) fn with_causes(error: &(dyn std::error::Error + 'static)) -> String {
     let innermost = std::iter::successors(error.source(), |&cause| cause.source()).last();
     innermost.map_or_else(|| error.to_string(), |cause| format!("{error}: {cause}"))

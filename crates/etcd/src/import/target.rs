@@ -1,4 +1,4 @@
-//! The commands that fill the key space.
+//! Sends the imported leases and keys to the store.
 
 use std::collections::BTreeSet;
 use std::mem;
@@ -14,7 +14,7 @@ use crate::store::txn::{Entry, NO_LEASE, Record};
 use crate::store::{MANY_KEYS, MAX_KEYS, Store};
 use crate::wire::messages::KeyValue;
 
-/// The key space during an import.
+/// The store that an import is writing to.
 pub(super) struct Target {
     pub(super) store: Handle<Store>,
     pub(super) import: u64,
@@ -46,13 +46,14 @@ impl Target {
     ) -> Result<(), ImportError> {
         self.leases.extend(leases.iter().map(|(id, _)| *id));
         for id in entries.iter().map(|entry| entry.lease).filter(|id| *id != NO_LEASE) {
-            // A lease that has ended since the copied revision gets the shortest time.
+            // If a key's lease isn't known, it expired or was revoked after the copied revision. Create it
+            // with the minimum TTL.
             leases.extend(self.leases.insert(id).then_some((id, 0)));
         }
         let (import, quota) = (self.import, self.quota);
         let batch = op::Import { import, leases, entries, quota };
         match self.store.command(&batch).await {
-            // Entries that are there already do no harm.
+            // Resend the batch with the higher limit. The store skips the entries that it already added.
             Ok((_, Err(Refusal::LeaseFull))) => {
                 let op::Import { leases, entries, .. } = batch;
                 command(&self.store, &op::ImportMany { import, leases, entries, quota }).await
@@ -112,7 +113,8 @@ fn explain<T>(outcome: Result<(atomix::Index, Result<T, Refusal>), ResourceError
     Err(ImportError::Refused(problem))
 }
 
-/// Returns whether the cluster has no rules, or one that gives the keys to anonymous callers.
+/// Returns whether anonymous clients can access the keys, either because the cluster has no ACL rules or
+/// because a rule allows it.
 pub(super) async fn is_open(atomix: &Atomix) -> Result<bool, atomix::Error> {
     let listing = async { Ok(atomix.permissions().await?.list().await?) };
     let opens_keys = |rule: &Rule| {
@@ -121,7 +123,7 @@ pub(super) async fn is_open(atomix: &Atomix) -> Result<bool, atomix::Error> {
     };
     match listing.await {
         Ok(listing) => Ok(listing.rules.is_empty() || listing.rules.iter().any(opens_keys)),
-        // Only rules forbid something.
+        // Being forbidden to list the rules shows that the cluster has some.
         Err(atomix::Error::Resource(ResourceError::NotDone(NotDone::Forbidden))) => Ok(false),
         Err(error) => Err(error),
     }

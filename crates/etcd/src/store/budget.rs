@@ -1,15 +1,16 @@
-//! The limit of one call's work.
+//! Limits how much work one operation on the store can do.
 
 use std::sync::Weak;
 
 use super::op::Refusal;
 use super::txn::weight;
 
-/// Number of keys that a call may still visit.
+/// The number of keys that an operation may still visit. Long keys and values count as several keys.
 #[derive(Debug)]
 pub(crate) struct Budget {
     keys: usize,
-    /// Alive while the result is awaited. A command has none, because all replicas must do the same work.
+    /// Lets a read stop early once nobody is waiting for its result. Commands have no waiter, because every
+    /// server must do exactly the same work.
     waiter: Option<Weak<()>>,
 }
 
@@ -18,7 +19,7 @@ impl Budget {
         Budget { keys, waiter: None }
     }
 
-    /// Returns a budget that also ends as soon as the waiter is dropped.
+    /// Returns a budget that also counts as exhausted as soon as `waiter` is dropped.
     pub(crate) fn for_waiter(keys: usize, waiter: Weak<()>) -> Self {
         Budget { keys, waiter: Some(waiter) }
     }
@@ -27,7 +28,7 @@ impl Budget {
         self.keys
     }
 
-    /// Counts the visit of one key, at which so many bytes are compared.
+    /// Charges the budget for visiting one key and comparing `bytes` bytes. Fails if the budget is exhausted.
     pub(super) fn spend(&mut self, bytes: usize) -> Result<(), Refusal> {
         let cost = weight(bytes);
         let is_abandoned = matches!(&self.waiter, Some(waiter) if waiter.strong_count() == 0);

@@ -1,16 +1,17 @@
-//! The refusals of a transaction that do not depend on the state.
+//! Validates the structure of a transaction. None of these checks depend on the store's state.
 
 use bytes::Bytes;
 
 use super::op::Refusal;
 use super::txn::{Span, Step, Txn};
 
-/// Maximum number of conditions and steps of all blocks together.
+/// The maximum total number of conditions and steps in a transaction.
 const ALL_STEPS: usize = 8_192;
-/// Maximum number of blocks inside each other.
+/// The maximum nesting depth of blocks.
 const MAX_DEPTH: usize = 32;
 
-/// The keys that some steps may put, and the spans that they may delete. Each has the number of its step.
+/// The keys that a branch may put and the spans that it may delete, each with the index of the step that does
+/// so.
 #[derive(Default)]
 struct Writes<'a> {
     puts: Vec<(&'a Bytes, usize)>,
@@ -18,7 +19,8 @@ struct Writes<'a> {
 }
 
 impl Txn {
-    /// Checks the form, the limits, and that no run can change a key twice.
+    /// Checks that the transaction is well formed and within the limits, and that it can't change the same
+    /// key twice.
     pub(crate) fn check(&self) -> Result<(), Refusal> {
         self.check_tree(ALL_STEPS)?;
         let conditions: usize = self.blocks.iter().map(|block| block.conditions.len()).sum();
@@ -32,15 +34,17 @@ impl Txn {
         Ok(())
     }
 
-    /// Checks that the blocks form a tree, with at most `width` conditions or steps in a branch. A nested
-    /// block gets the width that its parent leaves.
+    /// Checks that the blocks form a tree, and that no block is wider than `width`.
+    ///
+    /// A block's width is the length of its list of conditions or of one of its branches, whichever is
+    /// longest. The limit for a nested block is reduced by its parent's width.
     pub(super) fn check_tree(&self, width: usize) -> Result<(), Refusal> {
         let mut next = 0;
         self.check_block(&mut next, width, MAX_DEPTH)?;
         if next < self.blocks.len() { Err(Refusal::Malformed) } else { Ok(()) }
     }
 
-    /// Checks the block with the number `next`, and the blocks inside it.
+    /// Checks the block at index `next` and the blocks nested in it, and advances `next` past them.
     fn check_block(&self, next: &mut usize, max: usize, depth: usize) -> Result<(), Refusal> {
         let block = self.blocks.get(*next).ok_or(Refusal::Malformed)?;
         *next += 1;
@@ -61,8 +65,11 @@ impl Txn {
         })
     }
 
-    /// Returns the writes of a branch. The two branches of a nested block exclude each other, so they count
-    /// as one step.
+    /// Collects the writes of a branch, and fails if two of its steps put the same key or one deletes a key
+    /// that another puts.
+    ///
+    /// Only one branch of a nested block can run, so the writes of both count as a single step and may
+    /// overlap.
     fn writes_of<'a>(&'a self, branch: &'a [Step]) -> Result<Writes<'a>, Refusal> {
         let mut all = Writes::default();
         for (number, step) in branch.iter().enumerate() {

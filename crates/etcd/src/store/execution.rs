@@ -1,4 +1,7 @@
-//! Runs a transaction: first all decisions and refusals, then all steps.
+//! Executes transactions.
+//!
+//! A transaction is first *planned*, which evaluates its conditions and finds any reason to reject it without
+//! changing the store. Its steps then run, and can no longer fail.
 
 use std::collections::BTreeMap;
 
@@ -12,12 +15,12 @@ use super::txn::{
     Condition, Detail, NO_LEASE, Operand, Page, Put, Read, Record, Relation, Span, Step, Txn, weight,
 };
 
-/// Maximum number of keys that the reads of one command visit, and of bytes of their results. Further reads
-/// are deferred.
+/// The maximum number of keys that one command's reads can visit, and the maximum size of their results.
+/// Reads that don't fit are deferred to the gateway.
 const REPLY_KEYS: usize = 1_000;
 const REPLY_BYTES: usize = 256 << 10;
 
-/// A transaction with all its results. The fields are those of [`Done`].
+/// The result of a transaction once no read is deferred anymore. The fields correspond to those of [`Done`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Finished {
     pub(crate) revision: i64,
@@ -25,16 +28,16 @@ pub(crate) struct Finished {
     pub(crate) pages: Vec<(i64, Page)>,
 }
 
-/// What a transaction will do.
+/// The branches that a transaction takes, and the steps that it will run.
 #[derive(Default)]
 struct Plan<'a> {
     decisions: Vec<bool>,
-    /// Reads, puts and deletions.
+    /// The reads, puts and deletions in execution order, with nested blocks flattened.
     steps: Vec<&'a Step>,
 }
 
 impl Store {
-    /// Runs a transaction that may write, and may touch `max` keys.
+    /// Executes a transaction as a command. Its conditions, puts and deletions can touch at most `max` keys.
     pub(super) fn write(&mut self, txn: &Txn, quota: u64, max: usize) -> Result<Done, Refusal> {
         txn.check()?;
         let Plan { decisions, steps } = self.plan(txn, quota, &mut Budget::new(max))?;
@@ -66,7 +69,8 @@ impl Store {
         Ok(Done { revision: self.revision, decisions, outputs })
     }
 
-    /// Runs a checked transaction that only reads. Beyond the budget, it is refused with `TooManyKeys`.
+    /// Executes a read-only transaction that already passed `Txn::check`. Fails with `TooManyKeys` if it
+    /// exceeds the budget.
     pub(crate) fn read(&self, txn: &Txn, mut budget: Budget) -> Result<Finished, Refusal> {
         let Plan { decisions, steps } = self.plan(txn, u64::MAX, &mut budget)?;
         let pages = steps.into_iter().map(|step| {
@@ -77,8 +81,10 @@ impl Store {
         Ok(Finished { revision: self.revision, decisions, pages: pages.collect::<Result<_, _>>()? })
     }
 
-    /// Does the reads that a command has deferred. This copy must contain the command. Fails if the results
-    /// have more than `max` entries.
+    /// Performs the reads that a command deferred. The command must already be applied to this copy of the
+    /// store.
+    ///
+    /// Fails if the reads visit more keys than `max` allows, or if the history that they need was removed.
     pub(crate) fn finish(&self, done: Done, mut max: Budget) -> Result<Finished, Refusal> {
         let pages = done.outputs.into_iter().map(|(revision, output)| match output {
             Output::Ready(page) => Ok((revision, page)),
@@ -119,7 +125,8 @@ impl Store {
         Ok(plan)
     }
 
-    /// Adds a block to the plan. All conditions see the state before the transaction.
+    /// Evaluates a block's conditions and adds the chosen branch to the plan. All conditions, even nested
+    /// ones, see the state from before the transaction.
     fn choose<'a>(
         &self,
         txn: &'a Txn,
@@ -159,7 +166,10 @@ impl Store {
         Ok(true)
     }
 
-    /// `attached` counts the keys that earlier puts of the plan add to each lease.
+    /// Checks that a put's lease exists and has capacity, and that the key exists if the put keeps its value
+    /// or lease.
+    ///
+    /// `attached` tracks the weight of the keys that the transaction's earlier puts add to each lease.
     fn check_put(&self, put: &Put, attached: &mut BTreeMap<i64, usize>, max: usize) -> Result<(), Refusal> {
         if let Some(id) = put.lease.filter(|id| *id != NO_LEASE) {
             let lease = self.leases.get(&id).ok_or(Refusal::LeaseNotFound)?;
@@ -176,7 +186,8 @@ impl Store {
         Ok(())
     }
 
-    /// Reads within the budget of a reply, in keys and bytes, or defers the read.
+    /// Performs a read if it fits in what remains of the response's key and byte budgets, and defers it
+    /// otherwise.
     fn output(&self, read: &Read, moment: Position, (keys, bytes): &mut (Budget, usize)) -> Output {
         if let Ok(page) = self.keys.read(read, moment, keys)
             && let Some(left) = bytes.checked_sub(page.entries.iter().map(|entry| entry.bytes()).sum())
@@ -201,7 +212,7 @@ impl Store {
         self.change(record, next);
     }
 
-    /// Deletes keys that exist.
+    /// Deletes `keys`, all of which must exist.
     pub(super) fn delete(&mut self, keys: impl IntoIterator<Item = Bytes>, next: &mut Position) {
         for key in keys {
             self.change(Record { key, modified: next.revision, ..Record::default() }, next);

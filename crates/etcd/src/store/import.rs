@@ -1,4 +1,4 @@
-//! The commands that fill an empty store with the keys and leases of an etcd.
+//! The commands that import the keys and leases of an etcd cluster into an empty store.
 
 use atomix::resource::{Apply, CommandContext};
 
@@ -7,7 +7,7 @@ use super::state::Store;
 use super::txn::NO_LEASE;
 use super::{MANY_KEYS, MAX_KEYS};
 
-/// Maximum revision of a source. Counting on from it never overflows.
+/// An imported revision must be below this limit, so that later writes can never make it overflow.
 const MAX_REVISION: i64 = i64::MAX / 2;
 
 impl Store {
@@ -41,8 +41,11 @@ impl Apply<ImportMany> for Store {
 }
 
 impl Store {
-    /// After a refusal, a part of the entries may be there. No client sees them, because the import can't
-    /// finish. A lease may have `max` keys.
+    /// Adds a batch of imported leases and entries, allowing at most `max` keys per lease.
+    ///
+    /// A rejected batch may have been partly added. Clients can't see that, because the store is closed to
+    /// them until the import finishes. Sending the batch again is safe, because existing leases and keys are
+    /// skipped.
     fn add_imported(
         &mut self,
         cx: &mut CommandContext<'_>,
@@ -81,8 +84,8 @@ impl Apply<FinishImport> for Store {
         if !(1..MAX_REVISION).contains(&finish.revision) {
             return Err(Refusal::Malformed);
         }
-        // A watcher that has seen all of the source continues at the next revision. That one must count as
-        // compacted too, because the copy may lack the source's last changes.
+        // A watcher that saw all of the source's changes resumes at the next revision. Skip one more so that
+        // this revision counts as compacted too, because the copy may be missing the source's last changes.
         self.skip_to(finish.revision + 2);
         self.import = None;
         self.opened = cx.time();

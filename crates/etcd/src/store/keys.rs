@@ -1,4 +1,4 @@
-//! The current keys and their history.
+//! Stores the current keys and the history of changes, and reads keys at past revisions.
 
 use std::cmp::Ordering;
 use std::iter;
@@ -12,11 +12,12 @@ use super::budget::Budget;
 use super::op::Refusal;
 use super::txn::{Detail, Entry, Field, Page, Read, Record, Span, weight};
 
-/// The place of a change in the history. As a moment, it lies just before that change.
+/// The position of a change in the history. When it is used as a point in time (a *moment*), it means just
+/// before that change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Position {
     pub(crate) revision: i64,
-    /// Number of earlier changes in this revision.
+    /// The number of earlier changes in the same revision.
     pub(crate) step: u32,
 }
 
@@ -24,25 +25,26 @@ impl Position {
     pub(crate) const FIRST: Position = Position { revision: i64::MIN, step: 0 };
     const LAST: Position = Position { revision: i64::MAX, step: u32::MAX };
 
-    /// Returns the moment before all changes of a revision.
+    /// Returns the moment just before the first change of `revision`.
     pub(crate) fn before(revision: i64) -> Position {
         Position { revision, step: 0 }
     }
 
-    /// Returns the moment after all changes of a revision.
+    /// Returns the moment just after the last change of `revision`.
     pub(crate) fn after(revision: i64) -> Position {
         Position::before(revision.saturating_add(1))
     }
 }
 
-/// A put or a deletion.
+/// A put or deletion in the history, along with the entry that it replaced.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Change {
     pub(crate) entry: Entry,
     pub(crate) previous: Option<Entry>,
 }
 
-/// The number of entries in memory, and the bytes of their keys and values. A shared entry counts once.
+/// The number of entries in memory, and the total size of their keys and values. An entry that is both
+/// current and in the history counts once.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Usage {
     pub(crate) entries: usize,
@@ -53,7 +55,7 @@ pub(crate) struct Usage {
 pub(crate) struct Keys {
     live: OrdMap<Bytes, Entry>,
     history: OrdMap<Position, Change>,
-    /// Invariant: derived from `history`.
+    /// An index of `history` by key. It always has exactly one element for each change.
     by_key: OrdSet<(Bytes, Position)>,
     usage: Usage,
 }
@@ -63,12 +65,12 @@ impl Keys {
         self.live.get(key)
     }
 
-    /// Returns the current entries of a span, in the order of their keys.
+    /// Returns the current entries in `span`, in key order.
     pub(crate) fn present<'a>(&'a self, span: &'a Span) -> impl Iterator<Item = &'a Entry> {
         self.live.range::<_, Bytes>(span.bounds()).map(|(_, entry)| entry)
     }
 
-    /// Returns the number of present keys.
+    /// Returns the number of keys that currently exist.
     pub(crate) fn len(&self) -> usize {
         self.live.len()
     }
@@ -77,7 +79,8 @@ impl Keys {
         self.usage
     }
 
-    /// Adds a key that has no history. Returns `false`, and changes nothing, if the key exists.
+    /// Adds an entry without recording a change in the history. Returns `false` and does nothing if the key
+    /// already exists.
     pub(crate) fn adopt(&mut self, entry: Entry) -> bool {
         if self.live.contains_key(&entry.key) {
             return false;
@@ -87,7 +90,8 @@ impl Keys {
         true
     }
 
-    /// Applies a put or a deletion, which follows all earlier ones. Returns the entry that it replaces.
+    /// Applies a put or deletion, appends it to the history, and returns the entry that it replaced. Changes
+    /// must be recorded in order.
     pub(crate) fn record(&mut self, step: u32, entry: Entry) -> Option<Entry> {
         let key = entry.key.clone();
         let position = Position { revision: entry.modified, step };
@@ -107,7 +111,8 @@ impl Keys {
         self.usage.bytes += entry.bytes();
     }
 
-    /// Removes up to `max` changes before a revision. Returns whether none is left.
+    /// Removes changes older than `revision` from the history, stopping once their total weight reaches
+    /// `max`. Returns `false` if it stopped early, in which case more may remain.
     pub(crate) fn prune(&mut self, revision: i64, mut max: usize) -> bool {
         while max > 0 {
             let first = self.history.get_min().map(|(position, _)| *position);
@@ -123,13 +128,15 @@ impl Keys {
         false
     }
 
-    /// Returns the number of changes, and all of them in order.
+    /// Returns the number of changes in the history, and an iterator over them in order.
     pub(crate) fn history(&self) -> (usize, impl Iterator<Item = (&Position, &Change)>) {
         (self.history.len(), self.history.iter())
     }
 
-    /// Returns the changes from a revision on, in order. They include all changes of `span`, and maybe
-    /// others.
+    /// Returns the changes from revision `from` onward, in order.
+    ///
+    /// The result includes every change in `span`. Unless `span` is a single key, it also includes all other
+    /// changes, so the caller must filter them.
     pub(crate) fn changes<'a>(&'a self, span: &Span, from: i64) -> Box<dyn Iterator<Item = &'a Change> + 'a> {
         let from = Position::before(from);
         let Span::Key(key) = span else {
@@ -139,8 +146,10 @@ impl Keys {
         Box::new(positions.filter_map(|(_, position)| self.history.get(position)))
     }
 
-    /// Returns the entries of a span at a moment, in the order of their keys. An error is a key that
-    /// existed only at other times, so that the caller can limit its work.
+    /// Returns the entries that existed in `span` at `moment`, in key order.
+    ///
+    /// The iterator yields `Err(key)` for each key that it visits but that didn't exist at that moment. This
+    /// lets the caller count those keys toward its budget.
     pub(crate) fn at<'a>(
         &'a self,
         span: &'a Span,
@@ -159,14 +168,15 @@ impl Keys {
             let Some(key) = changed.filter(is_next) else { return present.next().map(Ok) };
             let now = present.next_if(|entry| entry.key == key);
             changed = changed_from(Bound::Excluded((key.clone(), Position::LAST)));
-            // The first later change has what the key was at that moment.
+            // The key's first change after the moment records the entry that it replaced. If there is no such
+            // change, the current entry is still the right one.
             let later = self.by_key.range((key.clone(), moment)..=(key.clone(), Position::LAST)).next();
             let later = later.and_then(|(_, position)| self.history.get(position));
             Some(later.map_or(now, |change| change.previous.as_ref()).ok_or(key))
         })
     }
 
-    /// Reads at a moment. Fails if the budget ends first.
+    /// Performs `read` against the state at `moment`. Fails if the budget runs out.
     pub(crate) fn read(&self, read: &Read, moment: Position, budget: &mut Budget) -> Result<Page, Refusal> {
         let limit = read.limit.map_or(usize::MAX, |limit| usize::try_from(limit).unwrap_or(usize::MAX));
         let is_in_order = read.sort_by == Field::Key && !read.is_descending;
@@ -192,7 +202,7 @@ impl Keys {
             }
         }
         if !is_in_order {
-            // The sort is stable, so equal entries stay in the order of their keys.
+            // The sort is stable, so entries that compare equal remain in key order.
             found.sort_by(|a, b| {
                 let order = compare(read.sort_by, a, b);
                 if read.is_descending { order.reverse() } else { order }

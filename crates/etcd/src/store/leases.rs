@@ -1,4 +1,9 @@
-//! Leases. They are no sessions, because a lease must outlive the gateway that granted it.
+//! Implements etcd leases. They aren't Atomix sessions, because a lease must survive the gateway that granted
+//! it.
+//!
+//! A lease doesn't expire while its holder may have been unable to renew it. After a leader change, it gets a
+//! grace period, which the code also calls a *reprieve*. After an import, its TTL starts only when the import
+//! finishes.
 
 use std::time::Duration;
 
@@ -10,24 +15,32 @@ use super::op::{Grant, Inspect, KeepAlive, LeaseReport, Refusal, Revoke};
 use super::state::{Due, Store};
 use super::txn::{NO_LEASE, weight};
 
-/// Minimum and maximum lifetime in seconds. A shorter one is raised.
+/// The minimum and maximum TTL in seconds. A shorter TTL is raised to the minimum, and a request for a longer
+/// one is rejected.
 const MIN_TTL: i64 = 2;
 const MAX_TTL: i64 = 9_000_000_000;
-/// Time after a change of leader in which no lease ends, unless its lifetime is shorter. It is longer than the usual
-/// timeout of a call. The whole lifetime, as in etcd, would let frequent elections keep a dead holder's lease for ever.
+/// The longest grace period after a leader change, which is longer than a client's usual request timeout.
+///
+/// etcd resets each lease to its full TTL instead, but then frequent elections could keep a dead client's
+/// lease alive forever.
 const LEADER_CHANGE_GRACE: Duration = Duration::from_secs(15);
-/// What a shorter lease gets beyond its lifetime. etcd elects later and adds an election timeout, and the timeouts of
-/// its clients rely on that.
+/// How much longer than its TTL the grace period of a short lease is.
+///
+/// etcd takes longer to elect a leader and then extends leases by an election timeout, and the timeouts of
+/// its clients rely on that extra time.
 const MARGIN: Duration = Duration::from_secs(2);
-/// An odd number that spreads log indexes over all ids. So chosen ids rarely meet those that clients choose.
+/// An odd multiplier that scatters log indexes across the whole ID space, so that generated lease IDs rarely
+/// collide with IDs that clients choose.
 const SPREAD: u64 = 0x9e37_79b9_7f4a_7c15;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Lease {
+    /// The TTL that was granted.
     pub(super) seconds: i64,
-    /// Invariant: derived from the current keys.
+    /// The keys that are currently attached to this lease. The set is rebuilt from the entries when a
+    /// snapshot is loaded.
     pub(crate) keys: OrdSet<Bytes>,
-    /// The sum of their weights.
+    /// The total weight of `keys`.
     pub(super) weight: usize,
 }
 
@@ -40,7 +53,10 @@ impl Lease {
         Duration::from_secs(self.seconds.unsigned_abs())
     }
 
-    /// Returns the time that a new leader gives it. All leaders together add no more to its lifetime.
+    /// Returns this lease's grace period after a leader change.
+    ///
+    /// With the `AbsentCallers` feature, this is also the most that all leader changes together can extend
+    /// the lease between two renewals.
     fn grace(&self) -> Duration {
         (self.lifetime() + MARGIN).min(LEADER_CHANGE_GRACE)
     }
@@ -53,7 +69,7 @@ impl Store {
         self.leases.insert(id, lease);
     }
 
-    /// Moves a key from one lease to another. Either may be [`NO_LEASE`].
+    /// Detaches a key from the lease `from` and attaches it to the lease `to`. Either can be [`NO_LEASE`].
     pub(super) fn move_key(&mut self, key: Bytes, from: i64, to: i64) {
         if from == to {
             return;
@@ -68,14 +84,16 @@ impl Store {
         }
     }
 
-    /// Lets no lease end soon, because its holder may still wait for the previous leader.
+    /// Starts the grace period for all leases, because their holders may still be waiting for the previous
+    /// leader.
     pub(super) fn leader_changed(&mut self, cx: &mut Context<'_>) {
         if !self.leases.is_empty() {
             self.due.set(cx, Due::Reprieve, LEADER_CHANGE_GRACE);
         }
     }
 
-    /// Handles the deadline of a lease. Returns the weight of the deleted keys (K4).
+    /// Handles a lease's deadline by expiring the lease (K4), or by postponing the deadline if the lease is
+    /// entitled to more time. Returns the weight of the deleted keys.
     pub(super) fn expire(&mut self, cx: &mut Context<'_>, id: i64) -> usize {
         let Some(lease) = self.leases.get(&id) else { return 0 };
         let left = self.min_remaining(cx, id, lease);
@@ -91,8 +109,8 @@ impl Store {
         0
     }
 
-    /// Returns the time that a lease has left because its holder could not renew it: during the import, or at a
-    /// leader that hung.
+    /// Returns the minimum time that a lease has left because an import or a leader change may have kept its
+    /// holder from renewing it.
     fn min_remaining(&self, cx: &Context<'_>, id: i64, lease: &Lease) -> Duration {
         let since_change = LEADER_CHANGE_GRACE
             .saturating_sub(self.due.remaining(&Due::Reprieve, cx.time()).unwrap_or_default());
@@ -101,13 +119,15 @@ impl Store {
         self.left_after_import(cx, lease).max(reprieve)
     }
 
+    /// Returns how much of the lease's TTL remains when counted from the end of the import. While an import
+    /// is running, that is the full TTL.
     fn left_after_import(&self, cx: &Context<'_>, lease: &Lease) -> Duration {
         let opened = if self.import.is_some() { cx.time() } else { self.opened };
         let since_import = Duration::from_millis(cx.time().0.saturating_sub(opened.0));
         lease.lifetime().saturating_sub(since_import)
     }
 
-    /// Deletes a lease, and its keys in one revision. Returns their weight.
+    /// Removes a lease and deletes all of its keys in one revision. Returns the weight of those keys.
     fn end_lease(&mut self, cx: &mut Context<'_>, id: i64) -> usize {
         let Some(lease) = self.leases.remove(&id) else { return 0 };
         self.due.clear(cx, &Due::ReprieveLimit(id));

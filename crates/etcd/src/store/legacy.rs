@@ -1,14 +1,15 @@
-//! The rules of earlier releases, for their logs and for clusters that still have their servers.
+//! Enforces the limits of older releases, so that their logs replay identically and their servers can share a
+//! cluster with this one.
 
 use atomix::resource::{Context, Feature};
 
 use super::op::Refusal;
 use super::txn::Txn;
 
-/// Maximum number of conditions, and of steps of a branch, up to 0.1.3.
+/// The maximum number of conditions in a block, and of steps in a branch, in 0.1.3 and older.
 const BLOCK_STEPS: usize = 128;
 
-/// Refuses a transaction that is too wide for 0.1.3, until all servers accept it.
+/// Rejects a transaction that is too wide for 0.1.3, unless the cluster has enabled the `EtcdSteps` feature.
 pub(super) fn check_width(cx: &Context<'_>, txn: &Txn) -> Result<(), Refusal> {
     if cx.is_on(Feature::EtcdSteps) { Ok(()) } else { txn.check_tree(BLOCK_STEPS) }
 }

@@ -1,11 +1,15 @@
-//! The key space as one resource: keys with revisions, their history, transactions and leases.
+//! The *store*, which holds etcd's entire key space in a single Atomix resource: the keys, their history and
+//! the leases.
 //!
-//! It knows neither HTTP nor protobuf. Its operations have their own types, so a new field of etcd's API
-//! never changes a released command. `docs/internals/etcd.md` has the design.
+//! The store knows nothing about HTTP or protobuf. Its operations have their own types, so adding a field
+//! from etcd's API never changes the format of a released command. See `docs/internals/etcd.md` for the
+//! design.
 //!
-//! - An empty store has revision 1. A command that changes keys adds exactly 1.
-//! - A transaction finds all its refusals before it changes anything.
-//! - One command touches at most [`MANY_KEYS`] keys, so that its call can't count as hung.
+//! The store maintains these invariants:
+//!
+//! - An empty store is at revision 1, and each transaction that changes keys adds exactly one revision.
+//! - A transaction is either rejected before it changes anything, or runs completely.
+//! - A command touches at most [`MANY_KEYS`] keys, so that the server never mistakes it for a hung resource.
 
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
@@ -28,11 +32,14 @@ pub(crate) use self::execution::Finished;
 pub(crate) use self::keys::{Change, Position};
 pub(crate) use self::state::Store;
 
-/// The path of the resource. Rules give rights to etcd's clients at this path.
+/// The path of the resource that holds the etcd key space. To give etcd clients permissions, add ACL rules
+/// for this path.
 pub const PATH: &str = "/.atomix/etcd";
 
-/// Maximum number of keys that one command compares, puts and deletes. A lease has at most so many. Each further KiB
-/// that a key or a compared value has counts as another key.
+/// The maximum number of keys that one command can compare, put and delete, and the maximum number of keys
+/// per lease.
+///
+/// Each full KiB in a key or a compared value counts as one additional key.
 pub(crate) const MANY_KEYS: usize = 1_000_000;
-/// That limit in the commands that servers of 0.1.2 have too.
+/// The lower limit that replaces `MANY_KEYS` in the commands that 0.1.2 servers also support.
 pub(crate) const MAX_KEYS: usize = 25_000;

@@ -1,4 +1,5 @@
-//! The operations of the store. They are a wire format.
+//! The store's commands and queries, and their responses. These types are serialized, so their format must
+//! not change.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,46 +10,53 @@ atomix::resource::operations! {
     /// The operations of the store.
     pub(crate) struct StoreOperations;
     commands {
-        /// Runs a transaction. Its puts are refused while the store has more than `quota` bytes.
+        /// Executes a transaction. It is rejected if it would run a put while the store is larger than
+        /// `quota` bytes.
         1: Write(txn: Txn, quota: u64) -> Result<Done, Refusal>,
-        /// Runs a transaction without puts. A full cluster still takes it.
+        /// Executes a transaction that has no puts. The cluster accepts this command even when it is full.
         2: Remove(txn: Txn) -> Result<Done, Refusal> [frees],
-        /// Gives up the history before a revision. Replies with the current revision.
+        /// Discards the history before `revision`, and returns the current revision. If the store is larger
+        /// than `quota` bytes, it starts freeing the memory immediately.
         3: Compact(revision: i64, quota: u64) -> Result<i64, Refusal> [frees],
-        /// Creates a lease. With the id zero, the store chooses one.
+        /// Creates a lease with a TTL of `seconds`. If `id` is zero, the store generates an ID.
         4: Grant(id: i64, seconds: i64, quota: u64) -> Result<LeaseReport, Refusal>,
-        /// Ends a lease, and deletes its keys. Replies with the current revision.
+        /// Revokes a lease and deletes its keys. Returns the current revision.
         5: Revoke(id: i64) -> Result<i64, Refusal> [frees],
-        /// Gives a lease its whole time again. It passes in a full cluster too, or all leases would end.
+        /// Resets a lease to its full TTL. The cluster accepts this command even when it is full, because all
+        /// leases would otherwise expire.
         6: KeepAlive(id: i64) -> Result<LeaseReport, Refusal> [frees],
-        /// Reports a lease. It is a command, because cluster time stands still between entries.
+        /// Returns a lease's TTL and remaining time. This is a command rather than a query because cluster
+        /// time advances only with new log entries.
         7: Inspect(id: i64) -> Result<LeaseReport, Refusal> [for_readers],
-        /// Records the URL of a server's gateway. Forgets the URLs of servers that are not in `members`.
+        /// Records the URL of a server's gateway, and removes the URLs of servers that aren't in `members`.
         8: Announce(server: u64, url: String, members: Vec<u64>) -> (),
-        /// Begins an import into an empty store, or in the place of an unfinished one. Replies with its
-        /// number.
+        /// Starts an import and returns its ID. The store must be empty or hold an unfinished import, which
+        /// is discarded.
         9: BeginImport() -> Result<u64, Refusal>,
-        /// Adds leases, as ids with seconds, and then entries.
+        /// Adds a batch of leases, given as `(ID, TTL in seconds)`, and then a batch of entries.
         10: Import(import: u64, leases: Vec<(i64, i64)>, entries: Vec<Entry>, quota: u64) -> Result<(), Refusal>,
-        /// Opens the store to clients, at a revision above `revision`. Replies with that one.
+        /// Finishes an import and opens the store to clients. Returns the store's new revision, which is
+        /// higher than `revision`.
         11: FinishImport(import: u64, revision: i64) -> Result<i64, Refusal>,
-        /// As `Write`, with the limit `MANY_KEYS`.
+        /// Like `Write`, but can touch up to `MANY_KEYS` keys.
         14: WriteMany(txn: Txn, quota: u64) -> Result<Done, Refusal>,
-        /// As `Remove`, with that limit.
+        /// Like `Remove`, but can touch up to `MANY_KEYS` keys.
         15: RemoveMany(txn: Txn) -> Result<Done, Refusal> [frees],
-        /// As `Import`, with that limit for the keys of a lease.
+        /// Like `Import`, but allows up to `MANY_KEYS` keys per lease.
         16: ImportMany(import: u64, leases: Vec<(i64, i64)>, entries: Vec<Entry>, quota: u64) -> Result<(), Refusal>,
     }
     queries {
-        /// Does nothing. A copy that has reached the index of the answer is fit for a linearizable read.
+        /// An empty query that is sent only to learn a log index. Once a local copy has reached the index in
+        /// the response, it can serve a linearizable read.
         12: Barrier() -> (),
     }
 }
 
-/// Why the store has refused a command. Nothing has changed.
+/// The reason why the store rejected an operation. A rejected operation changes nothing, except that an
+/// import batch may be partly added.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Refusal {
-    /// No gateway sends such a command.
+    /// The command is structurally invalid. A gateway never sends such a command.
     Malformed,
     NoKey,
     KeyNotFound,
@@ -64,17 +72,17 @@ pub(crate) enum Refusal {
     LeaseFull,
     Importing,
     NotEmpty,
-    /// Another import has taken the place of this one.
+    /// A newer import replaced the one that this command belongs to.
     ImportReplaced,
 }
 
-/// The reply to a transaction.
+/// The response to a transaction command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Done {
     pub(crate) revision: i64,
-    /// Whether the conditions held, for each block that ran.
+    /// Whether the conditions held, for each block that ran, in execution order.
     pub(crate) decisions: Vec<bool>,
-    /// For each read, put and deletion that ran: the revision after it, and its result.
+    /// The store's revision after each read, put and deletion that ran, along with that step's result.
     pub(crate) outputs: Vec<(i64, Output)>,
 }
 
@@ -82,17 +90,17 @@ pub(crate) struct Done {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Output {
     Ready(Page),
-    /// The result is too large for the thread of consensus. The gateway reads it from its copy of the
-    /// history.
+    /// The read would take too long or return too much data for a command. The gateway must perform it at
+    /// this position in its own copy of the history.
     Deferred(Read, Position),
 }
 
-/// The reply about a lease.
+/// The response to a command that grants, renews or inspects a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LeaseReport {
     /// The current revision of the store.
     pub(crate) revision: i64,
     pub(crate) id: i64,
-    /// Seconds that were granted, and whole seconds that are left. `None` if there is no such lease.
+    /// The granted TTL and the remaining time, both in whole seconds, or `None` if the lease doesn't exist.
     pub(crate) seconds: Option<(i64, i64)>,
 }

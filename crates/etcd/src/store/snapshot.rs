@@ -1,6 +1,8 @@
-//! The store in a snapshot: the entries before the history, and then each change.
+//! Serializes the store for snapshots.
 //!
-//! So each value is written once. Reading applies the changes again, which shares the values as before.
+//! A snapshot contains the entries as they were before the history starts (the *base*), followed by each
+//! change, so every value is written only once. Loading replays the changes, which makes the current keys and
+//! the history share their entries again.
 
 use atomix::resource::ClusterTime;
 use atomix::resource::parts::Deadlines;
@@ -13,13 +15,13 @@ use super::leases::Lease;
 use super::state::{Due, Store};
 use super::txn::{Entry, NO_LEASE, Span};
 
-/// All of the store but its keys.
+/// Everything in the store except the keys and their history.
 #[derive(Serialize, Deserialize)]
 struct Head {
     revision: i64,
     compacted: i64,
     kept_from: i64,
-    /// Ids with seconds.
+    /// The ID and the TTL in seconds of each lease.
     leases: Vec<(i64, i64)>,
     gateways: Vec<(u64, String)>,
     due: Deadlines<Due>,
@@ -27,16 +29,16 @@ struct Head {
     opened: ClusterTime,
 }
 
-/// The entries before the first change of the history.
+/// Serializes the entries that existed before the first change in the history.
 struct Base<'a>(&'a Keys);
 
-/// Each change, with its step in its revision.
+/// Serializes each change as its step number within its revision, followed by its entry.
 struct Changes<'a>(&'a Keys);
 
 impl Serialize for Base<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let all = Span::From(Bytes::new());
-        // Each entry in memory is either a change or in the base.
+        // Every entry in memory belongs either to the base or to exactly one change.
         let length = self.0.usage().entries - self.0.history().0;
         write_list(serializer, length, self.0.at(&all, Position::FIRST).flatten())
     }

@@ -1,4 +1,4 @@
-//! The replicated state, its compaction and its timers.
+//! The store's replicated state and its `Resource` implementation, including compaction and timers.
 
 use std::time::Duration;
 
@@ -17,51 +17,57 @@ use super::op::{
 };
 use super::{MANY_KEYS, MAX_KEYS, legacy};
 
-/// Time for which compacted changes stay. Deferred reads and the watches of a lagging server still need them.
+/// How long compacted changes are kept, because deferred reads and watches on a lagging server may still need
+/// them.
 const GRACE: Duration = Duration::from_secs(5);
-/// Maximum number of changes that one entry of the log removes.
+/// The maximum number of changes that are pruned per log entry. A log entry also stops expiring leases after
+/// one that had this many keys.
 const PRUNED_PER_ENTRY: usize = 1_000;
-/// About the memory of an entry or a lease beside its key and value, and the same in a snapshot.
+/// The approximate size of an entry or a lease, excluding its key and value, in memory and in a snapshot.
 const MEMORY_OVERHEAD: usize = 384;
 const SNAPSHOT_OVERHEAD: usize = 16;
-/// Log indexes for each revision of a restored store. The first index of a restored log is the time in
-/// microseconds since 2020. So this allows for 50,000 writes a second, and revisions have at most 14 digits until
-/// 2083. Lua writes no longer number exactly.
+/// The divisor that turns the first log index after a restore into the store's revision.
+///
+/// That index is the time in microseconds since 2020, so the revision stays ahead of a cluster that averaged
+/// up to 50,000 writes per second. It also has at most 14 digits until 2083, which is the most that Lua
+/// prints exactly.
 const INDEXES_PER_REVISION: u64 = 20;
-/// Maximum number of recorded gateways, and maximum length of their URLs.
+/// The maximum number of gateways that are recorded, and the maximum length of a gateway's URL.
 const MAX_GATEWAYS: usize = 256;
 const URL_BYTES: usize = 1_024;
 
-/// Work that has a deadline.
+/// What the store has to do when a deadline is reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) enum Due {
-    /// The end of the lease with this id.
+    /// Expire the lease with this ID.
     Lease(i64),
-    /// The removal of the changes before this revision.
+    /// Remove the changes before this revision from the history.
     Prune(i64),
-    /// The end of the time after a change of leader in which leases are spared.
+    /// The grace period that leases get after a leader change is over.
     Reprieve,
-    /// The time beyond which no leader spares the lease with this id. Only a lease that has outlived its lifetime
-    /// has one. Invariant: it is not before that lease's end.
+    /// Leader changes can't extend the lease with this ID past this deadline.
+    ///
+    /// The deadline is set only once a lease has outlived its TTL, and is never earlier than the lease's own
+    /// deadline.
     ReprieveLimit(i64),
 }
 
-/// The key space.
+/// The replicated state of the etcd key space.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Store {
     pub(crate) revision: i64,
-    /// The first revision that clients may read or watch. It is -1 before the first compaction.
+    /// The oldest revision that clients can read or watch, or -1 before the first compaction.
     pub(crate) compacted: i64,
-    /// The history has all changes from this revision on. Invariant: at most `compacted`.
+    /// The history contains every change from this revision onward. Never greater than `compacted`.
     pub(crate) kept_from: i64,
     pub(crate) keys: Keys,
     pub(crate) leases: OrdMap<i64, Lease>,
-    /// The URL of each server's gateway.
+    /// The URL of each server's gateway, by server ID.
     pub(crate) gateways: OrdMap<u64, String>,
     pub(super) due: Deadlines<Due>,
-    /// Number of the import that has not finished.
+    /// The ID of the import in progress, if any.
     pub(super) import: Option<u64>,
-    /// End of the import. The time of imported leases runs from then on.
+    /// When the last import finished. The TTLs of imported leases count from this time.
     pub(super) opened: ClusterTime,
 }
 
@@ -82,7 +88,8 @@ impl Default for Store {
 }
 
 impl Store {
-    /// Returns about the memory of keys, history and leases. The quota applies to it.
+    /// Returns the approximate memory used by the keys, their history and the leases. This is the size that
+    /// the quota limits.
     pub(crate) fn bytes(&self) -> u64 {
         self.bytes_with(MEMORY_OVERHEAD) as u64
     }
@@ -92,7 +99,7 @@ impl Store {
         usage.bytes + (usage.entries + self.leases.len()) * overhead
     }
 
-    /// Refuses while an import runs, because clients would see a part of the keys.
+    /// Fails while an import is in progress, because clients would see only some of the keys.
     pub(crate) fn check_open(&self) -> Result<(), Refusal> {
         if self.import.is_some() { Err(Refusal::Importing) } else { Ok(()) }
     }
@@ -111,7 +118,8 @@ impl Store {
         }
     }
 
-    /// Continues at a later revision without a history. Each watch from before then ends as compacted.
+    /// Jumps ahead to `revision` and discards the history. Watches that need older revisions are then
+    /// canceled as compacted.
     pub(super) fn skip_to(&mut self, revision: i64) {
         self.revision = revision;
         self.compacted = revision;
@@ -151,35 +159,41 @@ impl Resource for Store {
                 Due::Prune(revision) => return self.prune(cx, revision),
                 Due::Reprieve | Due::ReprieveLimit(_) => 0,
             };
-            // The timer fires again for what is left, at the next entry.
+            // Limit the work in this log entry. The timer fires again in the next entry for the remaining
+            // deadlines.
             if deleted >= PRUNED_PER_ENTRY {
                 return;
             }
         }
     }
 
-    /// A script that deletes all resources must not take the revisions from running clients.
+    /// Allows only a forced deletion, so that a script that deletes all resources doesn't reset the revision
+    /// while etcd clients are running.
     fn deletion_asked(&mut self, _: &mut Context<'_>, force: bool) -> Deletion {
         if force { Deletion::Now } else { Deletion::InUse }
     }
 }
 
-/// The hooks.
+/// The functions that `HOOKS` refers to.
 impl Store {
     fn state_size(&self) -> StateSize {
         StateSize::new(self.keys.len(), self.bytes_with(SNAPSHOT_OVERHEAD))
             .with_memory(self.bytes_with(MEMORY_OVERHEAD))
     }
 
-    /// The clock sets the revision, so it is also above those of other clusters that were restored before.
+    /// Moves the revision past any that clients may have seen before the restore.
+    ///
+    /// The new revision is derived from the clock, so it is also higher than the revisions of clusters that
+    /// were restored earlier.
     pub(super) fn restored_at(&mut self, first: Index, skipped: u64) {
         if self.import.is_some() {
             return;
         }
         let by_clock = (first.0 / INDEXES_PER_REVISION).cast_signed();
-        // An import, or a restore by 0.1.2, may have put the revision ahead of the clock.
+        // If an import or a restore with 0.1.2 already put the revision ahead of the clock, advance it by the
+        // skipped indexes, scaled in the same way.
         let ahead = self.revision.saturating_add_unsigned(skipped / INDEXES_PER_REVISION);
-        // The margin keeps the revision from overflowing later.
+        // Cap the revision well below the maximum, so that later writes can't make it overflow.
         self.skip_to(if by_clock > self.revision { by_clock } else { ahead.min(i64::MAX / 4 * 3) });
     }
 }

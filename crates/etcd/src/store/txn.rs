@@ -1,4 +1,8 @@
-//! Entries, and the parts of a transaction. All of these are a wire format.
+//! The store's entries and transactions. These types are serialized, so their format must not change.
+//!
+//! A transaction consists of *blocks*. Each block has a list of conditions and two *branches*, one of which
+//! runs depending on whether all conditions hold. A branch is a list of *steps*, each of which is a read, a
+//! put, a deletion or a nested block.
 
 use std::ops::{Bound, Deref};
 use std::sync::Arc;
@@ -6,29 +10,30 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// The id that stands for no lease.
+/// The lease ID of a key that has no lease.
 pub(crate) const NO_LEASE: i64 = 0;
 
-/// Returns how many keys the work on so many bytes counts for. Comparing long keys takes long too.
+/// Returns how many keys an operation on `bytes` bytes counts as in limits and budgets. Long keys weigh more
+/// because they take longer to compare.
 pub(super) fn weight(bytes: usize) -> usize {
     1 + bytes / 1_024
 }
 
-/// One version of a key. A deletion has only `key` and `modified`.
+/// One version of a key. A record that represents a deletion has only `key` and `modified` set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Record {
     pub(crate) key: Bytes,
     pub(crate) value: Bytes,
-    /// Revision that created the key.
+    /// The revision at which the key was created.
     pub(crate) created: i64,
-    /// Revision of this version.
+    /// The revision at which this version was written.
     pub(crate) modified: i64,
-    /// Number of puts since the key was created.
+    /// The number of puts since the key was created, including the first. Zero for a deletion.
     pub(crate) version: i64,
     pub(crate) lease: i64,
 }
 
-/// A record that the current keys, the history and readers share.
+/// A reference-counted record, which the current keys, the history and readers can share.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Entry(Arc<Record>);
 
@@ -37,7 +42,7 @@ impl Record {
         self.version == 0
     }
 
-    /// Returns the bytes of key and value.
+    /// Returns the combined size of the key and the value.
     pub(crate) fn bytes(&self) -> usize {
         self.key.len() + self.value.len()
     }
@@ -73,13 +78,13 @@ impl<'de> Deserialize<'de> for Entry {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum Span {
     Key(Bytes),
-    /// From the first key to just before the second.
+    /// The keys from the first (inclusive) to the second (exclusive).
     Between(Bytes, Bytes),
     From(Bytes),
 }
 
 impl Span {
-    /// Returns all keys that begin with `prefix`.
+    /// Returns the span of all keys that start with `prefix`.
     pub(crate) fn prefix(prefix: Bytes) -> Span {
         let Some(last) = prefix.iter().rposition(|byte| *byte < u8::MAX) else { return Span::From(prefix) };
         let mut end = prefix[..=last].to_vec();
@@ -104,7 +109,8 @@ impl Span {
         }
     }
 
-    /// Returns the bounds. The end never lies before the start.
+    /// Returns the span's bounds for a range query. An inverted span yields an empty range, so the end is
+    /// never before the start.
     pub(crate) fn bounds(&self) -> (Bound<&Bytes>, Bound<&Bytes>) {
         let end = match self {
             Span::Key(only) => Bound::Included(only),
@@ -115,7 +121,7 @@ impl Span {
     }
 }
 
-/// A field by which a read sorts.
+/// The field by which a read sorts its results.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Field {
     Key,
@@ -125,7 +131,7 @@ pub(crate) enum Field {
     Value,
 }
 
-/// How much a read returns beside its count.
+/// What a read returns in addition to the number of keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Detail {
     Count,
@@ -133,24 +139,25 @@ pub(crate) enum Detail {
     Values,
 }
 
-/// A read of a range. It filters, then sorts, then cuts.
+/// A read of a span of keys. The entries are filtered first, then sorted, and then truncated to the limit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Read {
     pub(crate) span: Span,
-    /// `None` is the present, with the earlier changes of the transaction.
+    /// The revision to read at. `None` reads the current state, including the changes made by earlier steps
+    /// of the same transaction.
     pub(crate) revision: Option<i64>,
     pub(crate) limit: Option<u64>,
     pub(crate) sort_by: Field,
     pub(crate) is_descending: bool,
     pub(crate) detail: Detail,
-    /// Least and greatest revision of creation.
+    /// The minimum and maximum revision at which a returned key was created, inclusive.
     pub(crate) created: (i64, i64),
-    /// Least and greatest revision of the last change.
+    /// The minimum and maximum revision at which a returned key was last modified, inclusive.
     pub(crate) modified: (i64, i64),
 }
 
 impl Read {
-    /// Returns a read of all present keys in `span`.
+    /// Returns a read of all current keys in `span`.
     pub(crate) fn of(span: Span, detail: Detail) -> Read {
         let all = (i64::MIN, i64::MAX);
         Read {
@@ -166,22 +173,23 @@ impl Read {
     }
 }
 
-/// The result of a read. For a put or a deletion, it has what was there before.
+/// The result of a read. For a put or deletion with `returns_previous`, it contains the entries that were
+/// replaced or deleted.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Page {
     pub(crate) entries: Vec<Entry>,
-    /// Number of keys in the span, regardless of filters and limit.
+    /// The number of keys in the span, ignoring the filters and the limit.
     pub(crate) count: u64,
-    /// Whether the limit has left entries out.
+    /// Whether entries were omitted because of the limit.
     pub(crate) has_more: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Put {
     pub(crate) key: Bytes,
-    /// `None` keeps the value.
+    /// The new value, or `None` to keep the current one.
     pub(crate) value: Option<Bytes>,
-    /// `None` keeps the lease.
+    /// The new lease, or `None` to keep the current one.
     pub(crate) lease: Option<i64>,
     pub(crate) returns_previous: bool,
 }
@@ -192,7 +200,7 @@ pub(crate) struct Delete {
     pub(crate) returns_previous: bool,
 }
 
-/// The field that a condition compares, with the value to compare it with.
+/// The field that a condition tests, and the value to compare it with.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Operand {
     Version(i64),
@@ -210,7 +218,9 @@ pub(crate) enum Relation {
     NotEqual,
 }
 
-/// A comparison that must hold for all keys of a span. An empty span compares as zeros, and has no value.
+/// A comparison that must hold for every key in a span.
+///
+/// If the span contains no keys, numeric fields are treated as zero, and a comparison of values always fails.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Condition {
     pub(crate) span: Span,
@@ -223,7 +233,7 @@ pub(crate) enum Step {
     Read(Read),
     Put(Put),
     Delete(Delete),
-    /// The block with this number.
+    /// Runs the nested block at this index in `Txn::blocks`.
     Nested(u32),
 }
 
@@ -234,21 +244,22 @@ pub(crate) struct Block {
     pub(crate) failure: Vec<Step>,
 }
 
-/// A transaction. Its blocks are a flat list, so that no command can exhaust the stack of a decoder.
+/// A transaction.
 ///
-/// The outermost block is the first. The others follow in the order in which a walk in depth meets them.
+/// The blocks are stored in a flat list, so that a deeply nested command can't overflow the decoder's stack.
+/// The outermost block comes first, and the others follow in depth-first order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Txn {
     pub(crate) blocks: Vec<Block>,
 }
 
 impl Txn {
-    /// Returns a transaction with one step, and without conditions.
+    /// Returns a transaction that consists of a single unconditional step.
     pub(crate) fn of(step: Step) -> Txn {
         Txn { blocks: vec![Block { success: vec![step], ..Block::default() }] }
     }
 
-    /// Returns the steps of all branches.
+    /// Returns the steps of both branches of every block.
     pub(crate) fn steps(&self) -> impl Iterator<Item = &Step> {
         self.blocks.iter().flat_map(|block| block.success.iter().chain(&block.failure))
     }

@@ -1,4 +1,4 @@
-//! Reads without a majority, locks, and the JSON form.
+//! Tests calls without a leader, locks and elections, the JSON API, request limits and automatic compaction.
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;

@@ -1,4 +1,4 @@
-//! Leases through a change of leader, and with many keys.
+//! Tests leases across leader changes and restarts, and leases with many keys.
 
 use super::*;
 use crate::store::MAX_KEYS;

@@ -1,4 +1,5 @@
-//! Gateways at clusters in this process, through real connections.
+//! End-to-end tests that connect over real sockets to the gateways of in-process clusters, and their shared
+//! helpers.
 
 mod calls;
 mod leases;

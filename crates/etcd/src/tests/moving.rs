@@ -1,4 +1,4 @@
-//! Keys that come from another cluster: by an import, or by a restore.
+//! Tests importing keys from another cluster and restoring them from a backup.
 
 use std::path::Path;
 

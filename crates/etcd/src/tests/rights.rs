@@ -1,4 +1,4 @@
-//! Certificates and rules.
+//! Tests authentication with certificates and logins, and the enforcement of ACL rules.
 
 use atomix::guests::Reception;
 use atomix::permissions::Rule;

@@ -1,4 +1,4 @@
-//! What the gateway reports of its server, and what operators see of its callers.
+//! Tests the gateway's health probes and status, and how its sessions appear to operators.
 
 use atomix::admin::{self, Change, ManageAction};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};

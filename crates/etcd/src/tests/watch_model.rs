@@ -1,5 +1,7 @@
-//! Random watches of a random history against a reference model. The values are large, so that a watch catches up
-//! in several responses, and a revision comes in fragments.
+//! Compares random watches over a random history with a reference model.
+//!
+//! The values are large, so that a watch needs several responses to catch up and revisions are split into
+//! fragments.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Order, progress and ends of watches.
+//! Tests the order of watch events, progress notifications, and the ways in which watches end.
 
 use tonic::Code;
 

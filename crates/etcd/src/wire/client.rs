@@ -1,4 +1,4 @@
-//! A gRPC client for any of the messages.
+//! A minimal gRPC client that can call any method of etcd's API.
 
 use axum::http::uri::PathAndQuery;
 use futures_util::Stream;
@@ -9,10 +9,11 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Status, Streaming};
 use tonic_prost::ProstCodec;
 
-/// Default maximum size of a reply. A gateway has as much memory for all its replies.
+/// The default maximum size of a response. It matches a gateway's default memory budget for all of its large
+/// responses.
 const REPLY_BYTES: usize = 512 << 20;
 
-/// A client of one server. Clones share the connection.
+/// A gRPC client for one server. Clones share the same connection.
 #[derive(Clone, Debug)]
 pub struct Client {
     grpc: Grpc<Channel>,
@@ -20,7 +21,7 @@ pub struct Client {
 }
 
 impl Client {
-    /// Returns a client that takes replies of up to 512 MiB.
+    /// Creates a client that accepts responses of up to 512 MiB.
     #[must_use]
     pub fn new(channel: Channel) -> Self {
         Client {
@@ -29,23 +30,23 @@ impl Client {
         }
     }
 
-    /// Sets the maximum size of a reply. A longer one fails its call, and [`is_too_long`] recognizes the
-    /// error.
+    /// Sets the maximum size of a response. A call with a larger response fails with an error that
+    /// [`is_too_long`] recognizes.
     pub(crate) fn reply_bytes(self, bytes: usize) -> Self {
         Client { grpc: self.grpc.max_decoding_message_size(bytes), ..self }
     }
 
-    /// Adds metadata to all calls.
+    /// Adds a metadata header to every call.
     #[must_use]
     pub fn with(mut self, name: &'static str, value: AsciiMetadataValue) -> Self {
         self.metadata.insert(name, value);
         self
     }
 
-    /// Calls a method, such as `/etcdserverpb.KV/Range`.
+    /// Calls a unary method, such as `/etcdserverpb.KV/Range`.
     ///
     /// # Errors
-    /// The server's refusal, or the failure of the connection.
+    /// Returns an error if the server rejects the call or the connection fails.
     pub async fn call<R: Message + Default + 'static>(
         &self,
         method: &'static str,
@@ -55,10 +56,10 @@ impl Client {
         Ok(grpc.unary(request, PathAndQuery::from_static(method), ProstCodec::default()).await?.into_inner())
     }
 
-    /// Calls a method that has a stream of replies.
+    /// Calls a streaming method, and returns the stream of responses.
     ///
     /// # Errors
-    /// As [`Client::call`].
+    /// Fails for the same reasons as [`Client::call`].
     pub async fn stream<R: Message + Default + 'static>(
         &self,
         method: &'static str,
@@ -80,7 +81,8 @@ impl Client {
     }
 }
 
-/// Returns whether the client has refused a reply for its length. Errors about revisions have the same code.
+/// Returns whether the client rejected a response as too large. The status code alone isn't enough, because
+/// errors about revisions use the same one.
 pub(crate) fn is_too_long(error: &Status) -> bool {
     error.code() == Code::OutOfRange && error.message().contains("message length too large")
 }

@@ -1,7 +1,8 @@
-//! The JSON form of protobuf.
+//! Encodes and decodes messages in protobuf's JSON mapping.
 //!
-//! Bytes are base64. Numbers of 64 bits are written as strings, and enumerations as names. Both are also read
-//! as numbers. Defaults are left out, and unknown fields are ignored.
+//! Byte strings are encoded in base64. 64-bit integers are written as strings and enum values as names, but
+//! both are also accepted as JSON numbers. Fields with default values are omitted, and unknown fields are
+//! ignored.
 
 use atomix::resource::text::brief;
 use base64::Engine as _;
@@ -16,25 +17,26 @@ const LENIENT: GeneralPurposeConfig = GeneralPurposeConfig::new()
 const BASE64: GeneralPurpose = GeneralPurpose::new(&STANDARD, LENIENT);
 const BASE64_FOR_URLS: GeneralPurpose = GeneralPurpose::new(&URL_SAFE, LENIENT);
 
-/// The names of an enumeration's values, from zero on. Empty for other types.
+/// The names of an enum's values, indexed by their numbers. Empty for fields that aren't enums.
 pub type Names = &'static [&'static str];
 
-/// A message, or the value of a field.
+/// A message or field value that can be converted to and from JSON.
 pub trait Json: Sized {
-    /// Returns whether a message leaves out a field with this value.
+    /// Returns whether a field with this value is omitted from its message.
     fn is_left_out(&self) -> bool;
 
-    /// Appends the value.
+    /// Appends this value's JSON encoding to `out`.
     fn write(&self, out: &mut Vec<u8>, names: Names);
 
-    /// Reads a value.
+    /// Converts a JSON value to this type.
     ///
     /// # Errors
-    /// What is wrong, after the names of the fields that lead to it.
+    /// Returns a description of the problem, prefixed with the names of the fields that lead to the invalid
+    /// value.
     fn read(value: Value, names: Names) -> Result<Self, String>;
 }
 
-/// An object that is being written.
+/// Writes a JSON object one field at a time.
 pub(super) struct Object<'a> {
     out: &'a mut Vec<u8>,
     is_empty: bool,
@@ -63,20 +65,20 @@ impl<'a> Object<'a> {
     }
 }
 
-/// Writes a text that needs no escapes.
+/// Writes `text` as a JSON string. The text must not contain anything that needs escaping.
 fn quote(out: &mut Vec<u8>, text: &str) {
     out.push(b'"');
     out.extend_from_slice(text.as_bytes());
     out.push(b'"');
 }
 
-/// Returns the fields of an object that are not `null`.
+/// Returns an object's fields, skipping those that are `null`.
 pub(super) fn fields_of(value: Value) -> Result<impl Iterator<Item = (String, Value)>, String> {
     let Value::Object(fields) = value else { return Err("must be an object".into()) };
     Ok(fields.into_iter().filter(|(_, value)| !value.is_null()))
 }
 
-/// Returns whether two names are the same, as `range_end` and `rangeEnd` are.
+/// Compares two field names while ignoring case and underscores, so that `range_end` matches `rangeEnd`.
 pub(super) fn is_same_name(a: &str, b: &str) -> bool {
     fn letters(name: &str) -> impl Iterator<Item = u8> {
         name.bytes().filter(|byte| *byte != b'_').map(|byte| byte.to_ascii_lowercase())
@@ -100,7 +102,7 @@ macro_rules! numbers {
             }
 
             fn read(value: Value, _: Names) -> Result<Self, String> {
-                // Some clients compute with floats, and send 30.0.
+                // Accept `30.0` for `30`, because some clients compute with floating-point numbers.
                 let whole = |text: &str| text.strip_suffix(".0").unwrap_or(text).parse().ok();
                 let number = match value {
                     Value::Number(number) => whole(&number.to_string()),
@@ -115,7 +117,7 @@ macro_rules! numbers {
 
 numbers!(i64, u64);
 
-/// An enumeration.
+/// Enum fields are represented as `i32`.
 impl Json for i32 {
     fn is_left_out(&self) -> bool {
         *self == 0
@@ -174,7 +176,7 @@ impl Json for Bytes {
 
     fn read(value: Value, names: Names) -> Result<Self, String> {
         let mut text = String::read(value, names)?;
-        // The program `base64` breaks its lines.
+        // Remove line breaks, because the `base64` command wraps its output.
         text.retain(|character| !matches!(character, '\r' | '\n'));
         let bytes = BASE64.decode(&text).or_else(|_| BASE64_FOR_URLS.decode(&text));
         bytes.map(Bytes::from).map_err(|_| "must be in base64, like all keys and values in this API".into())

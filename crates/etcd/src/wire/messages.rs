@@ -1,7 +1,7 @@
-//! The messages, declared from their names and numbers in etcd's API.
+//! The messages of etcd's API, declared with the same field names and numbers as in etcd.
 //!
-//! Messages with the same fields share a type. The alternatives of a `oneof` are plain fields, which is the
-//! same on the wire.
+//! Messages that have the same fields share one type. The alternatives of a `oneof` are declared as ordinary
+//! fields, which have the same encoding.
 
 #![allow(missing_docs, reason = "etcd's documentation explains the messages")]
 
@@ -19,7 +19,7 @@ const EVENT_TYPES: Names = &["PUT", "DELETE"];
 const ALARM_ACTIONS: Names = &["GET", "ACTIVATE", "DEACTIVATE"];
 const ALARMS: Names = &["NONE", "NOSPACE", "CORRUPT"];
 
-/// The types of events. The filter with the same number leaves them out.
+/// The event types. A watch filter with the same number excludes events of that type.
 pub const PUT: i32 = 0;
 pub const DELETE: i32 = 1;
 

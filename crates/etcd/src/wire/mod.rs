@@ -1,4 +1,5 @@
-//! etcd's messages in protobuf and in JSON, and a small client. Public only for this project's tasks.
+//! etcd's messages in protobuf and JSON, and a small gRPC client. This module is public only so that `xtask`
+//! can use it.
 
 pub mod client;
 pub mod json;

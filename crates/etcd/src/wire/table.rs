@@ -1,8 +1,10 @@
-//! The macro that declares a message for both encodings.
+//! The macro that declares messages with both a protobuf and a JSON encoding.
 
-/// Declares messages. A field has its number, its name, its type, and prost's description of that type.
+/// Declares messages. Each field lists its number, its name, its Rust type and, in brackets, its prost
+/// attributes.
 ///
-/// A name in parentheses is the one in JSON, if that differs. `in NAMES` gives the values of an enumeration.
+/// If a field has a different name in JSON, that name follows in parentheses. An enum field ends with
+/// `in NAMES`, which lists the names of its values.
 macro_rules! messages {
     ($($message:ident { $(
         $tag:tt $field:ident $(($json:literal))? : $type:ty [$($prost:tt)+] $(in $names:ident)?

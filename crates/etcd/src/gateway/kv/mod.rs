@@ -1,4 +1,4 @@
-//! The calls about keys. Each is a transaction of the store.
+//! Handles etcd's key-value requests. Every request except a compaction runs as a transaction on the store.
 
 mod replies;
 mod steps;
@@ -20,9 +20,10 @@ use crate::wire::messages::{
     RangeRequest, RangeResponse, TxnRequest, TxnResponse,
 };
 
-/// Maximum number of keys that a read visits on the thread of its connection.
+/// The maximum number of keys that a read or a response can process on the runtime's thread. Larger ones move
+/// to a blocking thread.
 const MAX_INLINE_KEYS: usize = 2_000;
-/// Maximum number of keys that the reads of one request visit.
+/// The maximum number of keys that all reads in one request can visit.
 const MAX_SCANNED_KEYS: usize = 32_000_000;
 
 pub(super) async fn range(call: CallContext, request: RangeRequest) -> Result<RangeResponse> {
@@ -60,7 +61,8 @@ pub(super) async fn compact(call: CallContext, request: CompactionRequest) -> Re
     Ok(HeaderOnly { header: call.header(revision?) })
 }
 
-/// Builds a reply with this many keys. The keep-alives of other callers must not wait for a large one.
+/// Builds a response that contains `keys` keys. A large one is built on a blocking thread, so that it doesn't
+/// delay other callers' keep-alives.
 async fn build<R: Send + 'static>(keys: usize, reply: impl FnOnce() -> R + Send + 'static) -> Result<R> {
     if keys <= MAX_INLINE_KEYS { Ok(reply()) } else { in_background(reply).await }
 }
@@ -69,7 +71,8 @@ fn only(mut finished: Finished) -> (i64, crate::store::txn::Page) {
     finished.pages.pop().unwrap_or_default()
 }
 
-/// Runs a transaction, and reserves the memory for its reply.
+/// Executes a transaction and reserves the memory for its response. A read-only transaction runs on the local
+/// copy.
 pub(super) async fn run(call: &CallContext, txn: &Txn, is_serializable: bool) -> Result<Finished> {
     txn.check()?;
     if txn.only_reads() {
@@ -99,7 +102,7 @@ pub(super) async fn run(call: &CallContext, txn: &Txn, is_serializable: bool) ->
             .await
         }
     };
-    // The usual codes would tell the client that nothing was done.
+    // The write was applied, so don't return one of the usual error codes, which would imply that it wasn't.
     finished.map_err(|error| {
         refusals::own(
             Code::Unknown,
@@ -108,7 +111,10 @@ pub(super) async fn run(call: &CallContext, txn: &Txn, is_serializable: bool) ->
     })
 }
 
-/// Sends a transaction that writes. The first command is one that servers of 0.1.2 have too.
+/// Sends a transaction as a command.
+///
+/// The command that 0.1.2 servers also support is tried first. The variant with the higher key limit is sent
+/// only if the store rejects the transaction as too large.
 async fn write(call: &CallContext, txn: &Txn) -> Result<(atomix::Index, std::result::Result<Done, Refusal>)> {
     let (caller, quota) = (&call.caller, call.shared.quota());
     let usual = if txn.has_puts() {
@@ -127,7 +133,8 @@ async fn write(call: &CallContext, txn: &Txn) -> Result<(atomix::Index, std::res
     large.ok_or_else(refusals::too_many_keys_for_earlier_servers)
 }
 
-/// Returns the results of a command, or the command's reply if it has deferred a read.
+/// Converts a command's response into the final result, or returns the response as an error if it contains
+/// deferred reads.
 fn complete(done: Done) -> std::result::Result<Finished, Done> {
     if done.outputs.iter().any(|(_, output)| matches!(output, Output::Deferred(..))) {
         return Err(done);
@@ -139,7 +146,10 @@ fn complete(done: Done) -> std::result::Result<Finished, Done> {
     Ok(Finished { revision: done.revision, decisions: done.decisions, pages: pages.collect() })
 }
 
-/// Does a long read. It keeps its turn until its reply has a permit, so that few results wait in memory.
+/// Performs a large read on a blocking thread.
+///
+/// The read keeps its scan slot until the memory for its response is reserved, which limits how many results
+/// can be waiting in memory.
 async fn scan(
     call: &CallContext,
     txn: &Txn,
@@ -148,11 +158,11 @@ async fn scan(
 ) -> Result<Finished> {
     let turn = call.shared.scans.clone().acquire_owned().await;
     let only_keys = has_only_keys(txn);
-    // If the caller leaves, this future drops the waiter, and the thread stops at its next key.
+    // If the client disconnects, this future drops `waiter`, and the thread stops at the next key.
     let waiter = Arc::new(());
     let budget = Budget::for_waiter(MAX_SCANNED_KEYS, Arc::downgrade(&waiter));
     let read = move || read(&view, budget).map(|finished| (reply_size(&finished, only_keys), finished));
-    // The thread holds the turn, because it finishes a sort even without a caller.
+    // Move the slot to the thread, because a sort keeps running even after the client disconnects.
     let (finished, _turn) = in_background(move || (read(), turn)).await?;
     match finished {
         Err(Refusal::TooManyKeys) => {

@@ -1,4 +1,4 @@
-//! Translates the results of a transaction into replies.
+//! Converts the results of a transaction into etcd's response messages.
 
 use std::vec::IntoIter;
 
@@ -44,7 +44,7 @@ pub(super) fn txn(header: Option<Header>, txn: &Txn, finished: Finished) -> TxnR
     TxnResponse { header, ..results.block(0) }
 }
 
-/// The results that are not used yet, in the order in which the store ran the steps.
+/// The results that haven't been converted yet, in the order in which the store ran the steps.
 struct Results<'a> {
     txn: &'a Txn,
     decisions: IntoIter<bool>,

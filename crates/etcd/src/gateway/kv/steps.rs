@@ -1,4 +1,4 @@
-//! Translates requests into the steps of a transaction.
+//! Converts etcd's request messages into the store's transactions and steps.
 
 use bytes::Bytes;
 use tonic::Code;
@@ -10,7 +10,8 @@ use crate::store::txn::{
 };
 use crate::wire::messages::{Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest};
 
-/// Returns the keys that etcd means by a key and the end of a range.
+/// Converts etcd's `key` and `range_end` fields into a span. An empty end means a single key, and a zero byte
+/// means every key from `key` onward.
 pub(in crate::gateway) fn span(key: Bytes, end: Bytes) -> Span {
     match &end[..] {
         [] => Span::Key(key),
@@ -23,7 +24,7 @@ fn given(key: Bytes) -> Result<Bytes> {
     if key.is_empty() { Err(Refusal::NoKey.into()) } else { Ok(key) }
 }
 
-/// Returns the value of an enumeration.
+/// Maps a protobuf enum number to the corresponding element of `values`.
 fn pick<T: Copy>(values: &[T], number: i32) -> Option<T> {
     values.get(usize::try_from(number).ok()?).copied()
 }
@@ -84,7 +85,8 @@ fn condition(compare: Compare) -> Result<Condition> {
     Ok(Condition { span, relation: pick(&relations, compare.result).ok_or_else(invalid)?, operand })
 }
 
-/// Returns a transaction, and whether it has reads that are all serializable.
+/// Converts a transaction request. Also returns whether it can run as a serializable read, which requires at
+/// least one read and no linearizable ones.
 pub(super) fn txn(request: TxnRequest) -> Result<(Txn, bool)> {
     let mut flat = Flattening::default();
     flat.add(request)?;
@@ -94,12 +96,13 @@ pub(super) fn txn(request: TxnRequest) -> Result<(Txn, bool)> {
 #[derive(Default)]
 struct Flattening {
     blocks: Vec<Block>,
-    /// `None` before the first read.
+    /// Whether all reads so far are serializable, or `None` if there haven't been any.
     is_serializable: Option<bool>,
 }
 
 impl Flattening {
-    /// Adds a block and those inside it. The decoders have limited the depth.
+    /// Adds a block and its nested blocks, and returns the block's index. The recursion is bounded because
+    /// the decoders limit the nesting depth.
     fn add(&mut self, request: TxnRequest) -> Result<u32> {
         let number = self.blocks.len();
         self.blocks.push(Block::default());

@@ -1,6 +1,8 @@
-//! Locks and elections. etcd's Go client runs the same recipes itself, so both must use the same keys.
+//! Implements etcd's lock and election services. etcd's Go client runs the same algorithms on the client
+//! side, so the gateway must use the same keys.
 //!
-//! A contender puts the key `NAME/LEASE`, with the lease in hex. The key with the oldest creation holds.
+//! Each *contender* puts the key `NAME/LEASE`, where `LEASE` is its lease ID in hexadecimal. The contender
+//! whose key was created first holds the lock or is the elected leader.
 
 mod queue;
 
@@ -60,7 +62,7 @@ pub(super) async fn leader(call: CallContext, request: LeaderRequest) -> Result<
     Ok(LeaderResponse { header: call.header(revision), kv: Some(kv::key_value(&first)) })
 }
 
-/// Reports the leader, and then each later leader and each proclaimed value.
+/// Streams an election's current leader, followed by every new leader and every proclaimed value.
 pub(super) fn observe(
     call: CallContext,
     requests: Requests<LeaderRequest>,
@@ -72,7 +74,8 @@ pub(super) fn observe(
     })
 }
 
-/// What an observer has seen: the revision that it has examined, and the last change of the leader.
+/// An observer's progress: the last revision that it examined, and the modification revision of the leader
+/// key that it last reported.
 type Seen = Option<(i64, i64)>;
 
 async fn next_leader(
@@ -87,7 +90,8 @@ async fn next_leader(
             None => call.caller.latest().await?,
             Some(examined) => changed(&call, [span.clone()], examined).await?,
         };
-        // After a compaction, only the present is known.
+        // Examine the next revision that changed a contender. If that part of the history was removed, skip
+        // to the current revision.
         let next = examined.filter(|examined| *examined >= view.kept_from).and_then(|examined| {
             let mut changes = view.keys.changes(&span, examined + 1);
             changes.find(|change| span.contains(&change.entry.key)).map(|change| change.entry.modified)
@@ -103,7 +107,8 @@ async fn next_leader(
     }
 }
 
-/// etcd reports the store's refusals in these calls with the code `Unknown`.
+/// Executes a transaction for a lock or election call. As in etcd, invalid arguments and missing leases are
+/// reported with the code `Unknown`.
 async fn run(call: &CallContext, txn: &Txn) -> Result<Finished> {
     kv::run(call, txn, false).await.map_err(|error| match error.code() {
         Code::NotFound | Code::InvalidArgument => Status::unknown(error.message()),
@@ -138,7 +143,7 @@ fn if_created(key: Bytes, revision: i64, success: Vec<Step>, failure: Vec<Step>)
     Txn { blocks: vec![Block { conditions: vec![condition], success, failure }] }
 }
 
-/// Returns the key of a span that was created first, at a revision.
+/// Returns the entry with the oldest creation revision among those that were in `span` at `revision`.
 async fn oldest(view: View, span: Span, revision: i64) -> Result<Option<Entry>> {
     view.check_open()?;
     let find = move || {
@@ -147,7 +152,8 @@ async fn oldest(view: View, span: Span, revision: i64) -> Result<Option<Entry>> 
     in_background(find).await
 }
 
-/// Waits until one of the spans may have changed after a revision. Returns a copy with that change.
+/// Waits until a key in one of the spans may have changed after revision `after`, and returns a view that
+/// includes the change. The wakeup can be spurious.
 async fn changed(call: &CallContext, spans: impl IntoIterator<Item = Span>, after: i64) -> Result<View> {
     let mut subscriber = Subscriber::new(call.shared.clone());
     let view = call.shared.local.current_view().await?;

@@ -1,8 +1,10 @@
-//! The wait for the head of a queue, and the withdrawal of a call that ends without an answer.
+//! Waits for a contender's key to reach the head of a lock's or election's queue, and *withdraws* (deletes)
+//! the key if the call is abandoned.
 //!
-//! A client may repeat its call at another server, with the same key. So each call writes the key, and only the
-//! call that has written it last may delete it. A call is answered only while it is that one, or right after it
-//! has written again. So no withdrawal takes the lock from a caller that was told that it holds.
+//! A client may retry its call on another server with the same key, and the withdrawal of the old call must
+//! not release a lock that the retry acquired. Every call therefore writes the key, and can withdraw it only
+//! if its own write is still the latest. Before a call reports success, it makes sure that its write is the
+//! latest, by writing the key again if necessary.
 
 use bytes::Bytes;
 use tonic::Status;
@@ -14,20 +16,22 @@ use crate::store::op::RemoveMany;
 use crate::store::txn::{Block, Condition, Detail, NO_LEASE, Operand, Put, Read, Relation, Span, Step, Txn};
 use crate::wire::messages::{LeaderKey, LeaseGrantRequest};
 
-/// Seconds of the lease that a contender without one gets, as in etcd.
+/// The TTL in seconds of the lease that is created for a contender that didn't provide one. etcd uses the
+/// same TTL.
 const DEFAULT_LEASE: i64 = 60;
 
-/// A call's key in the queue.
+/// The key that represents a call in the queue.
 #[derive(Clone)]
 struct QueuedKey {
     key: LeaderKey,
-    /// The revision of this call's write.
+    /// The revision at which this call wrote the key.
     written: i64,
-    /// Whether an earlier call with this key may have been answered.
+    /// Whether an earlier call with the same key may already have been told that it holds the lock.
     may_be_held: bool,
 }
 
-/// A call that has not got the lock. Dropping it withdraws its key.
+/// A call that is still waiting in the queue. Dropping the waiter withdraws its key, unless `call` was
+/// cleared because it acquired the lock.
 struct Waiter {
     place: QueuedKey,
     call: Option<CallContext>,
@@ -36,13 +40,15 @@ struct Waiter {
 impl Drop for Waiter {
     fn drop(&mut self) {
         if let (Some(call), Ok(runtime)) = (self.call.take(), tokio::runtime::Handle::try_current()) {
-            // If this fails, the key stays until its lease ends.
+            // If the withdrawal fails, the key remains until its lease expires.
             runtime.spawn(self.place.clone().withdraw(call));
         }
     }
 }
 
 impl QueuedKey {
+    /// Deletes the key unless another call wrote it since. A key at the head of the queue is kept if another
+    /// call may be relying on it.
     async fn withdraw(self, call: CallContext) -> Result<()> {
         let QueuedKey { key: LeaderKey { name, key, rev, .. }, written, may_be_held } = self;
         let is_last = Condition {
@@ -52,7 +58,9 @@ impl QueuedKey {
         };
         let if_last =
             |step| Block { conditions: vec![is_last.clone()], success: vec![step], failure: vec![] };
-        // A gateway of 0.1.2 answers a repeated call without a write. While there is one, this command is unknown.
+        // A 0.1.2 gateway answers a retried call without writing the key, so the key at the head of the queue
+        // could be in use. `RemoveMany` guards against that, because it isn't available while the cluster has
+        // 0.1.2 servers.
         let anywhere = RemoveMany { txn: Txn { blocks: vec![if_last(deletion(key.clone()))] } };
         if !may_be_held && call.caller.command_if_known(&anywhere).await?.is_some() {
             call.shared.written.notify_one();
@@ -67,7 +75,8 @@ impl QueuedKey {
         run(&call, &Txn { blocks: vec![if_last(Step::Nested(1)), unless_head] }).await.map(drop)
     }
 
-    /// Writes the key again, so that the call that has written it last can't withdraw it any more.
+    /// Writes the key again, so that the other call that wrote it last can no longer withdraw it. Returns the
+    /// revision of the write.
     async fn claim(&self, call: &CallContext) -> Result<i64> {
         let key = self.key.key.clone();
         let again = Step::Put(Put { key: key.clone(), value: None, lease: None, returns_previous: false });
@@ -80,7 +89,8 @@ fn expired() -> Status {
     Status::unknown("mutex: session is expired")
 }
 
-/// Joins the queue of a name, and waits for its head. Returns a revision at which the key held (K5).
+/// Joins the queue for `name` and waits to reach its head. Returns the key, and a revision at which it held
+/// the lock (K5).
 pub(super) async fn contend(
     call: &CallContext,
     name: Bytes,
@@ -88,7 +98,8 @@ pub(super) async fn contend(
     value: Option<Bytes>,
 ) -> Result<(i64, LeaderKey)> {
     let span = contenders(&name);
-    // The task goes on if the caller leaves, so that a key is never created without its `Waiter`.
+    // Join in a separate task, which continues even if the client disconnects. A key is therefore never
+    // created without a `Waiter` to withdraw it.
     let joining = tokio::spawn(join(call.clone(), name, lease, value));
     let mut waiter = joining.await.map_err(|_| refusals::stopped())??;
     let (key, created) = (waiter.place.key.key.clone(), waiter.place.key.rev);
@@ -116,7 +127,8 @@ pub(super) async fn contend(
     }
 }
 
-/// A contender that is in the queue already keeps its place, and gets the new value.
+/// Puts the contender's key, after creating a lease if necessary. A key that is already in the queue keeps
+/// its position and gets the new value.
 async fn join(call: CallContext, name: Bytes, mut lease: i64, value: Option<Bytes>) -> Result<Waiter> {
     if lease == NO_LEASE {
         lease = leases::grant(call.clone(), LeaseGrantRequest { ttl: DEFAULT_LEASE, id: NO_LEASE }).await?.id;

@@ -1,4 +1,8 @@
-//! Follows the store, and wakes only the subscribers whose keys have changed.
+//! The *hub* follows changes to the local copy of the store, and wakes only the subscribers whose keys
+//! changed.
+//!
+//! A *subscriber* is one call with its watches. The hub doesn't deliver events. It only records in the
+//! subscriber's *inbox* which watches have to search the history.
 
 use std::collections::{BTreeMap, HashMap};
 use std::mem;
@@ -14,25 +18,26 @@ use crate::gateway::local::{Local, View};
 use crate::gateway::{Result, Shared, refusals};
 use crate::store::txn::Span;
 
-/// Maximum number of watches of a gateway.
+/// The maximum number of watches on one gateway.
 const MAX_WATCHES: usize = 200_000;
-/// Maximum number of changes that one step examines. After more, all watches search the history themselves.
+/// The maximum number of changes that the hub examines in one update. At this limit, it wakes every watch
+/// instead.
 const MAX_CHANGES: usize = 50_000;
 
-/// The watches of one span, by subscriber and id, each with its first revision.
+/// The watches on one span. Maps the subscriber's number and the watch's ID to the watch's start revision.
 type Watchers = BTreeMap<(u64, i64), i64>;
 
 #[derive(Default)]
 pub(in crate::gateway) struct Hub {
     table: Mutex<Table>,
-    /// Signals the first watch.
+    /// Notified when a watch is added while there are no others.
     needed: Notify,
     subscribers: AtomicU64,
 }
 
 #[derive(Default)]
 struct Table {
-    /// The copy up to which the inboxes are filled. `None` without watches.
+    /// The view whose changes are all reflected in the inboxes, or `None` if there are no watches.
     view: Option<View>,
     by_key: HashMap<Bytes, Watchers>,
     by_range: BTreeMap<Span, Watchers>,
@@ -41,9 +46,10 @@ struct Table {
 }
 
 struct Inbox {
-    /// For each watch that may have unread events: the revision from which it must search.
+    /// Maps each watch that may have new events to the revision from which it has to search.
     behind: BTreeMap<i64, i64>,
-    /// Whether the store was deleted. A later one has other revisions.
+    /// Whether the store was deleted. The watches can't continue, because a recreated store has unrelated
+    /// revisions.
     is_store_deleted: bool,
     wake: Arc<Notify>,
 }
@@ -53,7 +59,7 @@ impl Hub {
         self.table.lock().watches
     }
 
-    /// Runs until the server stops.
+    /// Advances the hub whenever the local copy changes and there are watches. Runs until the server stops.
     pub(in crate::gateway) async fn follow(&self, local: &Local) {
         loop {
             let known = self.table.lock().view.as_ref().map(View::index);
@@ -63,7 +69,8 @@ impl Hub {
             };
             let view = tokio::select! {
                 view = local.reach(known.next()) => view,
-                // The first watch after a time without any may have brought an older copy.
+                // All watches were removed and a new one was added. The hub's view may now be older than
+                // `known`, so start over.
                 () = self.needed.notified() => continue,
             };
             let Ok(view) = view else { return };
@@ -71,7 +78,8 @@ impl Hub {
         }
     }
 
-    /// Takes a copy, unless the hub has a later one (K2).
+    /// Advances the hub to `view` and wakes the affected watches (K2). Does nothing if the hub's view is
+    /// already at least as new.
     pub(in crate::gateway) fn advance(&self, view: View) {
         let mut table = self.table.lock();
         if table.watches > 0 {
@@ -146,7 +154,7 @@ impl Table {
     }
 }
 
-/// The watches of one call. Dropping it ends them.
+/// The watches of one call. Dropping the subscriber removes them from the hub.
 pub(in crate::gateway) struct Subscriber {
     shared: Arc<Shared>,
     number: u64,
@@ -160,7 +168,8 @@ impl Subscriber {
         Subscriber { shared, number, spans: BTreeMap::new(), wake: Arc::default() }
     }
 
-    /// Adds a watch with a new id, for the changes from the revision `start` on.
+    /// Adds a watch for the changes to `span` from revision `start` onward. `id` must not be in use by this
+    /// subscriber.
     pub(in crate::gateway) fn add(&mut self, id: i64, span: Span, start: i64, view: View) -> Result<()> {
         let mut table = self.shared.hub.table.lock();
         if table.watches >= MAX_WATCHES {
@@ -194,8 +203,11 @@ impl Subscriber {
         }
     }
 
-    /// Returns a copy, and each watch that may have new events in it, with the revision from which it must
-    /// search. All other watches have no event since the last call. `None` without watches.
+    /// Empties the inbox and returns its contents with the hub's view, or returns `None` if this subscriber
+    /// has no watches.
+    ///
+    /// The map contains each watch that may have new events in the view, with the revision from which it has
+    /// to search. The other watches have had no events since the previous call.
     pub(in crate::gateway) fn take(&self) -> Result<Option<(View, BTreeMap<i64, i64>)>> {
         let mut table = self.shared.hub.table.lock();
         let Table { view: Some(view), inboxes, .. } = &mut *table else { return Ok(None) };
@@ -212,7 +224,7 @@ impl Subscriber {
         Ok(Some((view.clone(), mem::take(&mut inbox.behind))))
     }
 
-    /// Waits until [`Subscriber::take`] may have something new.
+    /// Waits until [`Subscriber::take`] may have something new to return.
     pub(in crate::gateway) async fn woken(&self) {
         self.wake.notified().await;
     }

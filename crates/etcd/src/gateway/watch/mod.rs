@@ -1,5 +1,7 @@
-//! Watches. Each is a cursor into the history of the server's own copy, so none is replicated, and a slow one
-//! needs no queue.
+//! Implements etcd's watches.
+//!
+//! A watch is a cursor into the history of this server's copy of the store. Watches therefore don't have to
+//! be replicated, and a slow client doesn't need an event queue.
 
 mod hub;
 mod stream;

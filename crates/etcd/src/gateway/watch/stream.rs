@@ -1,4 +1,5 @@
-//! The watches of one stream. It searches for events only when its connection has room for them.
+//! Serves one watch stream, which can carry many watches. The stream searches the history for events only
+//! when its connection can accept more data.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -18,17 +19,20 @@ use crate::store::Change;
 use crate::store::txn::Span;
 use crate::wire::messages::{DELETE, Event, PUT, WatchCreateRequest, WatchRequest, WatchResponse};
 
-/// The id in a response that concerns no single watch.
+/// The watch ID in a response that doesn't belong to any one watch.
 const NO_WATCH: i64 = -1;
-/// Memory of the events after which one search ends, at the end of a revision.
+/// A search stops at the end of the current revision once the events that it found use this much memory.
 const SEARCH_BYTES: usize = 256 << 10;
-/// The same limit in examined changes.
+/// A search also stops at the end of the current revision once it has examined this many changes.
 const SEARCH_CHANGES: usize = 4_096;
-/// Memory of the events in one fragment of a revision.
+/// The maximum memory for the events in one response, if the watch allows fragments. A single event can
+/// exceed it.
 const FRAGMENT_BYTES: usize = 1 << 20;
-/// Time without events after which a watch gets its progress, if it has asked for that.
+/// The interval between progress notifications for watches that asked for them and had no events in the
+/// meantime.
 const PROGRESS: Duration = Duration::from_secs(5);
-/// Time after which a request for progress is examined again, while a watch has not reached its start.
+/// How often a pending progress request is checked again while the store hasn't reached the start revision of
+/// some watch.
 const RETRY: Duration = Duration::from_millis(50);
 
 pub(in crate::gateway) fn serve(
@@ -52,15 +56,14 @@ pub(in crate::gateway) fn serve(
 
 struct Watch {
     span: Span,
-    /// The revision that the client has named, or zero.
+    /// The start revision that the client requested, or zero if the watch started at the current revision.
     start: i64,
-    /// The types of events that it leaves out.
     skips_puts: bool,
     skips_deletions: bool,
     has_previous: bool,
     allows_fragments: bool,
     reports_progress: bool,
-    /// Whether it has had no event since the last report.
+    /// Whether the watch has had no events since periodic progress notifications were last due.
     is_quiet: bool,
 }
 
@@ -71,7 +74,8 @@ impl Watch {
     }
 }
 
-/// A response whose events still share their memory with the store.
+/// A response that is ready to send. Its events are kept as changes, which share their memory with the store,
+/// until it is sent.
 struct Ready {
     response: WatchResponse,
     changes: Vec<Change>,
@@ -79,17 +83,21 @@ struct Ready {
 
 struct Stream {
     call: CallContext,
-    /// `None` after the client has closed its half. Its watches go on.
+    /// The client's requests, or `None` once the client has closed its side of the stream. Existing watches
+    /// continue after that.
     requests: Option<Requests<WatchRequest>>,
     subscriber: Subscriber,
     watches: BTreeMap<i64, Watch>,
-    /// For each watch that may have unsent events: the revision from which it must search.
+    /// Maps each watch that may have unsent events to the revision from which it has to search.
     behind: BTreeMap<i64, i64>,
-    /// The id from which the next search takes watches, so that a busy one can't starve the others.
+    /// The watch ID at which the next search starts. Searching in round-robin order keeps a busy watch from
+    /// starving the others.
     next_search_id: i64,
     ready: VecDeque<Ready>,
     next_id: i64,
+    /// Whether the client sent a progress request that hasn't been answered yet.
     owes_progress: bool,
+    /// When the next periodic progress notifications are due.
     next_report: Option<Instant>,
 }
 
@@ -141,7 +149,8 @@ impl Stream {
                 self.push(WatchResponse { canceled: true, ..self.response(request.watch_id, revision) });
             }
             Some(WatchRequest { progress_request: Some(_), .. }) => {
-                // Progress must not lie below a write that this gateway has acknowledged.
+                // Advance the hub first, so that the reported revision includes every write that this gateway
+                // acknowledged.
                 self.call.shared.hub.advance(self.call.shared.local.current_view().await?);
                 self.owes_progress = true;
             }
@@ -162,7 +171,7 @@ impl Stream {
         let created = WatchResponse { created: true, ..self.response(NO_WATCH, view.revision) };
         let refused =
             |reason: &str| WatchResponse { canceled: true, cancel_reason: reason.into(), ..created.clone() };
-        // Copies, because a part would keep the buffer of all requests alive.
+        // Copy the keys, because a slice would keep the stream's whole request buffer alive.
         let key = Bytes::copy_from_slice(if request.key.is_empty() { &[0] } else { &request.key });
         let span = kv::span(key, Bytes::copy_from_slice(&request.range_end));
         let mut id = request.watch_id;
@@ -207,13 +216,17 @@ impl Stream {
         self.behind.remove(&id);
     }
 
-    /// The header has no revision. A client could take one for progress, and skip the lost events.
+    /// Cancels a watch because the history that it needs was compacted.
+    ///
+    /// The response's header has no revision, because a client could mistake one for progress and skip the
+    /// events that it missed.
     fn cancel_as_compacted(&mut self, id: i64, view: &View) {
         self.remove(id);
         self.push(WatchResponse { canceled: true, compact_revision: view.compacted, ..self.response(id, 0) });
     }
 
-    /// Does a bounded part of the search for events. If it finds all, it adds the progress that is due.
+    /// Searches the history for a limited number of events. If every watch is then caught up, also queues any
+    /// progress notifications that are due.
     fn search(&mut self) -> Result<()> {
         let Some((view, woken)) = self.subscriber.take()? else {
             self.owes_progress = false;
@@ -269,13 +282,17 @@ impl Stream {
                 Some(*sum)
             });
             let rest = found.split_off(sums.take_while(|sum| *sum <= max).count().max(1));
-            // Some clients continue after the revision in the header, so it promises no more than was sent.
+            // Some clients resume after the revision in the header, so report only the revision that this
+            // search reached.
             let response = WatchResponse { fragment: !rest.is_empty(), ..self.response(id, through) };
             self.ready.push_back(Ready { response, changes: std::mem::replace(&mut found, rest) });
         }
     }
 
-    /// Progress promises that all events up to its revision were sent. It never lies below a watch's start (K3).
+    /// Queues the progress notifications that are due.
+    ///
+    /// A notification guarantees that all events up to its revision were sent, so no watch may be behind. It
+    /// is never sent with a revision lower than a watch's start (K3).
     fn report_progress(&mut self, revision: i64) {
         if self.owes_progress && self.watches.values().all(|watch| watch.start <= revision) {
             self.owes_progress = false;
@@ -294,7 +311,7 @@ impl Stream {
     }
 }
 
-/// What one search has used.
+/// The work that one search has done so far.
 #[derive(Default)]
 struct SearchCost {
     bytes: usize,

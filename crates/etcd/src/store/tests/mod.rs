@@ -1,4 +1,5 @@
-//! The store against a naive model, its formats, its limits, and simulated faults.
+//! Tests the store against a simple model, and checks its formats, its limits and its behavior under
+//! simulated faults.
 
 mod model;
 

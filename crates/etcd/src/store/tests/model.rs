@@ -1,4 +1,4 @@
-//! All operations of the store against a reference model of its keys, leases and imports.
+//! Tests every store operation against a reference model of the keys, leases and imports.
 
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
