@@ -153,8 +153,8 @@ impl Client {
         kept.value.clone().downcast().ok()
     }
 
-    /// Caches a value until it becomes idle. If a concurrent request already cached one, returns that
-    /// instead.
+    /// Caches a value until it goes unused for `IDLE` or is evicted. If a concurrent request already cached a
+    /// value with this type and name, returns that one instead.
     pub(crate) fn keep<T: Send + Sync + 'static>(&self, name: &str, value: T) -> Arc<T> {
         let value = Arc::new(value);
         let mut all = self.kept.lock();

@@ -32,8 +32,8 @@ use crate::problem::{Code, Problem, Result};
 
 /// How often an idle stream sends a comment, which keeps proxies from closing the connection.
 const HEARTBEAT: Duration = Duration::from_secs(15);
-/// Readers are only told about suspensions that last this long, because every new session starts out briefly
-/// suspended.
+/// How long a feed's session must be suspended before its readers are told. Shorter suspensions aren't
+/// reported, because every new session starts with one.
 const BRIEF_SUSPENSION: Duration = Duration::from_millis(500);
 
 /// An event from a resource.

@@ -14,8 +14,8 @@ use crate::problem::Result;
 /// The maximum number of sessions that can be opening at the same time. Each one needs a connection while it
 /// opens.
 pub(super) const MAX_OPENINGS: usize = 64;
-/// The number of permits to use if `Limits::callers` is lower. It lets a single account, which gets at least
-/// half of the permits, open `MAX_OPENINGS` sessions at a time.
+/// A low `Limits::callers` can't reduce the number of permits below this. A single account, which gets at
+/// least half of the permits, can then still open `MAX_OPENINGS` sessions at a time.
 const MIN_PERMITS: usize = 2 * MAX_OPENINGS;
 
 /// A group of callers whose sessions count toward the same limit.

@@ -92,9 +92,9 @@ impl Hosts {
 /// Over plain HTTP to a non-loopback address, a page can send a GET request that doesn't reveal its origin.
 /// The page can't read the response, but a stream would still open a resource.
 ///
-/// A cross-origin page can't add headers to such a request, because the browser would first send a preflight
-/// request with `Origin`, which the gateway rejects. An added header therefore shows that the request is
-/// safe.
+/// A cross-origin page can't add `Authorization` or `X-Requested-With` to such a request, because the browser
+/// would first send a preflight request with `Origin`, which the gateway rejects. If the page set either
+/// header, it therefore has the same origin.
 fn may_be_foreign_stream(request: &Request) -> bool {
     let headers = request.headers();
     let is_browser = headers.get(USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"Mozilla/"));

@@ -95,10 +95,10 @@ impl Fields<'_> {
     fn authority(&mut self) -> Option<Literal> {
         loop {
             let (mask, has_value) = match *self.bytes.get(self.next)? {
-                0x00..=0x1f => (0x0f, true),  // A field that stays out of the table.
-                0x20..=0x3f => (0x1f, false), // A new size of the table.
-                0x40..=0x7f => (0x3f, true),  // A field that enters the table.
-                0x80..=0xff => (0x7f, false), // A field from the table.
+                0x00..=0x1f => (0x0f, true),  // A literal field that isn't added to the table.
+                0x20..=0x3f => (0x1f, false), // A table size update.
+                0x40..=0x7f => (0x3f, true),  // A literal field that is added to the table.
+                0x80..=0xff => (0x7f, false), // An indexed field.
             };
             let index = self.integer(mask)?;
             if !has_value {

@@ -1,7 +1,8 @@
 //! Enforces the limits on requests and handshakes, and chooses which connection to evict for a new one.
 //!
-//! Only connections without a request can be evicted. They are evicted in the order in which they started to
-//! wait.
+//! A connection can be evicted unless it is in the `Request` class. Probes don't put a connection in that
+//! class, and `http2::serve_requests` has special rules for HTTP/2. Connections are evicted in the order in
+//! which they started to wait.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

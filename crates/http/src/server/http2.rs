@@ -79,7 +79,7 @@ pub(super) async fn serve_requests(
     let context = &activity.context;
     // An HTTP/2 connection may carry streams at any time, so it counts as one request and can't be evicted.
     // However, unauthenticated callers must not be able to take all the permits. A TLS connection without a
-    // client certificate therefore remains evictable until one of its calls succeeds.
+    // client certificate therefore remains evictable until a call other than a probe succeeds.
     let is_stranger = peer.is_https && peer.certificate.is_none();
     let has_capacity = || is_stranger || activity.begin_request(false).is_ok();
     has_capacity();

@@ -1,8 +1,8 @@
 //! Opens the resources that a transaction uses.
 //!
 //! A resource that doesn't exist yet is opened too, because the servers otherwise couldn't check at commit
-//! time that it is still empty. They remove such a resource when the session ends, unless the transaction
-//! wrote to it.
+//! time that it is still empty. If nothing is written to such a resource, the servers remove it once no
+//! session has it open.
 
 use std::collections::BTreeMap;
 

@@ -60,8 +60,9 @@ impl SessionRequest {
                 Err(Problem { code: Code::OutcomeUnknown, ..refusals::unconfirmed() })
             }
         };
-        // After any other error, the session may have a request or grant that the caller doesn't know about.
-        // Dropping `wakes` without ending it then abandons the poll.
+        // If the poll failed with an error that isn't final, the session may have a request or grant that the
+        // caller doesn't know about. In that case, drop `wakes` without ending it, which tells the cluster to
+        // abandon the poll.
         let is_final = |problem: &Problem| matches!(problem.code, Code::SessionEnded | Code::Forbidden);
         if grant.as_ref().err().is_none_or(is_final) {
             wakes.end();
@@ -187,7 +188,7 @@ impl Contact<'_> {
     }
 
     /// Builds the `Grant` for a promise, including the value of an item or task. If that value can't be
-    /// decoded, the item or task is returned to its queue.
+    /// decoded, returns the item or task to its queue and fails.
     pub(super) async fn grant_with_data(
         &self,
         kind: Kind,

@@ -29,8 +29,8 @@ use crate::callers::{Caller, Client};
 use crate::json::milliseconds;
 use crate::problem::{Code, Problem, Result};
 
-/// The minimum time for which a request waits to connect to the leader, and for which a poll survives without
-/// one. It is long enough to cover an election.
+/// The minimum time for which a request waits to connect to the leader, or a poll waits to reconnect. It is
+/// long enough to cover an election.
 const RECONNECTION: Duration = Duration::from_secs(2);
 
 /// Turns a connection's session into a delegated session, and drops the connection.
@@ -54,7 +54,8 @@ pub(super) async fn open(caller: &Caller, connection: Connection) -> Result<Open
     };
     match delegation::send(&**cluster, &Command::Delegate(terms)).await?.1 {
         Answer::Renewed(renewal) => {
-            // Mark the session as outlived, so that the client shuts down without closing it in the cluster.
+            // Shut the client down but keep the session open. A client never asks the cluster to close a
+            // session that is marked as outlived.
             cluster.set_outlived(true);
             cluster.begin_closing();
             let valid_for_ms = milliseconds(shorten_for_drift(Duration::from_millis(renewal.valid_ms)));

@@ -237,9 +237,9 @@ impl SessionRequest {
 
     /// Promises a grant to the caller, or returns `None` if the grant is lost (L25).
     fn promise_entry(&self, number: u64, entry: &mut Entry) -> Option<Grant> {
-        // Mark the session as outlived before reading its validity. A client clears its validity before it
-        // asks the cluster to close the session. With this order, either the client never asks, or the
-        // promise has a duration of zero.
+        // Marking the session as outlived stops the client from asking the cluster to close it. This must
+        // happen before we read the validity, which the client clears before it asks. That way, either the
+        // client never asks, or the promise has a duration of zero.
         self.session.cluster.set_outlived(true);
         let horizon = self.horizon();
         entry.note_loss(&*self.session.cluster);

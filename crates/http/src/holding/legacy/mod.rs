@@ -127,8 +127,8 @@ impl Session {
         let _ = self.client.atomix.close().await;
     }
 
-    /// Expires the session, its abandoned requests and its lost grants when they are due. Returns the time of
-    /// the next sweep, or `None` if the session has ended.
+    /// Ends the session if it expired, cancels abandoned requests, and releases lost grants whose promises
+    /// expired. Returns the time of the next sweep, or `None` if the session has ended.
     fn sweep(&self) -> Option<LocalTime> {
         let mut state = self.state.lock();
         let now = self.cluster.now();
@@ -173,7 +173,7 @@ impl Session {
 }
 
 impl Drop for Session {
-    /// Runs before the guards are dropped, so that it can prevent their release.
+    /// Prevents the guards, which are dropped after this method returns, from releasing their grants.
     fn drop(&mut self) {
         self.leave_if_promised(&self.state.lock());
     }
