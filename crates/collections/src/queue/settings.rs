@@ -54,7 +54,8 @@ pub(super) struct Rate {
     pub(super) period_ms: u64,
 }
 
-/// The settings that every version of Atomix supports. A request to open a queue carries only these settings.
+/// The settings that queues have had since version 0.1.1. A request to open a queue carries only these
+/// settings.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename = "QueueSettings")]
 pub(super) struct Limits {

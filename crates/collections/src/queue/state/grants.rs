@@ -20,7 +20,8 @@ use crate::queue::settings::Timing;
 /// attempt to another worker under the rule of version 0.1.4.
 const CONGESTION_PAUSE: Duration = Duration::from_millis(50);
 
-/// The number of times a task can be interrupted without using up an attempt.
+/// The number of times a task can be interrupted without using up an attempt. A task is *interrupted* if its
+/// worker is dropped or its client is closed during the attempt.
 ///
 /// Without this limit, a task that hangs would be redelivered forever to an application that drops its worker
 /// after a timeout.

@@ -75,8 +75,8 @@ impl Queue {
         let appends =
             || postcard::from_bytes::<op::Enqueue>(body).is_ok_and(|added| added.tasks.iter().all(is_plain));
         match command {
-            // Unlike the other commands that need only read permission, these two never remove or return an
-            // item.
+            // By default, a command that needs only read permission is assumed to write nothing. For a queue,
+            // that is true only of these two, because `Done`, `Fail` and `Leave` remove or return an item.
             Watch::NUMBER | Unwatch::NUMBER => KeysWritten::Nothing,
             op::Pop::NUMBER => KeysWritten::Removes(Keys::ONLY, Precondition::Always),
             op::Push::NUMBER => KeysWritten::Sets(Keys::ONLY, Precondition::Always),

@@ -1,4 +1,5 @@
-//! The basic operations that plain queues and task queues share. Every version of Atomix supports them.
+//! The basic operations that plain queues and task queues share. They have existed since version 0.1.1, which
+//! introduced queues.
 
 use std::collections::BTreeSet;
 use std::mem::replace;

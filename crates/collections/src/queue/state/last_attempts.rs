@@ -1,5 +1,5 @@
 //! Decides which worker gets a task's last attempt, so that one broken worker can't dead-letter a whole
-//! backlog (L28).
+//! backlog (L28). Here, a worker is *healthy* unless `WorkerRecord::keeps_failing` is true for it.
 //!
 //! - A worker that keeps failing leaves every last attempt to the healthy workers, even if they are busy.
 //! - That wait is limited, because a busy worker may be hung, shutting down, or waiting for this very task.

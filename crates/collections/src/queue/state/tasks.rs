@@ -174,8 +174,8 @@ impl Apply<Fail> for Queue {
                 self.note_legacy_failure(cx, owner.session, &task);
             }
             Retry::AfterBackoff => self.note_failure(cx, owner.session, id, &task),
-            // A handler that chooses its own retry attributes the failure to the task, so this isn't evidence
-            // against the worker. Neither is a decoding failure.
+            // If the handler chose how to retry, it is blaming the task, so the failure isn't evidence
+            // against the worker. The same goes for a task that the worker couldn't decode.
             _ => {}
         }
         match retry {

@@ -5,8 +5,9 @@
 //! delay can elapse without any change to the state. A task that is *blocked* by another task with the same
 //! group or key isn't in any lane.
 //!
-//! Last attempts have separate lanes. Among the tasks that failed only on the same worker, such a lane
-//! contains just the first, so that this worker can skip all of them in one step.
+//! Last attempts have separate lanes. These tasks are grouped by the only worker that failed them, and tasks
+//! that failed on several workers form one more group. A lane contains just the first task of each such
+//! group, so that a worker can skip all of its own failures in one step.
 
 use std::cmp::Reverse;
 use std::hash::{DefaultHasher, Hasher};

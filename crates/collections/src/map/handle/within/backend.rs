@@ -21,7 +21,8 @@ use crate::map::table::{Span, Table, When};
 #[derive(Clone, Default)]
 pub(super) struct Overlay {
     pub(super) is_cleared: bool,
-    /// The latest value of each key that was written after the last `clear`, if any. `None` marks a removal.
+    /// The latest value that the transaction wrote to each key, or `None` if it removed the key. A `clear`
+    /// empties this map.
     pub(super) writes: BTreeMap<Bytes, Option<Bytes>>,
 }
 

@@ -43,7 +43,7 @@ pub(super) type Report = BoxFuture<'static, Result<bool, QueueError>>;
 /// Describes the code that is claiming tasks.
 #[derive(Clone)]
 pub(super) struct Claimant {
-    /// The source location of the application's call, which identifies the guard in logs and errors.
+    /// The source location of the application's call, which identifies the claim in logs and errors.
     pub(super) location: &'static Location<'static>,
     pub(super) phase: Option<watch::Receiver<Phase>>,
 }
