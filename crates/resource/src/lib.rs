@@ -101,8 +101,9 @@
 //!
 //! If your resource hands out something that clients hold, build it on the [`grant`] module, which provides
 //! the queue of waiters, the fencing tokens and the client's [`Hold`](grant::Hold). Add [`serve_grants!`] so
-//! that operators can see the holders and [revoke](revocation) what they hold. You must also prevent the
-//! resource from being deleted while it has a holder, as described in [`Resource::deletion_asked`].
+//! that operators can see the holders and [revoke](revocation) what they hold. The macro also keeps the
+//! resource from being deleted while it has a holder. If you don't use the macro, you must do that yourself,
+//! as described in [`Resource::deletion_asked`].
 //!
 //! ## Writing the handle
 //!
@@ -123,8 +124,8 @@
 //!
 //! If a writer needs to wait until other clients have received its events, call
 //! [`CommandContext::confirm_delivery`] in the command, and send it with [`Handle::command_delivered`]. To
-//! follow a single value, use [`ValueWatch`]. To keep a local copy of a state, implement [`Content`] for the
-//! state and use a [`View`].
+//! follow a single value, use [`ValueWatch`]. To keep a local copy of a state that consists of key-value
+//! pairs, implement [`Content`] for the state and use a [`View`].
 //!
 //! # Finding the right item
 //!

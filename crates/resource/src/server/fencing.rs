@@ -57,8 +57,8 @@ impl State {
     /// Records that a resource granted the current log index as a token.
     pub(crate) fn record_token(&mut self, cx: &EntryContext<'_>, resource: ResourceId) {
         // The announcement can't recover the tokens of a custom lock that doesn't list them, so record those
-        // even before it. Applications built on releases without this feature have no such lock, so they
-        // can't diverge.
+        // tokens even before the announcement. Applications built on releases without this feature have no
+        // such lock, so they can't diverge.
         let forgets_tokens = || {
             let slot = self.resources.get(&resource).filter(|slot| is_user_defined(slot.kind));
             slot.is_some_and(|slot| guarded(|| slot.machine.held_tokens()).is_ok_and(|held| held.is_none()))
@@ -68,8 +68,8 @@ impl State {
         }
     }
 
-    /// Applies an announcement and returns the response. The first one starts recording tokens, from those
-    /// held now.
+    /// Applies an announcement and returns the response. The first announcement records the highest token
+    /// that is currently held on each lock, and enables recording for later ones.
     pub(crate) fn announce_fencing(&mut self) -> Bytes {
         if std::mem::replace(&mut self.tokens.is_announced, true) {
             return wire::accepted();
@@ -130,7 +130,7 @@ impl Registry {
             return self.apply_wrapped(cx, session, operation, body);
         }
         // Pass the result to the resource instead of rejecting the command here, because the resource's
-        // `Fences` must still record the token for older clients.
+        // `Fences` must still record an accepted token. Older clients rely on that record.
         let checked = if asks_locks && is_marked { self.check_token(session, operation, body) } else { None };
         self.command(cx, session, operation, body, checked).into_bytes()
     }

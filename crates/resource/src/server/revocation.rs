@@ -105,8 +105,8 @@ impl State {
             Ok(Order::Revoke(selection)) => {
                 ("revoke", open.path.clone(), self.revoke(cx, operator, &open.path, selection))
             }
-            // The leader checked the operator's permission at `open.path`. For this path, that is `manage` on
-            // `/`.
+            // The leader checked the operator's permission only at `open.path`, so require the path for which
+            // that check demands `manage` on `/`.
             Ok(Order::End(session)) if open.path == permissions::PATH => {
                 ("session-end", format!("session {session}"), self.end(cx, operator, session))
             }

@@ -102,8 +102,8 @@ impl Registry {
         let OpenReply::Opened { resource, .. } = reply else { return codec::to_bytes(&reply) };
         // A resource's ID is the index of the log entry that created it.
         let is_new = resource.0 == cx.index().0;
-        // A read-only client couldn't create the resource again, so keep it if such a client can access the
-        // path.
+        // A read-only client couldn't create the resource again, so don't treat the resource as unwritten if
+        // such a client can access the path.
         let is_for_readers =
             is_new && is_marked && self.permissions().is_some_and(|rules| rules.has_reader_of(&open.path));
         let unwritten = &mut self.state.unwritten;

@@ -13,9 +13,9 @@ pub(crate) enum Absence {
     /// The request is absent for the first time. Its caller may never return, so any later request can
     /// overtake it.
     First,
-    /// The request was absent before, so its caller is polling in a loop. Later requests can overtake it only
-    /// while the capacity that it wants is free. Otherwise, new readers could starve a writer by acquiring
-    /// the lock between the writer's polls.
+    /// The request returned from an earlier absence, so its caller is polling in a loop. Later requests can
+    /// overtake it only while the capacity that it wants is free. Otherwise, new readers could starve a
+    /// writer by acquiring the lock between the writer's polls.
     Repeated,
 }
 

@@ -43,7 +43,7 @@ pub struct Hooks<R: Resource> {
     /// arguments.
     pub is_removal: fn(u16, &Bytes) -> bool,
     /// Predicts how a command would change the size of the current state. Only the leader calls this hook,
-    /// and only when the state is close to a quota.
+    /// and only when the state is close to a quota or the disk is full or backlogged.
     ///
     /// If the hook returns `None`, a command that stores data is assumed to add its own length. If the hook
     /// predicts that a command adds memory, the command counts as storing data regardless of its flags.

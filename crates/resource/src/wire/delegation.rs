@@ -184,7 +184,8 @@ pub enum Answer {
     Done,
     /// The session and its grants were renewed.
     Renewed(Renewal),
-    /// The session holds the requested grant. If [`Ask::repeat`] was applied, the bytes hold its reply.
+    /// The session holds the requested grant. If [`Ask::repeat`] or the command of an `Extend` action was
+    /// applied, the bytes hold its reply.
     Granted(Box<Promise>, Option<Bytes>),
     /// The request is waiting. An event will wake the poll when the gateway should resume it.
     Waiting,
@@ -236,8 +237,8 @@ pub enum Shortage {
 /// The result of renewing a delegated session, which lists what the session holds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Renewal {
-    /// How long the session stays open, in milliseconds of cluster time. The period starts at the renewal's
-    /// log entry.
+    /// The minimum time for which the session stays open, in milliseconds of cluster time. The period starts
+    /// at the renewal's log entry.
     pub valid_ms: u64,
     /// The grants that the session holds, ordered by number.
     pub grants: Vec<Promise>,

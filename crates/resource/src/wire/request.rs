@@ -62,7 +62,7 @@ pub(crate) enum Request {
     Malformed,
 }
 
-/// A query that is answered by the registry or the engine instead of by a resource's own query.
+/// A query that is addressed to the registry or the engine, rather than to a single resource.
 pub(crate) enum Query {
     Exists(String),
     List(List),

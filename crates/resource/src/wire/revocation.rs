@@ -24,7 +24,7 @@ pub(crate) enum Order {
     /// Revokes grants of the resource at the request's path.
     Revoke(Selection),
     /// Expels a session. The request must use the path of the permissions resource, so that it requires the
-    /// `manage` permission.
+    /// `manage` permission at `/`.
     End(SessionId),
 }
 

@@ -80,8 +80,9 @@ impl Registry {
             caller,
             origin,
             ttl_ms,
-            // Cap promises at the session timeout, because after a restore, new grants are only held back for
-            // the longest session timeout (S13).
+            // Cap promises at the session timeout, because a restored cluster waits only for the longest
+            // session timeout before new grants become valid (S13). A longer promise could overlap a new
+            // holder.
             promise_ms: ttl_ms.min(millis(timeout)),
             last_request: cx.time(),
             kept_until: ClusterTime::ZERO,

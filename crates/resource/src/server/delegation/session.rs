@@ -118,8 +118,8 @@ pub(super) struct Asked {
 pub(super) struct Promised {
     /// The grant's current number. Only a release with this number takes effect.
     pub(super) number: u64,
-    /// The grant's number in the first response. Each later request or poll raises `number`, unless the grant
-    /// is a take.
+    /// The grant's number in the first response. Each later `Ask` or `Resume` for the grant raises `number`,
+    /// unless the grant is a take. Renewing the session doesn't.
     pub(super) first_number: u64,
     /// When the promise expires. Until then, only the caller can make the session release the grant.
     pub(super) until: ClusterTime,

@@ -93,7 +93,7 @@ impl Delegations {
         Some(Arc::unwrap_or_clone(delegate))
     }
 
-    /// Adds a session to the table. The caller must then call [`Delegations::set_timer`].
+    /// Adds a session to the table. You must call [`Delegations::set_timer`] afterward.
     pub(super) fn put(&mut self, session: SessionId, delegate: Delegate) {
         self.note_absences(session, &delegate);
         self.deadlines.insert((delegate.due(), session));

@@ -33,8 +33,8 @@ const SHORT_NOTE: usize = 4 << 10;
 /// The resources and operations that a request uses, which determine the permissions that it needs.
 #[derive(Default)]
 struct Subject {
-    /// The path and type of each resource, with the number of each command for it. Queries have no number,
-    /// because a retry may read different pages.
+    /// The path and type of each resource, paired with the operation number of each command that is sent to
+    /// it. Queries have no number, because a retry may read different pages.
     parts: BTreeSet<(Arc<str>, &'static str, Option<u16>)>,
     /// The paths at which the request needs write permission.
     written: Vec<Arc<str>>,

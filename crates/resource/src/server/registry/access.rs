@@ -181,7 +181,8 @@ impl Registry {
                     reading.queries().all(|query| self.allows_operation(&may, session, query.operation, true))
                 }
                 Query::Support(query) => {
-                    // A reservation delays writers, so only snapshot queries get by with read permission.
+                    // A reservation delays writers, so reservation queries need the same permission as a
+                    // command. Snapshot queries need only read permission.
                     let reads =
                         matches!(query, SupportQuery::TakeSnapshot(_) | SupportQuery::ReadSnapshot { .. });
                     is_query

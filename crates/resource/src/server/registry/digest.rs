@@ -58,7 +58,8 @@ impl Digester {
     /// Adds a hash. If one log entry makes several calls to a resource, their hashes are combined.
     fn note(&mut self, key: DigestKey, hash: u32) {
         self.made.entry(key).and_modify(|all| *all = all.rotate_left(1) ^ hash).or_insert(hash);
-        // Never drop a hash of the current entry, because a later call would restart it with a wrong value.
+        // Never drop a hash of the current entry, because a later call in the same entry would then produce a
+        // hash that covers only some of the calls.
         while self.made.len() > KEPT
             && self.made.first_key_value().is_some_and(|(old, _)| old.index < key.index)
         {
@@ -129,8 +130,8 @@ impl Traced for Registry {
         match self.state.stopped.get_mut(resource) {
             Some(stopped) => stopped.is_logged = true,
             None => {
-                // If the stop was caused by a panic, this build didn't panic at that entry. Its state may
-                // therefore differ from that of the servers that did.
+                // The resource is still running here. If the log says that it panicked, this build got past
+                // the panic, so its state may differ from that of the servers that panicked.
                 self.state.digester.is_wrong |= since.is_some();
                 self.state.stop(cx, *resource, *since, true, reason.clone());
             }

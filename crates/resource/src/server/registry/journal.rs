@@ -33,15 +33,16 @@ const SMALL: u64 = 1 << 10;
 const BYTES_PER_BYTE: u64 = 2;
 /// The maximum size of one journal, in bytes.
 const MAX_BYTES: u64 = 64 << 20;
-/// How much call time a journal may accumulate even if cloning is fast. A replay takes about as long as the
-/// original calls, and blocks other requests.
+/// How long the calls in a journal may take in total before a new base is due, even if cloning is fast. A
+/// replay takes about as long as the original calls, and blocks other requests.
 const MIN_REPLAY: Duration = Duration::from_millis(20);
-/// A journal may also accumulate this multiple of the time that cloning took, which bounds the share of time
-/// spent on cloning.
+/// If cloning is slow, the calls in a journal may exceed `MIN_REPLAY` and take up to this multiple of the
+/// time that the clone took. This bounds the share of time that is spent on cloning.
 const REPLAY_PER_CLONE: u32 = 4;
 /// The minimum time without a call before a journal is dropped, in milliseconds.
 const MIN_IDLE: u64 = 10_000;
-/// Large states keep their idle journals for longer: one millisecond for each this many bytes of state.
+/// Scales a journal's idle timeout with the size of its state. The timeout in milliseconds is the state's
+/// size divided by this value, but at least `MIN_IDLE`.
 const BYTES_PER_MILLISECOND: u64 = 400;
 /// The time between checks for idle journals, in milliseconds.
 const SWEEP_EVERY: u64 = 1_000;

@@ -319,7 +319,8 @@ impl Registry {
         }
     }
 
-    /// Tells the resources that a session has open that its client closed it.
+    /// Calls the `session_closes` hook of each resource that `session` has open, because its client closed
+    /// the session.
     ///
     /// This must happen in the first cleanup entry, because later entries don't know why the session ended.
     fn note_closing(&mut self, session: SessionId) {

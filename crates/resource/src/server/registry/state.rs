@@ -195,7 +195,8 @@ impl State {
         }
     }
 
-    /// Removes an instance. If it was the resource's last one, also removes an idle or unwritten resource.
+    /// Removes an instance. If it was the resource's last one, and the resource is idle or unwritten, removes
+    /// the resource too.
     pub(crate) fn remove_instance(&mut self, id: InstanceId) {
         let Some(Instance { session, resource, sharing }) = self.instances.remove(&id) else { return };
         self.opened.remove(&(session, resource, id));

@@ -117,9 +117,9 @@ impl<K: Ord + Clone> Deadlines<K> {
     /// Call this method from your timer callback until it returns `None`. It also returns `None` if `timer`
     /// doesn't belong to this `Deadlines`, so you can pass it every timer that fires.
     ///
-    /// To avoid delaying commands, one log entry handles at most 8 keys, and stops early once it has
-    /// published 256 KiB of events. If more keys are due, the timer fires again immediately, and the next
-    /// entry continues with them.
+    /// To avoid delaying commands, one timer callback handles at most 8 keys, and stops early once its log
+    /// entry has published 256 KiB of events. If more keys are due, the timer fires again immediately, and
+    /// the next entry continues with them.
     // Implements L11 of protocol/data-and-messaging.md.
     pub fn next_due(&mut self, cx: &mut Context<'_>, timer: TimerId) -> Option<K> {
         if self.timer.is_some_and(|(pending, _)| pending == timer) {

@@ -156,8 +156,8 @@ impl<T: Clone> WaitQueue<T> {
     /// Like [`WaitQueue::next_holder`], but resumes the search at `place` and advances it. A series of grants
     /// therefore doesn't rescan the absent commands that it already skipped.
     ///
-    /// An absent command is returned only if it was absent before and `fits` returns `false` for it. Such a
-    /// command can't be granted, but it blocks the commands behind it.
+    /// An absent command is returned only if this isn't its first absence and `fits` returns `false` for it.
+    /// Such a command can't be granted, but it blocks the commands behind it.
     pub(crate) fn next_holder_from(
         &mut self,
         cx: &mut Context<'_>,
@@ -263,8 +263,9 @@ impl<T: Clone> WaitQueue<T> {
     /// describe in a few words what a command is waiting for.
     pub fn list_in<D: AsRef<str>>(&self, list: &mut Participants, detail: impl Fn(&T) -> D) {
         for (place, (command, wants)) in &self.queue {
-            // After a restore, `arrivals` is empty and a reordered command's position may be too early. The
-            // command can't be older than its instance, whose ID is the log index at which it was opened.
+            // After a snapshot is loaded, `arrivals` is empty and a reordered command's position may be too
+            // early. The command can't be older than its instance, whose ID is the log index at which it was
+            // opened.
             let since =
                 self.arrivals.0.get(command).copied().unwrap_or(*place).max(Index(command.instance.0));
             list.waiter(command.session).detail(detail(wants)).since_entry(since);

@@ -29,8 +29,8 @@ pub const READ_BYTES: usize = 16 << 20;
 /// The maximum total size of the results in one reply to a transaction, in bytes.
 pub const RESULT_BYTES: usize = 3 << 20;
 
-/// The maximum total size of the changed responses that one `Reading` returns, in bytes. These don't count
-/// toward `RESULT_BYTES`.
+/// The maximum total size, in bytes, of the responses that one `Reading` returns because they differ from
+/// what the client already has. These don't count toward `RESULT_BYTES`.
 pub(crate) const CHANGED_BYTES: usize = 512 << 10;
 
 /// The first byte of an encoded [`Decision`].
@@ -66,8 +66,8 @@ impl Expectation {
         Expectation::Prefix(codec::tagged(OperationStatus::Ok as u8, &(), prefix))
     }
 
-    /// Expects exactly this response. Matching a prefix is enough for that, because no valid response is a
-    /// prefix of another.
+    /// Expects exactly this response. Matching a prefix is enough for that, because no valid response to an
+    /// operation is a prefix of another response to the same operation.
     pub(crate) fn same(reply: &Bytes) -> Self {
         if reply.len() <= SHORT_REPLY {
             Expectation::Prefix(reply.clone())
@@ -103,8 +103,8 @@ pub(crate) enum Condition {
     Query(EncodedOperation, Expectation),
     /// The fencing token is currently held.
     Held(FencingToken),
-    /// A specific request of this session holds a grant with this token. The token alone isn't enough,
-    /// because several grants can share one.
+    /// The request with this session ID and sequence number holds a grant with this token. The token alone
+    /// isn't enough, because several grants can share one.
     Granted(FencingToken, SessionId, Sequence),
     /// A delegated session holds the task with this token.
     ///

@@ -13,8 +13,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::wire::transaction::{EncodedOperation, MOST_PARTS, Reading};
 
-/// The longest time that a reservation lasts, which is also the longest that another transaction waits for
-/// it.
+/// The longest time that a reservation lasts without being renewed, which is also the longest that another
+/// transaction waits for it.
 pub(crate) const MAX_TURN: Duration = Duration::from_secs(4);
 
 /// Identifies one of a session's read snapshots or reservations.

@@ -176,7 +176,8 @@ impl Agent<'_, '_> {
         self.registry.open(self.cx, self.id, open)
     }
 
-    /// Responds to a poll for a holding that isn't lost.
+    /// Responds to a poll for a holding that isn't lost. If the resource granted the request, this promises
+    /// the grant to the caller.
     fn collect(
         &mut self,
         instance: InstanceId,

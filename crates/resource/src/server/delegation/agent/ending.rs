@@ -45,8 +45,9 @@ impl Agent<'_, '_> {
         }
     }
 
-    /// Finds the grant with this number. If there is none, the error is the response to a request that tried
-    /// to end the grant with the code `how`.
+    /// Finds the grant with this number. If there is none, returns the response for the caller as the error.
+    /// `how` is the code with which the caller wants to end the grant, which distinguishes a retry from a
+    /// conflicting request.
     fn numbered(&self, place: &Name, number: u64, how: Option<u8>) -> Result<InstanceId, Answer> {
         let session = &*self.session;
         if let Some((instance, name, _)) = session.grants().find(|(_, _, grant)| grant.number == number) {

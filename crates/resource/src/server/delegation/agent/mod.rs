@@ -132,8 +132,8 @@ impl Agent<'_, '_> {
             let Some(holding) = self.session.holdings.get_mut(&instance) else { continue };
             match &mut holding.stage {
                 Stage::Asked(_) => {
-                    // Removing the request's polls must not shorten the session, because the caller may still
-                    // be waiting for a response and doesn't renew in the meantime.
+                    // Canceling the request drops its polls, which must not make the session end sooner. The
+                    // caller may still be waiting for a response, and doesn't renew in the meantime.
                     self.session.kept_until = self.session.end();
                     self.cancel(instance);
                 }
@@ -148,7 +148,10 @@ impl Agent<'_, '_> {
     }
 
     /// Cancels the session's unpromised requests and, if the caller closed the session, releases the grants
-    /// that ask for it. The ordinary session cleanup would count such tasks as failed attempts.
+    /// that have `is_released_at_close` set.
+    ///
+    /// If these holdings were left to the ordinary session cleanup, it would count their tasks as failed
+    /// attempts.
     pub(super) fn end_holdings_before_cleanup(&mut self) {
         for (instance, holding) in std::mem::take(&mut self.session.holdings) {
             holding.wake(self.cx);

@@ -37,7 +37,7 @@ impl Clone for Support {
 }
 
 impl Support {
-    /// Locks the state, and drops the reservations that expired by `now`.
+    /// Locks the mutex, and drops the reservations that expired by `now`.
     fn at(&self, now: ClusterTime) -> MutexGuard<'_, Kept> {
         let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         kept.turns.expire(now);
