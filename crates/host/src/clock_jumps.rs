@@ -1,8 +1,9 @@
 //! Detects pauses that the machine's boot clock may have missed.
 //!
-//! A paused virtual machine can't notice the pause, because its clocks stop too. When its wall clock is
-//! corrected afterward, it jumps ahead of the boot clock by the length of the pause. The VM generation ID
-//! can't be used instead, because it changes only when a machine is restored or cloned.
+//! A paused virtual machine can't notice the pause, because its clocks stop too. When the wall clock is
+//! corrected afterward, that clock jumps ahead of the boot clock by the length of the pause. The VM
+//! generation ID can't be used instead, because it changes when a machine is restored or cloned, but not when
+//! it is paused.
 
 use std::sync::OnceLock;
 use std::time::Duration;

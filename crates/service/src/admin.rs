@@ -1,7 +1,7 @@
 //! Serves health checks and metrics on the `admin` address.
 //!
-//! This HTTP server has a dedicated thread, so it neither delays consensus nor has to wait for requests to
-//! the HTTP API.
+//! This HTTP server has a dedicated thread, so it doesn't delay consensus, and a busy HTTP API doesn't delay
+//! health checks.
 
 use std::io;
 use std::net::SocketAddr;

@@ -159,8 +159,9 @@ fn start_http(
 }
 
 fn gateway(replica: &Replica, args: &Flags) -> Gateway {
-    // Each caller uses up to two file descriptors, one for each end of its connection to this server. The
-    // same goes for a session that needs its own connection, and the caller limit also bounds those.
+    // Each caller uses up to two file descriptors, one for each end of its connection to this server. During
+    // an upgrade from 0.1.2, so does each session that a caller opens, and the gateway derives its limit on
+    // those from the caller limit.
     let max = ConnectionLimits::default().usable_connections() / 2;
     let mut limits = Limits::default();
     limits.callers = limits.callers.min(max);

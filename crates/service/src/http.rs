@@ -88,8 +88,8 @@ pub struct Http {
 
 /// The health state and the API that the `http` address serves.
 ///
-/// This value is deliberately leaked, so that stopping the HTTP server doesn't close the callers' sessions. A
-/// caller must keep its locks for as long as it was told that they are valid.
+/// This value is deliberately leaked, so that stopping the HTTP server doesn't close the callers' sessions.
+/// That would release their locks while the callers still consider them valid.
 #[derive(Debug)]
 struct Site {
     health: Arc<Health>,

@@ -85,7 +85,7 @@ impl Service {
     /// Panics if it is called outside a tokio runtime that has I/O enabled.
     pub fn stopping(&self) -> impl Future<Output = ()> + Send + use<> {
         // Watch for signals in a separate task as well. The application may still be waiting for its first
-        // session, in which case it isn't polling the returned future yet.
+        // session, and not polling the returned future yet. The notification makes that wait time out.
         self.signal_task.get_or_init(|| {
             let signal = stop_signal();
             let notify = self.replica.stop_notifier();

@@ -235,8 +235,8 @@ pub(crate) struct RecordHeader {
 impl RecordHeader {
     /// Returns the encoded header, and the value of `chain` for the next record.
     ///
-    /// The CRC is initialized with the segment's seed. Clients don't know the seed, so a payload that
-    /// imitates a record isn't accepted as one.
+    /// The CRC is initialized with the segment's seed, so that client data or a reused file's old contents
+    /// aren't mistaken for a record of this segment.
     pub(crate) fn encode(&self, seed: u32) -> ([u8; HEADER], u32) {
         let bytes = Fields::new()
             .put(self.length.to_le_bytes())
@@ -335,8 +335,8 @@ impl Mark {
     }
 }
 
-/// Returns the checksum seed for the first segment of a log. The seed is derived from the server's identity
-/// so that clients can't predict it.
+/// Returns the checksum seed for the first segment of a log. The seed is derived from the server's random
+/// incarnation, so it differs between data directories.
 pub(crate) fn first_seed(identity: Option<Identity>, segment: u64) -> u32 {
     let identity = identity.map_or([0; 16], |identity| identity.incarnation.0.to_le_bytes());
     crc32c::crc32c_append(crc32c::crc32c(&identity), &segment.to_le_bytes())

@@ -434,8 +434,8 @@ impl Log {
         self.mark.repair(disk, self.synced())
     }
 
-    /// Flags all existing segments as possibly corrupt. Their files won't be reused, and the newest one may
-    /// be ended early.
+    /// Flags all existing segments as possibly corrupt. Their files won't be reused, and the log may leave
+    /// the newest one before it is full.
     pub(crate) fn distrust(&mut self) {
         self.trusted_from = self.next_segment;
     }

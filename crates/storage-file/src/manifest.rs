@@ -34,8 +34,8 @@ pub(crate) struct Manifest {
     pub(crate) segment: u64,
     /// The index of the log's last entry at the time `segment` was started.
     pub(crate) segment_base: Index,
-    /// Summarizes the truncation records in the log. No truncation is in a later segment than the first
-    /// value, and none cuts the log back further than the index.
+    /// Bounds on the log's truncation records, as `(segment, index)`. No truncation is in a later segment
+    /// than `segment`, and none removes the entries up to `index`.
     ///
     /// This is recorded before the truncation is written. Recovery can therefore deliver entries up to the
     /// index as soon as it reads them.

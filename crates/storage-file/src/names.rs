@@ -28,7 +28,7 @@ pub(crate) const UNFINISHED_RESTORE: &str = "unfinished-restore.snap";
 pub(crate) const SETTING_ASIDE: &str = "setting-aside.snap";
 /// The suffix of files that were set aside.
 const SET_ASIDE: &str = ".removed";
-/// An empty file that is created before the [`mark`](atomix_protocol::mark) is stored in the log or a
+/// An empty file that is created before the version [`mark`](atomix_protocol::mark) is stored in the log or a
 /// snapshot. Versions before 0.1.3 reject the directory because of this file's extension, and show its name
 /// in their error.
 pub(crate) const VERSION_MARK: &str = "keep-this-file-and-start-atomix-0.1.3-or-later.snap";

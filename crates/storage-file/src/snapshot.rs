@@ -80,8 +80,8 @@ pub(crate) type Published = (EntryId, Option<Arc<BlockChecksums>>);
 pub(crate) struct SnapshotList {
     /// The published snapshots, oldest first. Invariant: there are at most two.
     ///
-    /// The older one is a fallback in case the newest becomes corrupt. It has no checksums if recovery found
-    /// it, because recovery doesn't verify it.
+    /// The older one is a fallback in case the newest becomes corrupt. It has no checksums if it was already
+    /// the fallback at startup, because recovery stops verifying at the newest valid snapshot.
     published: Vec<Published>,
     /// A complete and durable snapshot that is not published yet.
     finished: Option<(SnapshotMeta, Arc<BlockChecksums>)>,

@@ -23,7 +23,8 @@ const RESERVE_BYTES: u64 = 8 << 20;
 /// has few zeros to write.
 const FIRST_BYTES: u64 = 8 << 20;
 
-/// The usual segment length is divided by this number to get the length of a short segment.
+/// The usual segment length is divided by this number to get the length of a *short* segment. The log starts
+/// one when it leaves a segment early, or when the disk is almost full.
 const SHORT_SHARE: u64 = 64;
 
 /// Allocates the files for new segments, and tracks the spare, the prepared segment and the reserve.
@@ -36,8 +37,8 @@ pub(crate) struct Spares {
     /// The number and length of the segment that the disk was asked to prepare. The length is zero if the
     /// request was skipped for lack of space.
     prepared: Option<(u64, u64)>,
-    /// A segment's number and length. Each later segment is twice as long as the one before, up to
-    /// `segment_bytes`.
+    /// The number and length of the segment from which lengths start to double. Each later segment is twice
+    /// as long as the one before, up to `segment_bytes`.
     doubles_from: (u64, u64),
     /// The number of bytes to keep free for the next snapshot.
     pub(crate) kept_free: u64,
@@ -100,8 +101,9 @@ impl Spares {
         {
             return Ok(reserve);
         }
-        // As a last resort, take up to half of the space that is kept for the snapshot. A deletion may be
-        // waiting behind these entries, and after a large deletion, the other half is enough.
+        // As a last resort, take up to half of the space that is kept for the snapshot. A command that
+        // deletes data may be queued behind these entries. If it deletes enough, the next snapshot will fit
+        // in the other half.
         let short = length.max(self.short_length());
         match Volume::of(disk) {
             Some(volume) if volume.left_after_snapshot(self.kept_free / 2) >= short => {
@@ -111,8 +113,8 @@ impl Spares {
         }
     }
 
-    /// Returns whether a segment of this length should be ended early, so that the next snapshot can replace
-    /// it.
+    /// Returns whether the log should leave a segment of this length before it is full, so that the segment
+    /// can be deleted after the next snapshot.
     ///
     /// This requires space for both the snapshot and a new short segment. Otherwise, it is better to keep
     /// using the current segment.
@@ -251,8 +253,8 @@ impl Spares {
 
     /// Creates the reserve if it is missing and there is space. Returns whether the reserve now exists.
     ///
-    /// Once it exists, the server accepts new data again, so the free space must also allow for the state to
-    /// grow into the current segment's `unused` bytes.
+    /// The server accepts new data again once the reserve exists. We therefore also require free space for
+    /// the state growth that the current segment's `unused` bytes could cause, up to the reserve's size.
     pub(crate) fn fill_reserve(&mut self, disk: &mut dyn Disk, unused: u64) -> Result<bool, StorageError> {
         if self.reserve.is_some() {
             return Ok(true);

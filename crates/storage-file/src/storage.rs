@@ -291,8 +291,8 @@ impl OpenFiles {
         } else {
             (current.segment, current.segment_base)
         };
-        // If a crash came between publishing a snapshot and recording it, the manifest refers to an older
-        // one.
+        // Use the newer of the snapshot on disk and the recorded one. The manifest is out of date if the
+        // server crashed between publishing a snapshot and recording it.
         let known = self.snapshots.usable().into_iter().chain(current.snapshot);
         let known = known.max_by_key(|last| (last.index, last.term));
         let snapshot = self.snapshots.published.or(known);

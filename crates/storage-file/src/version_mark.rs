@@ -1,7 +1,7 @@
 //! Maintains the empty file that keeps versions before 0.1.3 from starting in the data directory (M13).
 //!
-//! The file must exist whenever the log or a snapshot contains the *version mark*, which is the feature that
-//! finishes an upgrade from those versions. It is unrelated to the sync mark.
+//! The file must exist whenever the log or a snapshot contains the *version mark*, which is the first feature
+//! that an upgrade from those versions enables. It is unrelated to the sync mark.
 
 use std::{io, mem};
 
@@ -73,8 +73,9 @@ impl VersionMark {
         batch: &WriteBatch,
         snapshot: Index,
     ) -> Result<(), StorageError> {
-        // The entry is gone if the log was truncated before it, or if a snapshot replaced it. In the second
-        // case, `is_in_snapshot` determines whether the file is still needed.
+        // A batch with a truncation drops the mark's entry if it cuts the log before that entry, or if the
+        // snapshot covers the entry. In the second case, `is_in_snapshot` determines whether the file is
+        // still needed.
         let is_replaced = |entry: &mut Index| {
             batch.truncate_after.is_some_and(|id| id.index < *entry || *entry <= snapshot)
         };

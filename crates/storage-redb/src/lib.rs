@@ -34,8 +34,8 @@
 //!   running server replaces a corrupt entry or snapshot with a new snapshot. A read that fails on the device
 //!   is fatal, like a failed write.
 //! - **Recovery from a full disk.** After an I/O error, redb rejects all further operations, so this crate
-//!   reopens the file. The interrupted transaction has no effect. This crate also keeps some disk space in
-//!   reserve.
+//!   reopens the file. The interrupted transaction may have been committed anyway, so the next write removes
+//!   any log entries that it added. This crate also keeps some disk space in reserve.
 //!
 //! The source code is organized as follows:
 //!

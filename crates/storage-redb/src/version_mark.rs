@@ -1,7 +1,7 @@
 //! Raises the database's format version to keep releases before 0.1.3 from opening it (M13).
 //!
-//! The version is raised whenever the log or a snapshot contains the *version mark*, which is the feature
-//! that finishes an upgrade from those releases.
+//! The version is raised whenever the log or a snapshot contains the *version mark*, which is the first
+//! feature that an upgrade from those releases enables.
 
 use atomix_protocol::{Index, WriteBatch, mark};
 use redb::{ReadableTable, WriteTransaction};
@@ -26,7 +26,8 @@ pub(crate) fn follow_log(
     if batch.truncate_after.is_some() || has_uncertain_batch {
         let field = transaction.open_table(META)?.get(MARK_ENTRY)?.map(|field| field.value().to_vec());
         let index = field.and_then(|field| decode::<Index>(MARK_ENTRY.as_bytes(), &field));
-        // A later leader overwrote the uncommitted mark, so the server can be rolled back again.
+        // If the mark's entry was removed, for example because a later leader overwrote it, lower the version
+        // so that the server can be rolled back again.
         if let Some(index) = index
             && log.get(index.0)?.is_none()
         {

@@ -48,8 +48,8 @@ fn compare(file: &File) -> io::Result<bool> {
         before.split_once(COPIED).map_or((before, None), |(before, at)| (before, Some(at)));
     let stayed = match before.strip_prefix(&*place) {
         None => false,
-        // The write time is missing if an older version wrote the file, or if the file system can't store the
-        // time exactly.
+        // The write time is missing if an older version wrote the file, or if `describe` couldn't make the
+        // file's timestamps match it.
         Some("") => true,
         Some(written) => {
             let time = metadata.modified()?;
@@ -61,7 +61,7 @@ fn compare(file: &File) -> io::Result<bool> {
     let is_copy = !stayed && !before.is_empty();
     let copied = if is_copy { Some(now) } else { copied.and_then(|at| at.trim_end().parse().ok()) };
     let copied = copied.filter(|at: &u128| now.saturating_sub(*at) < COPY_STATUS_DURATION.as_nanos());
-    // Ignore errors, because the disk may be full. The file then keeps its old contents.
+    // Ignore errors, because the disk may be full. The file may then keep its old contents.
     let _ = describe(file, &place, &copied.map_or_else(String::new, |at| format!("{COPIED}{at}\n")));
     Ok(!stayed || copied.is_some())
 }

@@ -31,7 +31,7 @@ const ETCD_TLS: [&str; 4] = ["etcd-cert", "etcd-key", "etcd-client-ca", "etcd-de
 const VOTERS: usize = 7;
 /// The minimum session timeout that a server allows.
 const SESSION_TIMEOUT_MIN: Duration = Duration::from_millis(200);
-/// A smaller size without a unit was probably meant to be in megabytes or gigabytes.
+/// A size below this threshold that has no unit was probably meant to be in megabytes or gigabytes.
 const PLAUSIBLE_BYTES: u64 = 1 << 20;
 
 /// A complete and consistent set of settings that a server can start with.
@@ -72,7 +72,8 @@ impl Layers {
         }
         self.check_times(&settings)?;
         let tls = self.tls(&settings, own)?;
-        // Only IP addresses can be checked here. The server checks a host name when it starts listening.
+        // Look for an address that other machines can reach without TLS. Only IP addresses can be checked
+        // here. The server checks a host name when it starts listening.
         let is_exposed = |address: SocketAddr| !address.ip().to_canonical().is_loopback();
         let open =
             [("listen", &settings.listen), ("http", &settings.http), ("etcd-listen", &settings.etcd_listen)]

@@ -8,7 +8,7 @@ use std::fs::File;
 use std::path::Path;
 use std::thread::{self, JoinHandle};
 
-/// Smaller files are freed immediately, because that takes about as long as starting a thread.
+/// Files below this size are freed immediately, because that takes about as long as starting a thread.
 const MIN_FILE_BYTES: u64 = 4 << 20;
 /// If the volume has less free space than this, files are freed immediately, because the storage may need the
 /// space right away.

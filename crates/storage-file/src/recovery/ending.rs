@@ -113,7 +113,7 @@ pub(crate) fn ending(
     })
 }
 
-/// Collects what the records after the log's last valid batch reveal.
+/// The state of a search for records after the log's last valid batch.
 struct Search {
     /// Number of the last segment of the log.
     tail: u64,
@@ -160,7 +160,8 @@ impl Search {
         self.reach = self.reach.max(header.id.index);
         self.batches = self.batches.max(header.batch);
         if header.batch > self.failing {
-            // A batch is written only after the previous one was synced, so the invalid batch can't be torn.
+            // This record belongs to a later batch. A batch is written only after the previous one was
+            // synced, so the invalid batch must be corrupt and not merely torn.
             self.later.get_or_insert((segment, at, header.batch));
         }
         if header.batch == self.failing && segment == self.tail {

@@ -21,7 +21,7 @@ use rustix::fs::{FallocateFlags, fallocate};
 use super::Folder;
 use crate::names;
 
-/// The chunk of zeros that is written at a time.
+/// Files are filled by writing this chunk of zeros repeatedly.
 const ZEROS: &[u8] = &[0; 256 << 10];
 /// The pause between chunks. It limits the rate to 5 MiB/s, which is a small part of a cloud volume's
 /// bandwidth.
