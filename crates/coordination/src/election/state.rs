@@ -103,7 +103,8 @@ impl Resource for Election {
         self.candidates.revocable(session)
     }
 
-    /// Also evicts the leader, so that watchers learn immediately that it is no longer the leader.
+    /// Evicts the leader in addition to revoking its grant, so that watchers learn about the change
+    /// immediately.
     fn revoke_grants(&mut self, cx: &mut Context<'_>, session: SessionId, through: Index) {
         self.change(cx, |candidates, cx| {
             candidates.revoke(cx);

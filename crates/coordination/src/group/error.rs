@@ -117,7 +117,8 @@ impl From<Denied> for GroupError {
     fn from(denied: Denied) -> Self {
         match denied {
             Denied::Refused(Refusal::Deleted) => ResourceError::Deleted.into(),
-            // A group never sends any other `Refusal`. It reports a rejected task as `TaskEnd::Refused`.
+            // Not expected, because a group reports a rejected task as `TaskEnd::Refused`, not as a
+            // `Refusal`.
             Denied::Refused(_) => ResourceError::with_effect_of(&denied).into(),
             Denied::Resource(error) => error.into(),
         }

@@ -49,7 +49,8 @@ impl<S: Granting> Contender<S> {
 impl<S: Granting<Grant = ()>> Contender<S> {
     /// Submits a request for a lock or for permits immediately.
     ///
-    /// The current task's lost guards are released first, so that the request doesn't wait behind them.
+    /// Lost guards that only the current task has used are released first, so that the request doesn't wait
+    /// behind them. A guard that was lost to a forced deletion is left alone.
     #[track_caller]
     pub(crate) fn request<O>(self: &Arc<Self>, command: &O, until: Option<LocalTime>) -> PendingGuard
     where

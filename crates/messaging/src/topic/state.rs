@@ -49,7 +49,7 @@ impl Resource for Topic {
     }
 }
 
-/// The functions that `HOOKS` refers to.
+/// Implementations of the hooks in `Resource::HOOKS`.
 impl Topic {
     fn state_size(&self) -> StateSize {
         StateSize::of_requests(self.subscriptions.len())

@@ -28,7 +28,7 @@ impl Resource for Ids {
     }
 }
 
-/// The functions that `HOOKS` refers to.
+/// Implementations of the hooks in `Resource::HOOKS`.
 impl Ids {
     fn state_size(&self) -> StateSize {
         StateSize::default()

@@ -49,7 +49,7 @@ impl Resource for Long {
     }
 }
 
-/// The functions that `HOOKS` refers to.
+/// Implementations of the hooks in `Resource::HOOKS`.
 impl Long {
     fn state_size(&self) -> StateSize {
         StateSize::new(1, size_of::<i64>()).with_requests(self.watchers.len())

@@ -89,7 +89,7 @@ impl Value {
     }
 }
 
-/// The functions that `HOOKS` refers to.
+/// Implementations of the hooks in `Resource::HOOKS`.
 impl Value {
     fn state_size(&self) -> StateSize {
         let bytes = self.held.as_ref().map_or(0, |held| held.value.len());

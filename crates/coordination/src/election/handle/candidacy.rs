@@ -141,7 +141,8 @@ assert!(leadership.epoch() > first);
         }
     }
 
-    /// Gives up the previous leadership if it is lost, along with the current task's other lost guards.
+    /// Gives up the previous leadership if it is lost, unless another task was the last to use it. Also gives
+    /// up any other lost guards that only the current task has used.
     ///
     /// This must run only when the application asks for the next leadership, not on every poll. By a later
     /// poll, the leadership may have just been lost, and the application may still be stopping the leader's

@@ -22,8 +22,8 @@ use crate::group::error::GroupError;
 use crate::group::op::{GroupEvent, How, Join, JoinRefusal, Leave, Leaving, SetData};
 use crate::group::state::Group;
 
-/// The value created by opening a group once. A handle shares it with its clones, and with the members, views
-/// and streams that it returns.
+/// The state behind one handle to a group. The handle shares this state with its clones, and with the
+/// members, views and streams that it returns.
 ///
 /// The client leaves the group once every `GroupInner` through which it joined or is serving has been
 /// dropped.
@@ -37,8 +37,8 @@ impl GroupInner {
         Arc::new(GroupInner { client })
     }
 
-    /// Returns a new `GroupInner` for a call to `serve`. As long as it exists, it keeps the client's current
-    /// membership, and any later one, from being dropped.
+    /// Returns a new `GroupInner` for a call to `serve`. While that value exists, dropping other handles
+    /// doesn't make the client leave the group, even if the client joins only later.
     pub(super) fn for_serving(&self) -> Arc<Self> {
         let opened = Arc::new(GroupInner { client: self.client.clone() });
         self.client.update(|membership| membership.servers.push(Arc::downgrade(&opened)));
@@ -190,7 +190,7 @@ impl GroupClient {
         }
     }
 
-    /// Submits a command that replaces the member's data immediately, through a session-bound handle.
+    /// Immediately submits a `SetData` command through a session-bound handle.
     pub(super) fn set_data(
         self: &Arc<Self>,
         handle: Handle<Group>,
@@ -218,7 +218,7 @@ impl GroupClient {
         }
     }
 
-    /// Submits a command to leave the group immediately, through a session-bound handle.
+    /// Immediately submits a `Leave` command through a session-bound handle.
     pub(super) fn leave(
         self: &Arc<Self>,
         handle: Handle<Group>,

@@ -17,7 +17,7 @@ use crate::group::op::{
 };
 
 /// The size from which an output is held for a slow caller. Smaller outputs are always sent immediately,
-/// because an outbox has space for one from every task in the group.
+/// because even one from every task in the group wouldn't reach an outbox's byte limit.
 const LARGE_OUTPUT_BYTES: usize = 256;
 /// The outbox size at which the group starts holding a caller's large outputs.
 ///
@@ -58,7 +58,8 @@ impl Group {
         }
     }
 
-    /// Finishes with `end` each of a member's undelivered tasks for which `concerned` returns `true`.
+    /// Fails those of a member's undelivered tasks for which `concerned` returns `true`. Their callers
+    /// receive `end` as the result.
     pub(super) fn lose_waiting(
         &mut self,
         cx: &mut Context<'_>,

@@ -235,8 +235,8 @@ impl ShardMember {
                 session.now()
             }
         };
-        // A handler that blocks its thread may have overrun the stop timeout, so never count from a time in
-        // the past.
+        // A handler that blocks its thread may have overrun the stop timeout, so make sure that the cluster
+        // still gets a full `LEAVE_TIMEOUT` to respond.
         let due = session.now().max(stopped_at + self.stop_timeout.unwrap_or(Duration::MAX));
         unless(session.sleep_until(due + LEAVE_TIMEOUT), membership.finish()).await;
         Ok(())

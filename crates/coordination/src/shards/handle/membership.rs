@@ -49,7 +49,7 @@ impl Membership {
     pub(super) fn new(present: Handle<Shards>) -> Self {
         let (sender, events) = mpsc::unbounded_channel();
         let subscription = present.events(move |_, event| {
-            // Changes to the table and lag notices only concern watchers, so a member ignores them.
+            // Ignore lag notices and changes to the table of owners, which matter only to watchers.
             if !matches!(event, Ok(ShardsEvent::Changed(..)) | Err(ResourceError::Lagged)) {
                 let _ = sender.send(event);
             }

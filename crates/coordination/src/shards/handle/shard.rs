@@ -149,8 +149,8 @@ impl Shard {
         run_while_valid(|| !self.valid_for().is_zero(), self.lost(), work).await
     }
 
-    /// Returns a value that keeps the shard from being released until it is dropped. We need this because the
-    /// member's future may be dropped while another thread is still working on the shard.
+    /// Returns a value that prevents the shard's release for as long as the value exists. We need this
+    /// because the member's future may be dropped while another thread is still working on the shard.
     pub(super) fn keep(&self) -> (Option<Arc<Hold>>, watch::Receiver<()>) {
         (self.0.hold.upgrade(), self.0.runs.subscribe())
     }

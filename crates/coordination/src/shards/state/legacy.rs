@@ -33,7 +33,8 @@ const FAILURE_WINDOW: Duration = Duration::from_secs(120);
 /// The minimum time without handler failures after which another member counts as healthy again. The value is
 /// longer than the maximum backoff before a handler restarts.
 ///
-/// If it is longer, we use twice the interval between the failing shard's last two failures instead.
+/// The time actually used is the greater of this value and twice the interval between the failing shard's
+/// last two failures.
 const MIN_QUIET: Duration = Duration::from_secs(15);
 /// A process that exits sooner than this after becoming active is short-lived.
 const SHORT_LIFE: Duration = Duration::from_secs(60);

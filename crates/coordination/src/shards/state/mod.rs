@@ -302,7 +302,7 @@ impl Resource for Shards {
     }
 }
 
-/// The functions that `HOOKS` refers to.
+/// Implementations of the hooks in `Resource::HOOKS`.
 impl Shards {
     fn state_size(&self) -> StateSize {
         let bytes = self.slots.len() * SLOT_BYTES + self.name_bytes as usize + self.process_bytes as usize;

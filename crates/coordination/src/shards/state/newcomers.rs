@@ -105,7 +105,7 @@ impl Newcomers {
     }
 
     /// Returns whether a member may be an instance in a crash loop. The suspicion lapses once the member's
-    /// process is too old to exit early.
+    /// process has run for so long that an exit would no longer count as early.
     pub(super) fn is_suspect(&self, now: ClusterTime, member: MemberId) -> bool {
         self.lives.get(&member).is_some_and(|life| life.is_suspect && now < life.young_until)
     }
@@ -203,8 +203,8 @@ impl Shards {
             }
             self.supervision.health.newcomers.waits.clear(cx, &member);
         } else if is_waiting {
-            // The new process isn't serving any shards yet, so take them away from the member. Otherwise, a
-            // name that keeps restarting, and therefore keeps waiting, would keep them forever.
+            // Unassign the member's shards, which its new process isn't serving yet. Otherwise, a name that
+            // keeps restarting, and therefore keeps waiting, would keep them forever.
             self.unassign(member);
         }
     }

@@ -32,7 +32,7 @@ impl FailedReleases {
         self.0.push(release.map(String::from));
     }
 
-    /// Returns whether `release` has had no early exit.
+    /// Returns whether the list is nonempty and doesn't contain `release`.
     ///
     /// If the list is empty during a crash loop, all of the loop's exits happened before
     /// `Feature::EvenShares` was enabled. Any release could then be the failing one, so none is clean.
@@ -99,9 +99,9 @@ impl Shards {
         let Some((newest, process)) = self.newest_of_several_releases(cx.time()) else {
             return self.supervision.deployment.clear_all(cx);
         };
-        // A crash loop would extend the deployment forever. During a loop, only the rollout of a clean
-        // release therefore extends it. Names that joined after the rollout's newest member are assumed to
-        // belong to the loop.
+        // During a crash loop, only the rollout of a clean release extends the deployment, because the loop
+        // would otherwise extend it forever. Names that joined after the rollout's newest member are assumed
+        // to belong to the loop.
         let is_clean_rollout = || changed <= newest && self.clean_peers(newest, process).next().is_some();
         if self.supervision.deployment.is_empty()
             || !self.newcomers().keep_exiting_early(cx.time())

@@ -29,7 +29,8 @@ use crate::bus::error::BusError;
 #[derive(Debug)]
 pub(super) struct Consumers {
     inbox: Mutex<Inbox>,
-    /// A weak sender, because the driver owns this struct and must not keep its own channel open.
+    /// A weak sender, because the driver holds a reference to this struct and must not keep its own channel
+    /// open.
     instructions: mpsc::WeakUnboundedSender<Instruction>,
 }
 

@@ -201,8 +201,9 @@ impl DistributedMessageBus {
             unfinished: Arc::default(),
             showing: Mutex::default(),
         });
-        // Keep the listener in this future until registration completes, so that a failed or canceled call
-        // frees the address immediately. Clients that connect in the meantime wait until we start accepting.
+        // Register with the cluster before handing the listener to the driver, so that a failed or canceled
+        // call frees the address immediately. Clients that connect in the meantime wait until we start
+        // accepting.
         attachment.renew_in_each_session();
         attachment.show().await?;
         let limits = LinkLimits { queued_bytes: LINK_BYTES, ..LinkLimits::default() };

@@ -55,8 +55,9 @@ pub(super) fn total(quotas: &Quotas) -> usize {
 /// Spreads the shards evenly.
 ///
 /// The extra shards go to the members that already have the most, which minimizes moves. If members have
-/// ranks, the ranks decide among those members and a new one. An absent member keeps up to its share but
-/// gains nothing, because it has no process to work on more shards.
+/// ranks, a member that just joined competes with those that already have extra shards, and the lowest ranks
+/// win. An absent member keeps up to its share but gains nothing, because it has no process to work on more
+/// shards.
 fn even(shards: usize, mut loads: Vec<Load>) -> Quotas {
     loads.sort_by_key(|load| (Reverse(load.shards), load.is_absent, load.member));
     let absent = shares(shards, &loads).filter(|(load, _)| load.is_absent);

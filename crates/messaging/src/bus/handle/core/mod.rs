@@ -411,8 +411,8 @@ impl Core {
         }
     }
 
-    /// Applies `change` to the share that the client `place` has for `name`, if any, and marks the name for
-    /// reevaluation.
+    /// Applies `change` to the `Share` that tracks the consumers of `name` in the client `place`, if there is
+    /// one, and marks the name for reevaluation.
     fn update(&mut self, name: &str, place: u64, change: impl FnOnce(&mut Share)) {
         let Some((name, _)) = self.names.get_key_value(name) else { return };
         let name = name.clone();

@@ -88,8 +88,8 @@ impl Core {
     /// Abandons a request that the application is no longer waiting for. If the request was already sent, its
     /// consumer handles other requests first.
     pub fn abandon(&mut self, now: Duration, number: u64) {
-        // Dispatch first, because the request may have been submitted in the same batch of events and not had
-        // a chance to be sent.
+        // Dispatch first, because a request that was submitted in the same batch of events hasn't had a
+        // chance to be sent yet.
         self.dispatch_changed(now);
         self.give_up(number, |share| share.withdrawn(now));
     }

@@ -1,8 +1,8 @@
 //! Balances requests across the consumers of a name, based on how they respond.
 //!
 //! A `Share` tracks one client's consumers for one name, which this module treats as a single consumer. Its
-//! *window* is the number of unanswered requests that it should have at most. The window grows as the
-//! consumer responds while other requests are waiting, so fast consumers get more requests.
+//! *window* is a soft limit on the number of unanswered requests that the consumer has. The window grows as
+//! the consumer responds while other requests are waiting, so fast consumers get more requests.
 //!
 //! A consumer is *stalled* if its next response is overdue. We then *probe* it, and may *recall* its queued
 //! requests to send them to another consumer.
