@@ -157,8 +157,8 @@ pub fn new_token() -> Result<AccessToken, Error> {
     Ok(atomix_client::new_token()?)
 }
 
-/// Returns the process-wide TCP transport. All clients and servers share this transport and its cache of
-/// resolved host names.
+/// Returns the process-wide TCP transport. Clients and servers that use neither TLS nor a custom transport
+/// share this transport and its cache of resolved host names.
 #[cfg(feature = "tcp")]
 pub(crate) fn default_transport() -> Result<Arc<dyn Transport>, Error> {
     static TCP: LazyLock<Arc<atomix_transport_tcp::TcpTransport>> = LazyLock::new(Arc::default);

@@ -8,7 +8,7 @@ use atomix_protocol::overview::ClientInfo;
 /// Removes the process details from a session that was opened by a gateway of version 0.1.2 or older.
 ///
 /// Those gateways report their own process on behalf of each caller. An operator who stopped that process to
-/// get rid of the caller would stop a server instead.
+/// disconnect the caller would stop a server instead.
 ///
 /// We recognize a gateway's session by its label. Only the old gateways also report a version with such a
 /// label.

@@ -85,7 +85,8 @@ impl fmt::Display for Line {
             Source::Program | Source::Library | Source::World => "",
         };
         write!(f, "{:>7.3} {:<9} {label}", self.time.as_secs_f64(), self.machine)?;
-        // A program's text must not look like another line, and must not control the terminal.
+        // Indent continuation lines and escape control characters, so that a program's output can't look like
+        // a separate event or send commands to the terminal.
         self.text.chars().try_for_each(|character| match character {
             '\n' => write!(f, "\n{:18}", ""),
             control if control.is_control() => write!(f, "{}", control.escape_debug()),

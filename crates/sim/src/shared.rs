@@ -70,7 +70,7 @@ pub(crate) struct State {
     /// The pending events, ordered by time and then by the order in which they were scheduled.
     pub(crate) events: BTreeMap<(Time, u64), Event>,
     pub(crate) planned: u64,
-    /// The number of scheduler steps so far, which the watchdog uses to detect a stalled run.
+    /// The number of scheduler steps so far, which `ending::watch` uses to detect a stalled run.
     pub(crate) steps: u64,
     pub(crate) machines: Vec<Machine>,
     /// The process whose code is currently running.
@@ -79,9 +79,10 @@ pub(crate) struct State {
     pub(crate) threads: Vec<Thread>,
     /// The machines whose servers form the cluster.
     pub(crate) servers: Vec<usize>,
-    /// The machines whose servers form a second cluster.
+    /// The *neighbors*, which are the machines whose servers form a second cluster.
     pub(crate) neighbours: Vec<usize>,
-    /// The neighbors that are allowed to connect to any machine.
+    /// The neighbors that `World::add_clone` created. Unlike other neighbors, they can connect to any
+    /// machine.
     pub(crate) clones: Vec<usize>,
     /// The machines that the seed address resolves to in addition to `servers`.
     pub(crate) stale_seeds: Vec<usize>,

@@ -112,8 +112,8 @@ impl AtomixBuilder {
 
     /// Returns a client that connects when it is first used.
     pub(crate) fn lazy(mut self, servers: Vec<Address>) -> Result<Atomix, Error> {
-        // Imports may exceed the usual range, because they set the limit to the largest command that any
-        // server can accept.
+        // Skip the range check for the value that an import uses, which is the largest command that any
+        // server can accept and is slightly above the configurable range.
         if self.options.command_bytes != with_headroom(COMMAND_BYTES_MAX) {
             check_command_bytes(self.options.command_bytes)?;
         }

@@ -155,8 +155,8 @@ impl Atomix {
         let (options, transport) = self.options_and_transport();
         let path = file.to_owned();
         let limit = options.connect_timeout;
-        // Read the existing file before querying the cluster. If the backup in that file turns out to be
-        // ahead of ours, it must then come from a different history.
+        // Read the existing file before querying the cluster. The new backup then includes every write of
+        // this cluster that the file does, so a file that is still ahead must come from a different history.
         let target = Arc::new(blocking(move || Target::new(&path, limit)).await?);
         let through = self.acknowledged().await.map_err(Fault::Cluster)?;
         let mut listed = Vec::new();

@@ -49,7 +49,7 @@ struct State {
     since: LocalTime,
 }
 
-/// The test's handle for controlling a server. Each start of a server gets a new gate.
+/// The handle through which `Cluster` injects faults on one server. Each start of a server gets a new gate.
 #[derive(Debug)]
 pub(super) struct Gate(ServerSide);
 
@@ -202,8 +202,9 @@ impl Transport for ServerSide {
         self.network.0.suits_any_runtime()
     }
 
-    /// Returns a transport whose listeners [`Gate::released`] doesn't wait for. A message bus that was opened
-    /// through the server's own client keeps listening for as long as the application holds on to it.
+    /// Returns a transport whose listeners [`Gate::released`] doesn't wait for. Otherwise, killing the server
+    /// could hang, because a message bus that was opened through the server's own client keeps listening for
+    /// as long as the application holds on to the bus.
     fn between_clients(&self) -> Option<Arc<dyn Transport>> {
         Some(Arc::new(ServerSide { users: watch::Sender::new(()), ..self.clone() }))
     }

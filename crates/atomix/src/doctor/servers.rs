@@ -35,8 +35,9 @@ pub(super) async fn find(doctor: &Doctor) -> Result<Vec<ServerReport>, Error> {
 
 /// Returns the status with the newest configuration.
 pub(super) fn newest<'a>(statuses: impl Iterator<Item = &'a Status>) -> Option<&'a Status> {
-    // Prefer servers that know a leader, and then higher terms. A removed server keeps its last
-    // configuration, and a deposed leader may have one that was rolled back.
+    // Don't rely on the configuration's index alone, because a removed server keeps its last configuration,
+    // and a deposed leader may have one that was rolled back. Prefer servers that know a leader, and then
+    // higher terms.
     statuses.max_by_key(|status| (status.leader.is_some(), status.term, status.configuration_index))
 }
 

@@ -48,8 +48,8 @@ fn versions(evidence: &Evidence) -> Option<Finding> {
     } else {
         // Applications that use the same version of Atomix can still differ in their custom resources.
         let mut kinds = Vec::from_iter(keys(evidence, |setup| &setup.levels));
-        // Prefer real resource types. The other entries, whose names are in parentheses, mean less to an
-        // operator.
+        // Report a difference in a real resource type first. The other entries, whose names are in
+        // parentheses, are harder for an operator to interpret.
         kinds.sort_by_key(|kind| kind.starts_with('('));
         kinds.into_iter().find_map(|kind| {
             let level = |server: &ServerReport| {

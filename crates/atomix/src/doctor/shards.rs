@@ -42,10 +42,11 @@ pub(super) fn examine(evidence: &mut Evidence, findings: &mut Vec<Finding>) {
     evidence.participants.retain(|entry| idle_shards(entry).is_none());
 }
 
-/// Reports shards resources that have no running member. This is only advice, because the service may have
-/// been stopped on purpose.
+/// Reports each `shards` resource that has no running member. This is only advice, because the service may
+/// have been stopped on purpose.
 fn without_members(evidence: &Evidence, findings: &mut Vec<Finding>) {
-    // If any check failed, the list of participants may be missing, and all shards would look unused.
+    // If the doctor couldn't perform every check, the list of participants may be missing, and all shards
+    // would look unused.
     if evidence.gaps.findings().next().is_some() {
         return;
     }

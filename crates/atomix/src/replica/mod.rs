@@ -118,8 +118,8 @@ impl Replica {
 
     async fn served(&self) -> Result<(), Error> {
         loop {
-            // Get the client first, which replaces it if it has ended. The server doesn't report that it is
-            // ready while its client has ended.
+            // Call `atomix` first, because it replaces a client that has ended. A server that was started
+            // from seeds doesn't become ready until such a client is replaced.
             let atomix = self.atomix();
             self.server.ready().await.map_err(|error| Error::stopped(self.data_dir.as_deref(), error))?;
             tokio::select! {

@@ -269,8 +269,9 @@ impl State {
     /// Injects an `Isolate` or `Partition` fault. For a partition, `detail` determines which machines and
     /// which directions are cut.
     fn cut_off(&mut self, Injection { fault, machine, until, detail, random_faults_end }: Injection) {
-        // Break the connections in half of the random faults, as if they had timed out. Otherwise, packets
-        // would only be delayed, so a server would never miss entries and need a snapshot.
+        // Break the connections in half of the random faults, as if they had timed out. A partition that only
+        // delays packets eventually delivers every log entry, so it wouldn't test catching up from a
+        // snapshot.
         let breaks = random_faults_end.is_some() && detail >> 63 == 1;
         if fault == Fault::Isolate {
             return self.separate(machine, &[ALL], (true, true), until, breaks);

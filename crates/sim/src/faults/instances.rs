@@ -8,8 +8,8 @@ use crate::{Source, World};
 impl World {
     pub(super) fn change_instances(&mut self, injection: Injection) {
         let Injection { fault, machine, until, detail, random_faults_end } = injection;
-        // An explicitly injected fault always takes effect, but a random fault must leave the cluster able to
-        // recover.
+        // A random fault may destroy data only if the cluster can survive the loss. This check doesn't apply
+        // to a fault that the test injected explicitly.
         let may_lose = move || random_faults_end.is_none() || state().survives_a_loss();
         let name = state().machines[machine].name.clone();
         match fault {

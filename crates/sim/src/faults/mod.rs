@@ -213,8 +213,9 @@ impl World {
 
     /// Chooses a random fault that is over by `end`.
     ///
-    /// This method draws the same random values regardless of the cluster's state, even if it doesn't need
-    /// all of them. Omitting a fault during shrinking therefore doesn't shift the draws for later faults.
+    /// This method draws each random value even if it turns out not to need it, for example when there is no
+    /// leader to prefer. Omitting a fault during shrinking therefore doesn't change the later faults, as long
+    /// as their possible victims remain the same.
     fn draw(&mut self, kinds: &[Fault], end: u64) -> Option<Injection> {
         let fault = *kinds.choose(&mut self.faults)?;
         let victims = self.victims(fault);

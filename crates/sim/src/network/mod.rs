@@ -4,8 +4,8 @@
 //! them. A paused process's kernel still accepts connections and data. Addresses have the form
 //! `machine:port`.
 //!
-//! A *way* is a pair of machines `(from, to)` that stands for one direction between them. Partitions work by
-//! *cutting* ways.
+//! A pair of machines `(from, to)` stands for one direction between them, which the code calls a *way*. A
+//! partition *cuts* some of these directions, which holds back their packets.
 
 mod socket;
 mod stream;

@@ -118,8 +118,8 @@ impl PanicHook {
 }
 
 impl Drop for PanicHook {
-    /// Reinstalls this hook on top of the program's hook. This hook is dropped when a program replaces it
-    /// with its own.
+    /// Reinstalls this hook on top of the program's hook. This method runs when a program installs its own
+    /// panic hook, because that drops the previous one.
     fn drop(&mut self) {
         if !thread::panicking() {
             PanicHook { prints_panics: self.prints_panics }.install();

@@ -9,8 +9,8 @@ use crate::{Process, Result, Source};
 
 /// How long an instance has to stop before the simulator kills it.
 const GRACE_PERIOD: Time = 30 * SECOND;
-/// The minimum time between two random faults that destroy data. The gap is needed because a response from
-/// the first victim may still be in flight.
+/// The minimum time between an instance losing its data and a random fault that destroys more data. The gap
+/// is needed because a response from the first instance may still be in flight.
 const LOSS_GAP: Time = 2 * SECOND;
 
 /// What happens after a process that was asked to stop has exited.

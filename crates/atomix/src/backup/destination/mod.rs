@@ -135,8 +135,9 @@ impl Target {
 
     /// Renames the draft to the target. The caller must hold the lock file.
     ///
-    /// An intact backup that the draft doesn't supersede isn't overwritten. That backup remains in place if a
-    /// concurrent run wrote it and it is newer or comes from another cluster. Otherwise, it is set aside.
+    /// An intact backup that the draft doesn't supersede is set aside instead of being overwritten. There are
+    /// two exceptions if a concurrent run wrote that backup. If the backup comes from another cluster, this
+    /// method fails. If it is newer than the draft, it remains in place and the draft isn't used.
     fn replace(&self, draft: &LockedFile, ours: &Header) -> io::Result<Saved> {
         let mut saved =
             Saved { index: ours.index(), is_overtaken: false, set_aside: None, lost_access: None };
@@ -161,8 +162,8 @@ impl Target {
     /// Durably preserves the existing backup under another name, and returns its new path.
     fn set_aside(&self, theirs: &Header, ours: &Header) -> io::Result<PathBuf> {
         let aside = self.path.with_added_extension(if ours.may_continue(theirs) {
-            // Every deployment may replace all members. Use a fixed name, so that these backups overwrite
-            // each other instead of filling the disk.
+            // A cluster may replace all of its members in every deployment. Use a fixed name, so that the
+            // backups from earlier deployments overwrite each other instead of filling the disk.
             "other-members".into()
         } else {
             // Including the checksum keeps the name from colliding with that of a different backup.
