@@ -80,7 +80,7 @@ async fn the_stock_binary_names_the_kinds_of_a_backup_that_it_lacks() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_status_shows_the_name_of_the_cluster() {
     let (folder, seeds) = (tempfile::tempdir().expect("a folder"), free_addresses(1).expect("a port"));
-    let builder = Replica::builder(&seeds[0]).data_dir(folder.path()).cluster_name("shop");
+    let builder = Replica::builder(&seeds[0]).data_dir(folder.path()).voters(1).cluster_name("shop");
     let replica = builder.start(&seeds).await.expect("it starts");
     replica.ready().await.expect("it runs");
     for expected in [&[][..], &["--cluster-name", "Shop"]] {
