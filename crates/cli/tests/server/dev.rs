@@ -15,7 +15,7 @@ async fn a_data_directory_survives_a_restart_with_its_rules() {
     shell.run("dev --data-dir d").await.check(1, &["can't listen", "--port"]);
     dev.signal(Signal::TERM);
     dev.ended().await.check(0, &["ready"]);
-    shell.run("dev --data-dir d --servers 5").await.check(2, &["belongs to 3 servers"]);
+    shell.run("dev --data-dir d --servers 5").await.check(2, &["was created for 3 servers"]);
     shell.run("dev --servers 0").await.check(2, &["1 to 7"]);
     shell.run("dev --port 65535").await.check(2, &["a lower one"]);
     let _dev = shell.dev("--data-dir d").await;

@@ -63,7 +63,7 @@ async fn of_a_data_directory_say_what_helps_and_say_it_once() {
             bytes[end] ^= 1;
         });
     });
-    let words = ["no other server has it", "`atomix log verify /", "don't delete the directory"];
+    let words = ["no other server has them", "`atomix log verify /", "don't delete the directory"];
     check(damaged.await, &words, &["--join", "Restore"]);
     cluster.stop().await.expect("stopped");
 }
