@@ -22,7 +22,7 @@ use crate::verifier::{Endpoint, Verifier};
 
 const EXPIRY: &str = "atomix_tls_certificate_expiry_timestamp_seconds";
 
-/// The trusted CAs and, optionally, this process's certificate and key, after they were validated together.
+/// A validated set of TLS credentials: the trusted CAs and, optionally, this process's certificate and key.
 pub(crate) struct Credentials {
     pub(crate) verifier: Verifier,
     pub(crate) own: Option<(Holder, Arc<SingleCertAndKey>)>,

@@ -72,8 +72,8 @@ impl Queue {
             if let Ok(dialed) = timeout(FIRST_CHECK, &mut dial).await {
                 break dialed;
             }
-            // Release the slot if a later dial already succeeded. An address can refer to several servers, so
-            // this dial probably reached a frozen one, and such dials would soon occupy every slot.
+            // If a later dial already succeeded, this one probably reached a frozen server behind a shared
+            // address. Release its slot, or such dials would soon occupy every slot.
             if self.succeeded.load(Relaxed) > number {
                 drop(turn);
                 break dial.await;

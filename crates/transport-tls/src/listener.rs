@@ -175,8 +175,9 @@ impl Backlog {
             if !has_room {
                 sleep_until(*self.since.get_or_insert_with(Instant::now) + BACKLOG_WAIT).await;
             }
-            // Yield to tokio's cooperative budget here, because `now_or_never` opts out of it. Otherwise, an
-            // exhausted budget would make a full queue look empty.
+            // `now_or_never` ignores tokio's cooperative budget, because an exhausted budget would make a
+            // full queue look empty. Consume the budget here instead, so that this task still yields to
+            // others.
             consume_budget().await;
             if let Some(accepted) = now_or_never(self.inner.accept()) {
                 return accepted;

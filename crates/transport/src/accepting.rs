@@ -11,7 +11,7 @@ use crate::{AcceptBacklog, Listener};
 /// The maximum number of accepted connections that can wait for the event loop. At this limit, the task stops
 /// accepting.
 const ACCEPTED: usize = 128;
-/// One accepted connection may wait for every this many links that the server allows.
+/// The connection limit is divided by this number to get the size of the accept queue, up to `ACCEPTED`.
 ///
 /// A low connection limit needs a shorter queue, because each waiting connection uses a file descriptor even
 /// if the event loop then drops it.

@@ -16,7 +16,8 @@ const GUARANTEED_BYTES: usize = 16 << 10;
 ///
 /// See [`FrameReceiver::limit`](crate::FrameReceiver::limit).
 pub struct Allowance {
-    /// The number of bytes that are counted for all of the client's connections.
+    /// The total size of the partial frames that count toward the limit, across all of the client's
+    /// connections.
     total: Arc<AtomicUsize>,
     /// This allowance's part of `total`.
     own: usize,

@@ -40,7 +40,8 @@ pub(crate) struct Link {
     pub(crate) writing: usize,
     /// The number of bytes that `Links::waiting` currently counts for this link.
     pub(crate) waiting: usize,
-    /// Whether this link is listed in `Links::unflushed`.
+    /// Set when the link is added to `Links::unflushed`, so that `Links::send` doesn't add it again. Flushing
+    /// the link clears the flag.
     pub(crate) unflushed: bool,
     /// The task that connects while the link is dialing, and afterward the task that receives frames.
     /// Dropping the link aborts the task.

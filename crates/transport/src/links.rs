@@ -37,8 +37,8 @@ const LINKS_PER_THREAD: usize = 64;
 /// Writes get larger when the other threads fall behind. The event loop then has to perform them itself,
 /// which keeps it from filling memory with queued frames.
 const DELEGATED_BYTES: usize = 16 << 10;
-/// With [`Links::serve_on`], a link may also delegate a larger write if it fits in the link's equal share of
-/// this many bytes.
+/// With [`Links::serve_on`], these bytes are divided equally among all links. A write that is larger than
+/// `DELEGATED_BYTES` can still be delegated if it fits in its link's share.
 const ALL_DELEGATED_BYTES: usize = 16 << 20;
 /// With [`Links::serve_on`], the event loop still performs a flush of up to this many frames itself.
 /// Otherwise, a lone client would have to wait for a thread to wake up.

@@ -103,7 +103,7 @@ impl Cluster {
         if follows == self.leaderless.borrow().is_some() {
             self.leaderless.send_replace((!follows).then(Instant::now));
         }
-        // A new leader doesn't know which entries are committed until its own first entry is.
+        // A new leader learns the true commit index only when it commits an entry from its own term.
         let knows_commits = status.role != "leader" || status.commit_index == status.last_index;
         if follows && knows_commits && (status.is_serving() || status.full) {
             local.note_caught_up(status.commit_index);

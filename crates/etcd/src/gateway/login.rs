@@ -32,8 +32,9 @@ pub(super) async fn authenticate(
     let token = AccessToken::new(&request.password);
     // etcd clients react to this error by continuing without a token.
     let is_off = || refusals::known(Code::FailedPrecondition, "authentication is not enabled");
-    // Handle a cluster without ACL rules or tokens first. The checks below need a leader, and would block a
-    // client that needs no login for its local reads.
+    // The checks below need a leader. If there is none and the cluster has neither ACL rules nor tokens,
+    // report immediately that authentication is disabled, so that the client can still make serializable
+    // reads.
     if shared.cluster.leaderless_for().is_some()
         && shared.local.has_no_rules().await
         && shared.callers.of(peer, None).await.is_ok()

@@ -60,7 +60,8 @@ struct Shared {
     calls: Arc<Semaphore>,
     request_budget: Arc<Semaphore>,
     scans: Arc<Semaphore>,
-    /// Notified after each write, so that `propagate_commits` can tell when a burst of writes is over.
+    /// Notified after writes other than lease grants and keep-alives, so that `propagate_commits` can tell
+    /// when a burst of writes is over.
     written: Notify,
     is_stopping: tokio::sync::watch::Receiver<bool>,
 }
@@ -129,7 +130,8 @@ impl Gateway {
         self.quota.store(bytes.unwrap_or(QUOTA), Ordering::Relaxed);
     }
 
-    /// Stops the gateway, and waits until the calls in progress have been answered.
+    /// Stops the gateway, and waits until the calls in progress have been answered or the `stop_time` in its
+    /// connection limits has elapsed.
     ///
     /// All streams are closed, so that their clients switch to other servers. You should call this method
     /// before you shut down the replica, because the remaining calls still need it.

@@ -225,8 +225,8 @@ fn respond(call: CallContext, form: Form, first: Option<Bytes>, replies: Replies
     let next = move |going: Option<(CallContext, Replies)>| async move {
         let (call, mut replies) = going?;
         loop {
-            // If a large response was dropped, part of its message may already have been sent. Return a body
-            // error, which resets the stream, because no error message could follow.
+            // If a large response was dropped, part of it may already have been sent, so a normal error
+            // message can't follow. Return a body error instead, which resets the stream.
             if let Some(part) = call.reply_writer.next() {
                 let going = part.is_ok().then_some((call, replies));
                 return Some((part.map(Frame::data), going));

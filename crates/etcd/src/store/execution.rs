@@ -20,7 +20,8 @@ use super::txn::{
 const REPLY_KEYS: usize = 1_000;
 const REPLY_BYTES: usize = 256 << 10;
 
-/// The result of a transaction once no read is deferred anymore. The fields correspond to those of [`Done`].
+/// The complete result of a transaction, including any reads that were deferred. The fields correspond to
+/// those of [`Done`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Finished {
     pub(crate) revision: i64,

@@ -1,9 +1,9 @@
 //! Implements etcd leases. They aren't Atomix sessions, because a lease must survive the gateway that granted
 //! it.
 //!
-//! A lease doesn't expire while its holder may have been unable to renew it. After a leader change, it gets a
-//! grace period, which the code also calls a *reprieve*. After an import, its TTL starts only when the import
-//! finishes.
+//! Leases get extra time after two events that can keep their holders from renewing them. After a leader
+//! change, they get a limited grace period, which the code also calls a *reprieve*. After an import, their
+//! TTLs start only when the import finishes.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ const MAX_TTL: i64 = 9_000_000_000;
 /// etcd resets each lease to its full TTL instead, but then frequent elections could keep a dead client's
 /// lease alive forever.
 const LEADER_CHANGE_GRACE: Duration = Duration::from_secs(15);
-/// How much longer than its TTL the grace period of a short lease is.
+/// The time that is added to a lease's TTL to get its grace period, up to `LEADER_CHANGE_GRACE`.
 ///
 /// etcd takes longer to elect a leader and then extends leases by an election timeout, and the timeouts of
 /// its clients rely on that extra time.

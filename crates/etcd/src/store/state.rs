@@ -20,8 +20,8 @@ use super::{MANY_KEYS, MAX_KEYS, legacy};
 /// How long compacted changes are kept, because deferred reads and watches on a lagging server may still need
 /// them.
 const GRACE: Duration = Duration::from_secs(5);
-/// The maximum number of changes that are pruned per log entry. A log entry also stops expiring leases after
-/// one that had this many keys.
+/// The maximum number of changes that are pruned per log entry. Expiring a lease with at least this many keys
+/// also postpones the remaining deadlines to the next entry.
 const PRUNED_PER_ENTRY: usize = 1_000;
 /// The approximate size of an entry or a lease, excluding its key and value, in memory and in a snapshot.
 const MEMORY_OVERHEAD: usize = 384;
@@ -29,7 +29,7 @@ const SNAPSHOT_OVERHEAD: usize = 16;
 /// The divisor that turns the first log index after a restore into the store's revision.
 ///
 /// That index is the time in microseconds since 2020, so the revision stays ahead of a cluster that averaged
-/// up to 50,000 writes per second. It also has at most 14 digits until 2083, which is the most that Lua
+/// up to 50,000 writes per second. Until 2083, the revision also fits in 14 digits, which is as many as Lua
 /// prints exactly.
 const INDEXES_PER_REVISION: u64 = 20;
 /// The maximum number of gateways that are recorded, and the maximum length of a gateway's URL.

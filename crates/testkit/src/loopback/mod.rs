@@ -81,7 +81,8 @@ const MAX_ENTRIES_AT_ONE_TIME: u32 = 10_000;
 const MAX_QUERY_TIME_AGE: Duration = Duration::from_secs(1);
 /// When a session has more unacknowledged events than this, the loopback logs an acknowledgment for them.
 const MAX_UNACKNOWLEDGED: u64 = 64;
-/// The corresponding limit on the total size of a session's unacknowledged events, in bytes.
+/// The loopback also logs an acknowledgment when a session's unacknowledged events exceed this many bytes. A
+/// real leader uses the same threshold by default.
 const MAX_UNACKNOWLEDGED_BYTES: u64 = limits::OUTBOX_BYTES / 4;
 
 /// A stand-in for a cluster in tests, which consists of one state machine, its sessions and a manual clock.
@@ -299,8 +300,8 @@ pub fn ready<F: Future>(future: F) -> F::Output {
     }
 }
 
-/// Returns the operations and features to enable. There is only one server, so they are the ones that its
-/// state machine supports, with two exceptions.
+/// Returns the operations and features to enable. There is only one server, so this is everything that its
+/// state machine supports, except for `CLIENTS` and `RELEASES`.
 fn levels(machine: &dyn StateMachine) -> Levels {
     // `CLIENTS` records information for operators, which would only make snapshots larger here. `RELEASES`
     // records which release wrote a snapshot, which would make the snapshots of equal states differ between

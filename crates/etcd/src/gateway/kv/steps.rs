@@ -85,8 +85,8 @@ fn condition(compare: Compare) -> Result<Condition> {
     Ok(Condition { span, relation: pick(&relations, compare.result).ok_or_else(invalid)?, operand })
 }
 
-/// Converts a transaction request. Also returns whether it can run as a serializable read, which requires at
-/// least one read and no linearizable ones.
+/// Converts a transaction request. Also returns `true` if it contains at least one read and all of its reads
+/// are serializable. The flag matters only if the transaction has no writes.
 pub(super) fn txn(request: TxnRequest) -> Result<(Txn, bool)> {
     let mut flat = Flattening::default();
     flat.add(request)?;

@@ -63,7 +63,7 @@ struct Watch {
     has_previous: bool,
     allows_fragments: bool,
     reports_progress: bool,
-    /// Whether the watch has had no events since periodic progress notifications were last due.
+    /// Whether the watch has had no events during the current `PROGRESS` interval.
     is_quiet: bool,
 }
 

@@ -134,7 +134,7 @@ pub(super) fn snapshots_read_while_newer_come(mut server: Server) {
             let meta = finish_snapshot(&mut *writer, id(1, at), &data(at));
             server.storage().publish(&meta).expect("publishes");
             newest.store(at, Ordering::Release);
-            // Wait until the reader has read every fourth snapshot completely.
+            // After every fourth snapshot, wait until the reader has read that snapshot completely.
             while at % 4 == 0 && whole.load(Ordering::Acquire) < at && !reading.is_finished() {
                 thread::yield_now();
             }
