@@ -112,8 +112,8 @@ async fn end_of_wait(server: &OwnServer, timeout: Duration) -> Status {
         if !status.is_ready() {
             last_unready = Instant::now();
         }
-        let has_ended_permanently = has_ended(&status) || server.is_stopping.load(Ordering::Relaxed);
-        let since = if has_ended_permanently { begun } else { last_unready };
+        let is_ending = has_ended(&status) || server.is_stopping.load(Ordering::Relaxed);
+        let since = if is_ending { begun } else { last_unready };
         // Wait slightly longer than `timeout`, so that a connection attempt can first fail with its own, more
         // specific error, such as a denial.
         if since.elapsed() >= timeout + POLL_INTERVAL {

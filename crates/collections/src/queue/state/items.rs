@@ -203,8 +203,8 @@ pub(super) fn page(tasks: &OrdMap<Index, Task>, after: Index) -> impl Iterator<I
     let mut bytes = 0;
     let behind = tasks.range((Excluded(after), Unbounded)).map(|(id, task)| (*id, task));
     behind.take_while(move |(_, task)| {
-        let has_capacity = bytes < BYTES_PER_ENTRY;
+        let fits_in_page = bytes < BYTES_PER_ENTRY;
         bytes += task.bytes();
-        has_capacity
+        fits_in_page
     })
 }
