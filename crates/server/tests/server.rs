@@ -4,6 +4,7 @@ mod damage;
 mod ending;
 mod load;
 mod monitoring;
+mod rejoining;
 mod sealing;
 
 use std::sync::Arc;
