@@ -3,7 +3,7 @@
 //! The server sets its data aside, and continues with empty storage and a new engine. It keeps its address,
 //! its event loop and its status channel.
 
-use atomix_engine::Options;
+use atomix_engine::{Input, Options};
 use atomix_protocol::Incarnation;
 use atomix_session::StateMachine;
 use atomix_storage::StorageError;
@@ -14,7 +14,7 @@ use crate::ServerError;
 use crate::driver::{Disk, Driver};
 use crate::opening::Opening;
 use crate::read_thread::start_reader;
-use crate::server::{build, random_u128};
+use crate::server::{build, limit_incomplete, random_u128};
 use crate::snapshot_thread::start_writer;
 use crate::storage_thread::Job;
 use crate::worker::Done;
@@ -57,8 +57,14 @@ impl Driver {
                 return Err(error);
             }
         };
-        // Discard pending results, which refer to the old data and would confuse the new engine.
-        while self.done.try_recv().is_ok() {}
+        // Discard pending results, which refer to the old data and would confuse the new engine. New limits
+        // still apply, so pass them to the old engine, from which the new one inherits them.
+        while let Ok(done) = self.done.try_recv() {
+            if let Ok(Input::Limits(limits)) = done {
+                limit_incomplete(&mut self.links, &limits);
+                self.engine.step(self.host.now(), Input::Limits(limits));
+            }
+        }
         storage.submit(Job::ReportSpace);
         let writer = start_writer(&self.host, opened.writer, rejoining.done.clone())?;
         let reader = start_reader(&self.host, opened.reader, rejoining.done.clone())?;

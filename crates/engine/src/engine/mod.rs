@@ -139,6 +139,10 @@ impl Engine {
     /// must not start before the client sent the input.
     pub fn step(&mut self, now: LocalTime, input: Input) {
         if !self.advance(now) {
+            // A stopped engine still records new limits, because its successor inherits them.
+            if let Input::Limits(limits) = input {
+                self.node.options.limits = limits;
+            }
             return;
         }
         if self.node.is_lent() && postponing::needs_state(&input) {
