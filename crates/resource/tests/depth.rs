@@ -36,6 +36,27 @@ impl Hedge {
         cx.publish([caller], &self.0);
         std::mem::replace(&mut self.0, nest)
     }
+
+    #[command(3)]
+    fn acquire(&mut self, cx: &mut CommandContext<'_>) -> Index {
+        cx.grant_token()
+    }
+
+    /// Recurses through the whole state, like a lock that keeps its holders in a tree.
+    #[held_tokens]
+    fn tokens(&self) -> Vec<Index> {
+        vec![Index(self.0.clone().levels().into())]
+    }
+}
+
+#[test]
+fn a_deep_state_can_list_its_held_tokens() {
+    let cluster = Loopback::new(Registry::new().with::<Hedge>());
+    let hedge: DistributedHedge =
+        ready(atomix_resource::open(&cluster.session(), "/hedge", &(), Sharing::Shared)).unwrap();
+    assert_eq!(ready(hedge.grow(200_000)), Ok(200_000));
+    // The registry asks for the held tokens when a custom resource grants one.
+    ready(hedge.acquire()).unwrap();
 }
 
 #[test]
