@@ -146,7 +146,7 @@ impl<R: Resource> Machine for R {
     }
 
     fn held_tokens(&self) -> Option<Vec<Index>> {
-        Resource::held_tokens(self)
+        run::<R, _>(|| Resource::held_tokens(self))
     }
 
     fn judge_token(&self, token: Index) -> Option<Result<(), FenceRefusal>> {
