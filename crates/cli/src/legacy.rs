@@ -12,8 +12,8 @@ use atomix::{Atomix, Consistency, Error, ResourceError};
 
 use crate::exit::{Failure, Result, failure};
 
-/// Returns the number of clients that hold a lock in shared mode. Returns 0 on servers up to 0.1.0, which
-/// don't support shared locks.
+/// Returns the number of clients that hold a lock in shared mode. Version 0.1.0 didn't support shared locks,
+/// so this returns 0 on its servers and for locks that it created.
 pub(crate) async fn readers(atomix: &Atomix, path: &str) -> Result<u32> {
     match atomix.read_write_lock(path).await {
         Err(Error::Resource(ResourceError::WrongKind { .. } | ResourceError::UnknownKind(_))) => Ok(0),

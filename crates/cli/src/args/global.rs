@@ -10,8 +10,8 @@ use clap::{Arg, Args, Command};
 
 use super::{Cluster, output};
 
-/// The commands that run or check a server. They never ignore a global option, because silently ignoring one
-/// such as `--tls-ca` would be dangerous.
+/// The commands that run or check a server. They never ignore a global option, because silently ignoring an
+/// option such as `--tls-ca` would be dangerous.
 const SERVERS: [&str; 3] = ["serve", "dev", "config"];
 
 /// Adds the global options to the top-level command, so that they appear in its help and completions.

@@ -1,7 +1,7 @@
 //! Applies the cluster's `max-command-bytes` limit to a command's input.
 //!
 //! The client can't leave this check to the leader, because the leader accepts slightly more than the limit.
-//! That headroom is reserved for imports, which must be able to send the largest allowed value.
+//! Imports need that headroom to send the largest allowed value together with its history.
 
 use std::sync::atomic::Ordering;
 

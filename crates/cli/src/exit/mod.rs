@@ -28,7 +28,8 @@ pub enum Exit {
     Ok = 0,
     /// The cluster, the resource or the operating system rejected the operation.
     ///
-    /// Nothing was changed, except in the case of `member add`, which reports the steps that it completed.
+    /// Normally, nothing was changed. A command that makes several changes, such as `member add` or
+    /// `backup --keep`, reports the steps that it completed.
     Refused = 1,
     /// The command-line arguments are invalid.
     Usage = 2,

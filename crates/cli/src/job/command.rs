@@ -53,7 +53,8 @@ impl SupervisedCommand {
             Some(name) if !Path::new(OWN_PROGRAM).exists() => Command::new(name),
             _ => Command::new(OWN_PROGRAM),
         };
-        // Change `argv[0]` so that `killall atomix` and `pkill atomix` don't match the supervisor.
+        // Keep the name `atomix` out of `argv[0]`, so that killing processes by name doesn't kill the
+        // supervisor too.
         supervisor.arg0(OWN_PROGRAM);
         for (name, value) in &job.environment {
             match value {

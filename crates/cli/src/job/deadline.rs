@@ -9,8 +9,8 @@ use rustix::time::{ClockId, clock_gettime};
 /// The grace period is divided into this many parts. SIGKILL is sent when one part remains, because processes
 /// take some time to exit.
 const KILL_PART: u32 = 5;
-/// The supervisor sends SIGTERM when this many parts of the grace period remain. Unless the parent is
-/// stopped, it requests SIGTERM earlier than that.
+/// The supervisor sends SIGTERM when this many parts of the grace period remain. This is a fallback for a
+/// stopped parent, because a running parent requests SIGTERM at the start of the grace period.
 const TERM_PARTS: u32 = 3;
 /// The interval at which an alarm repeats its signal.
 const REPEAT: Duration = Duration::from_millis(10);

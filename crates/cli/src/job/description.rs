@@ -23,7 +23,8 @@ pub(crate) struct Job<'a> {
     /// Whether this is the only command that this process runs. Only such a command can inherit standard
     /// input and be suspended with Ctrl-Z.
     pub(crate) is_alone: bool,
-    /// Whether the caller lets the command keep running after the first SIGTERM. Used to word a message.
+    /// Whether the caller lets the command keep running after the first SIGTERM. This only affects the
+    /// message about processes that outlived the command.
     pub(crate) finishes_at_sigterm: bool,
     /// Where the command's standard error goes. If `None`, the command inherits it from this process.
     pub(crate) stderr: Option<OwnedFd>,

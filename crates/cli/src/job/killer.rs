@@ -75,7 +75,8 @@ impl Killer {
         let has_searched_all = self.rounds > self.slices.len();
         // Reading `/proc` is slow, so back off exponentially until all PIDs have been scanned.
         let is_thorough = self.rounds.is_power_of_two() || has_searched_all;
-        // A traced process can be held up while exiting, in which case we don't adopt its children yet.
+        // Also kill the deeper descendants directly. A traced process can be held up while exiting, in which
+        // case we can't adopt its children yet.
         if is_thorough {
             self.descendants.signal_listed(Signal::KILL);
         }
@@ -134,7 +135,7 @@ impl Killer {
     fn kill_children(&self, ids: impl Iterator<Item = Pid>) -> usize {
         let mut found = 0;
         for child in ids.filter(|pid| self.descendants.is_child(*pid)) {
-            // Both calls fail if the process belongs to another user.
+            // Ignore errors. Both calls fail if the process belongs to another user.
             if let Some(group) = own_group(child) {
                 let _ = kill_process_group(group, Signal::KILL);
             }

@@ -1,8 +1,9 @@
 //! The socket between the parent, which holds the grant, and the supervisor.
 //!
-//! The socket is passed as the supervisor's standard input, because safe Rust can't pass an additional file
-//! descriptor to a child. The first message therefore carries the command's real standard input. Every later
-//! message is a line of JSON. When the socket closes, the other process is treated as having exited.
+//! The socket is passed as the supervisor's standard input, because the standard library has no safe way to
+//! hand a child any additional file descriptor. The first message therefore carries the command's real
+//! standard input. Every later message is a line of JSON. When the socket closes, the other process is
+//! treated as having exited.
 
 use std::fs::File;
 use std::io::{self, IoSlice, IoSliceMut, stdin};

@@ -94,7 +94,8 @@ pub(crate) async fn run_with<G: Grant>(
     let grace = grace(args.grace, args.session_timeout)?;
     let atomix = signals.interrupt(session::connect(&at.cluster, args.session_timeout, G::RECOVERS)).await?;
     let acquire = async {
-        // A grant that survives the loss of its session doesn't depend on the session timeout.
+        // Skip the check for a grant that survives the loss of its session, because its command doesn't
+        // depend on the session timeout.
         if !G::RECOVERS {
             check_granted_timeout(&atomix, grace)?;
         }

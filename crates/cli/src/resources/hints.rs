@@ -36,8 +36,9 @@ pub(crate) fn warn_of_lookalike(path: &str, found: Option<Lookalike>, flag: &str
     }
 }
 
-/// Returns whether to check for a lookalike before adding a key. `--json` also applies to the value, so it can
-/// turn a key into a number by accident. A key in JSON quotes is clearly meant as text.
+/// Returns whether to check for a lookalike, which is the same key with another type, before adding a key.
+/// `--json` applies to both the key and the value, so it can turn a key into a number by accident. A key in
+/// JSON quotes is clearly meant as text.
 pub(crate) fn may_be_mistyped(key: &Any) -> bool {
     !matches!(key, Any::Text(_))
 }

@@ -95,7 +95,7 @@ impl Participants {
     }
 
     /// Prints a status as text or JSON. The text includes the table of holders and waiters only on a terminal
-    /// or with `is_long`, because scripts rely on the released single-line output.
+    /// or with `is_long`, because scripts rely on the short format.
     pub(crate) fn print(&self, is_json: bool, is_long: bool, (text, json): (String, impl Serialize)) {
         if is_json {
             say!("{}", self.within(json));

@@ -128,7 +128,7 @@ fn operator_json(operator: &ClientInfo) -> Value {
     json!({ "session": operator.session, "client": client_json(operator) })
 }
 
-/// Waits for a revocation or session termination that the cluster already accepted to complete.
+/// Waits until the cluster finishes revoking a grant or ending a session.
 ///
 /// `longest` is the most that it can take if the leader doesn't change. `state` describes the situation in
 /// the meantime, for use in messages.

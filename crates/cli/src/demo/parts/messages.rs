@@ -29,7 +29,8 @@ struct Receipt {
     message: Option<u64>,
 }
 
-/// Waits until each client has `ANSWERS` new records that match `is_wanted` from every client.
+/// Waits until each client has received `ANSWERS` more messages or responses from every client, counting only
+/// those that match `is_wanted`.
 async fn more(clients: &mut Tasks<Receipt>, is_wanted: fn(&&Receipt) -> bool) -> Result {
     let are_enough = |new: &[Receipt]| {
         let wanted = |client| new.iter().filter(is_wanted).filter(move |got| got.client == client);

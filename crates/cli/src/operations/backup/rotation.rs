@@ -133,7 +133,8 @@ fn path_for(ours: &Header, directory: &Path, mut time: Timestamp) -> PathBuf {
 ///
 /// Backups of other clusters are always kept. If the servers lost their state and formed a new cluster, those
 /// backups are the only copies of the old data. The newest backup that has no member in common with `ours` is
-/// also kept, because the new backup may have come from a clone of the cluster.
+/// also kept, because the new backup may have come from a clone of the cluster. Backups that can't be read or
+/// that have newer log entries than `ours` are never removed either.
 fn remove_older(directory: &Path, new: Option<&Path>, ours: &Header, keep: NonZeroUsize) -> Result<usize> {
     let mut older = Vec::new();
     for entry in fs::read_dir(directory)? {

@@ -46,7 +46,8 @@ pub(super) struct Operator {
     cluster_id: Option<ClusterId>,
     /// The addresses in `--cluster`, followed by the member addresses that we learned from those servers.
     addresses: Vec<String>,
-    /// The newest term in which `view` saw a leader. `look_for` treats it as the term of the request.
+    /// The newest term in which `view` saw a leader. `look_for` uses it to recognize a leader that was
+    /// elected after we sent the request.
     term: Term,
     until: Instant,
 }
@@ -344,8 +345,8 @@ fn shows(leader: &Status, change: &Change) -> bool {
 /// This is the case once a leader from a term after `requested_in` has committed an entry of its own term and
 /// still has the configuration from before the change.
 ///
-/// `seen` stores that leader's term and its last log index when we first saw it. The leader's first entry is
-/// at or before that index, so it is committed once the commit index gets there.
+/// `seen` stores that leader's term and its last log index when we first saw it. The first entry of its term
+/// is at or before that index, so the entry is committed once the commit index gets there.
 fn is_lost(leader: &Status, change: &Change, requested_in: Term, seen: &mut Option<(Term, Index)>) -> bool {
     let is_new_leader = seen.is_none_or(|(term, _)| term < leader.term);
     if is_new_leader {

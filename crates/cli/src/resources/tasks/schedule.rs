@@ -112,8 +112,8 @@ pub(super) async fn forget(at: &At, name: &str) -> Result {
     ensure(was_known, format!("{} has no schedule `{}`", at.path, excerpt(name)))
 }
 
-/// Warns about stored schedules that this version rejects or reads differently than the client that runs them
-/// might. The listing alone would only show a missing or different next tick.
+/// Warns about stored schedules that this version rejects, or that it may interpret differently from the
+/// client that runs them. The listing alone would only show a missing or different next scheduled time.
 pub(super) fn warn_of_stored(schedules: &[ScheduleInfo]) {
     for ScheduleInfo { name, times, .. } in schedules {
         let about = |problem| format!("the schedule `{}`: {problem}", excerpt(name));

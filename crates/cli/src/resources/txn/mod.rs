@@ -98,7 +98,7 @@ async fn execute<'a>(atomix: &Atomix, plan: &'a Plan, timeout: Duration) -> Resu
     }
 }
 
-/// Names the first of `count` parts that a warning applies to.
+/// Formats the parts of a transaction that a warning applies to, by naming the first and counting the rest.
 fn with_others(first: &Place, count: usize) -> String {
     if count > 1 { format!("{first} and {} more", count - 1) } else { first.to_string() }
 }

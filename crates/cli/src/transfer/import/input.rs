@@ -75,8 +75,8 @@ pub(super) struct Resource {
     pub(super) export_hash: [u8; 16],
     /// The byte ranges of the resource's records in the temporary file.
     places: Vec<Range<u64>>,
-    /// Whether the records have to be searched for duplicate identities, because they weren't contiguous and
-    /// sorted.
+    /// Whether the records have to be searched for duplicate identities (see `Record::identity`), because
+    /// they weren't contiguous and sorted.
     may_repeat: bool,
 }
 
@@ -118,7 +118,8 @@ impl Input {
         Ok(input)
     }
 
-    /// Returns a path that the importing client must have permission to read, for use in no-op commands.
+    /// Returns a path to use in no-op commands. The importing client needs permission to read this path
+    /// anyway.
     pub(super) fn any_path(&self) -> &str {
         self.resources.keys().next().or(self.facts.folder.as_ref()).map_or("/", String::as_str)
     }

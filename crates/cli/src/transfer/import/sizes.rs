@@ -38,8 +38,9 @@ pub(super) async fn check(session: &Arc<dyn Session>, input: &Input) -> Result {
         return Ok(());
     }
     check_maximum(bytes, line)?;
-    // Servers don't report their limit, so probe it with a no-op of the same size. The leader checks the size
-    // first, so any other rejection doesn't indicate a size problem.
+    // Probe the limit with a no-op of the same size, which also works with servers before 0.1.4 that don't
+    // report their limit. The leader checks the size first, so any other rejection doesn't indicate a size
+    // problem.
     let path = input.any_path();
     let probe = format!("{path}/{}", "x".repeat(bytes - path.len()));
     if no_op(session, &probe).await == Err(ResourceError::NotDone(NotDone::TooLarge)) {

@@ -24,7 +24,8 @@ use crate::resources::tasks::forms::utc;
 /// The maximum size of a task that can be passed to a command. Linux limits an environment variable,
 /// including its name, to 128 KiB.
 const TASK_BYTES: usize = 131_000;
-/// How much later than the command this process may receive its signal when a service manager stops both.
+/// When a service manager signals both the command and this process, our signal may arrive second. This is
+/// how long to wait for it.
 const SIGNAL_LAG: Duration = Duration::from_millis(250);
 /// How long a worker waits after it returned a task because its session was about to expire. Without a pause,
 /// it would take and return tasks as fast as it can until the session is renewed.

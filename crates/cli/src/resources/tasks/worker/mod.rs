@@ -120,8 +120,8 @@ struct Worker<'a> {
     /// The settings from the command line, or `None` once the queue has been opened with them. Later sessions
     /// accept the queue's current settings, which an operator may have changed.
     given: Option<&'a TaskSettings>,
-    /// The task ID and number of each recent attempt that this process lost without crashing. The next
-    /// session reports them, so that the queue doesn't suspect those tasks of causing a crash.
+    /// The task ID and attempt number of each recent attempt that this process lost without crashing. The
+    /// next session reports them, so that the queue doesn't suspect those tasks of causing a crash.
     lost: RefCell<Vec<(Index, u32)>>,
 }
 
