@@ -14,8 +14,8 @@ pub(crate) struct Job {
     /// How long the cluster waits without hearing from this process before it lets another client take over
     #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = duration)]
     pub(crate) session_timeout: Duration,
-    /// How long the command has to exit after SIGTERM before it is killed [default: 1s, or a fifth of the
-    /// session timeout if that is shorter]
+    /// Time allowed for stopping the command. It receives SIGTERM at the start of this period, and SIGKILL
+    /// when a fifth of the period is left [default: 1s, or a fifth of the session timeout if that is shorter]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub(crate) grace: Option<Duration>,
     /// Finish as soon as the command exits, without waiting for the processes that it started
@@ -169,7 +169,7 @@ Examples:
   atomix semaphore status /downloads --json --cluster 127.0.0.1:8701
 
 Prints `unused` if no client has the semaphore open and its number of permits was never set with
-`atomix semaphore set`. With --json, it prints null instead.")]
+`atomix semaphore set`. With --json, the object then only has the `participants` field.")]
     Status(StatusQuery),
 }
 
@@ -316,7 +316,8 @@ both cases, all parties must wait at the barrier again.")]
 Example:
   atomix barrier status /upgrade --long --cluster 127.0.0.1:8701
 
-Prints `unused` if no client has the barrier open. With --json, it prints null instead.")]
+Prints `unused` if no client has the barrier open. With --json, the object then only has the
+`participants` field.")]
     Status(StatusQuery),
 }
 

@@ -74,7 +74,7 @@ Environment variables for your command:
   ATOMIX_MEMBER_ID    The name of this member.
 
 When a shard moves to another member or is lost, its command and every process that the command
-started receive SIGTERM, followed by SIGKILL after --grace. They are stopped before another member
+started receive SIGTERM, followed by SIGKILL within --grace. They are stopped before another member
 gets the shard. A command that exits on its own is restarted after a delay of up to 10 seconds.
 
 This process rejoins automatically after a cluster outage. If another process is already using the
