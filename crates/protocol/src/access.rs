@@ -190,14 +190,14 @@ impl fmt::Display for Limit {
 #[non_exhaustive]
 pub enum Denial {
     /// The client presented neither a certificate nor an access token.
-    #[error("the cluster allows this only to clients that it knows: give a certificate or a token")]
+    #[error("authentication is required: give a certificate or a token")]
     Anonymous,
     /// The access token is wrong, or was removed.
     #[error("the cluster does not know this token: an operator creates one with `atomix permit token add`")]
     UnknownToken,
     /// No ACL rule allows the request.
     #[error(
-        "no rule allows this client to do that: the server's log names what it lacks, and an operator adds that with `atomix permit add`"
+        "no rule allows this client to do that: the server's log shows the missing permission, which an operator can add with `atomix permit add`"
     )]
     Forbidden,
     /// The client reached the given limit.
@@ -207,7 +207,7 @@ pub enum Denial {
     ///
     /// Older clients receive [`Denial::Forbidden`] instead.
     #[error(
-        "the certificate names a server that is no member of the cluster: use the certificate of a client, or of a member"
+        "the certificate belongs to a server that isn't a member of the cluster: use a client's certificate, or a member's"
     )]
     NotAMember,
 }

@@ -11,7 +11,7 @@ pub const REJOIN: &str = "keep the data directory as it is unless the other serv
 
 /// What to do with a restored data directory when other servers may still have the original data.
 pub const AFTER_RESTORE: &str = "Don't empty the other servers if their cluster still works or can be started \
-    again, because you would lose every write since the backup. That cluster needs no restore, so move the restored \
-    directory aside and start this server with an empty one, and it will copy the current data. Only if that \
-    cluster is lost for good, keep the restored directory on one machine, move the data of the other servers aside, \
+    again, because you would lose every write since the backup. In that case, move the restored \
+    directory aside and start this server with an empty one, and it will copy the current data. If that \
+    cluster is permanently lost, keep the restored directory on one machine, move the data of the other servers aside, \
     and start them with empty directories and their seeds, or --join for fixed roles";

@@ -82,7 +82,7 @@ impl Forming {
             return Some(format!(
                 "this restored server does not lead, because {shared} resolves to several servers, and any \
                  of them may have been restored too; list each server by its own address. Don't list only \
-                 this server in --bootstrap unless the original cluster is lost for good, because clients \
+                 this server in --bootstrap unless the original cluster is permanently lost, because clients \
                  would then have two clusters"
             ));
         }
@@ -90,7 +90,7 @@ impl Forming {
         let refusal = node.peers.refusals().find(|(address, _)| missing.contains(address));
         if let Some((address, refused)) = refusal {
             return Some(format!(
-                "this restored server does not lead; {address} refuses it: {refused}. {AFTER_RESTORE}"
+                "this restored server does not lead; {address} rejects it: {refused}. {AFTER_RESTORE}"
             ));
         }
         if node.options.autopilot.is_some() {
@@ -99,13 +99,14 @@ impl Forming {
                 if missing.is_empty() { format!("{} more", lacking_servers(node)) } else { missing };
             return Some(format!(
                 "this restored server won't become the leader until all seeds have confirmed that they are \
-                 empty and there are enough servers for all voters; missing: {missing}. {AFTER_RESTORE}"
+                 empty and there are enough servers for all voters; missing: {missing}. Start the missing \
+                 servers, or correct --seeds and restart this server. {AFTER_RESTORE}"
             ));
         }
         let missing: Vec<&str> = missing.into_iter().map(Address::as_str).collect();
         Some(format!(
             "this restored server won't become the leader until all listed servers have confirmed that they \
-             are empty; missing: {}. {AFTER_RESTORE}. In that case you can also list only this server in \
+             are empty; missing: {}. {AFTER_RESTORE}. If it is lost, you can also list only this server in \
              --bootstrap",
             missing.join(", ")
         ))
