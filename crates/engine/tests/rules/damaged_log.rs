@@ -107,7 +107,7 @@ fn d4_the_only_voter_stops_for_nobody_can_repair_it() {
         };
         assert!(
             why.starts_with(&format!(
-                "{what} the entries after entry 1 may be lost (up to entry {last}), and no other server has it"
+                "{what} the entries after entry 1 may be lost (up to entry {last}), and no other server has them"
             )),
             "{why}"
         );

@@ -187,7 +187,7 @@ fn r7_an_eighth_voter_is_told_that_there_may_be_no_more() {
     let eighth = world.joiner(&[0]);
     world.start(eighth);
     let notice = |world: &World| world.status(eighth).notice;
-    world.until("its word", |world| notice(world).contains("has 7 voters already"));
+    world.until("its word", |world| notice(world).contains("the maximum of 7 voters"));
     world.changed(|change| change.remove = vec![ServerId(7)]);
     world.until("a vote", |world| world.status(eighth).votes && notice(world).is_empty());
 }
