@@ -57,7 +57,10 @@ impl Form {
         }
     }
 
-    /// Decodes the messages of a request stream as they arrive, limiting each to `max` bytes.
+    /// Decodes the messages of a request stream as they arrive.
+    ///
+    /// A gRPC message is limited to `max` bytes. A JSON message is rejected only if it is still incomplete
+    /// once more than `max` bytes are buffered.
     pub(super) fn decode_all<M: Message>(self, body: Body, max: usize) -> BoxStream<'static, Result<M>> {
         if self == Form::Grpc {
             let too_large = |status: Status| {
@@ -114,7 +117,7 @@ impl Form {
         match (self, outcome) {
             (Form::Grpc, outcome) => {
                 let mut trailers = HeaderMap::new();
-                // `add_header` can fail only for a status with details, and ours have none.
+                // `add_header` fails only on an invalid header value, and it escapes the status message.
                 _ = outcome.err().unwrap_or_else(|| Status::ok("")).add_header(&mut trailers);
                 Some(Frame::trailers(trailers))
             }

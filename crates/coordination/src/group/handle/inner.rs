@@ -249,7 +249,7 @@ impl GroupClient {
                 if is_refused && has_ended {
                     membership.departed = before.or(departed);
                 } else if is_refused {
-                    // The command had no effect, so the client is still a member.
+                    // The command had no effect, so restore the earlier membership, if there still is one.
                     membership.joined = before;
                     membership.departed = departed;
                 } else if reply.is_ok() && membership.joining == 0 {

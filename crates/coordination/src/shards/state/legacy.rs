@@ -26,7 +26,8 @@ use crate::shards::op::Terms;
 /// How many failures of one shard, or how many consecutive short-lived processes, count as persistent
 /// trouble.
 const FAILURE_THRESHOLD: u32 = 3;
-/// A shard's failures must span at least this long, so that a brief fault doesn't move it.
+/// A shard's failures must span at least this long, so that a brief fault doesn't move it. This doesn't apply
+/// to a member on probation.
 const MIN_FAILING: Duration = Duration::from_secs(5);
 /// A shard's failures are forgotten once it goes this long without another one.
 const FAILURE_WINDOW: Duration = Duration::from_secs(120);
@@ -117,7 +118,7 @@ impl Health {
     }
 
     /// Returns whether `shard` recently kept failing on a member other than `name`. If so, we blame the shard
-    /// rather than the member.
+    /// rather than the member. Even one failure is enough if that other member was suspended afterward.
     fn has_failed_elsewhere(&self, now: ClusterTime, shard: &ShardId, name: &str) -> bool {
         let others = self.records.iter().filter(|(other, _)| *other != name);
         others.filter_map(|(_, record)| record.strikes.get(shard)).any(|strikes| {

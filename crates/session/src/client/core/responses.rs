@@ -129,7 +129,7 @@ impl Core {
         }
     }
 
-    /// Returns the permission that the most recently rejected request was missing, if a server reported it.
+    /// Returns the missing permission that a server most recently reported on the main connection, if any.
     #[must_use]
     pub fn missing_right(&self) -> Option<&MissingRight> {
         self.missing_right.as_ref()
@@ -207,8 +207,10 @@ impl Core {
         }
     }
 
-    /// Resends commands after the server reported a gap in the sequence (S3). The server reports the same gap
-    /// for every later command in flight, so only the first report triggers an immediate resend.
+    /// Resends commands after the server reported a gap in the sequence (S3).
+    ///
+    /// Only the first report of a gap can trigger an immediate resend. If the server reports the same gap
+    /// again, the client pauses before resending.
     fn on_gap(&mut self, now: LocalTime, expected: Sequence) {
         let lowest = self.window.lowest_unanswered();
         let last = self.window.last_admitted();

@@ -70,7 +70,7 @@ const FEW_REPLIES: usize = 4;
 /// The order of the fields is part of the snapshot format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct KeptReply {
-    /// The log index at which the command took effect.
+    /// The log index at which the command was applied or skipped.
     pub(super) index: Index,
     /// The index of the session's last event at or before `index`.
     pub(super) event_index: Index,
