@@ -16,7 +16,8 @@
 
 #[cfg(not(unix))]
 compile_error!(
-    "the command line of Atomix needs Linux or macOS: on other systems, use the crate `atomix` in a program"
+    "the Atomix command-line tool requires Linux or macOS; on other systems, use the `atomix` crate as a \
+     library"
 );
 
 mod args;

@@ -63,7 +63,7 @@ impl<W> Tasks<Outcome<W>> {
             .map(|status| status.as_ref().map_or(0, |status| status.counters.answered_from_table));
         let old = victim + 1;
         let new = leader + 1;
-        stage.step(&format!("killed the leader, server {old}; server {new} took over and writes continue"));
+        stage.step(&format!("killed the leader, server {old}; server {new} took over, and writes resumed"));
         stage.cluster.start_server(victim)?;
         stage.cluster.caught_up(victim, WAIT).await?;
         stage.step(&format!("server {old} was restarted and has caught up"));

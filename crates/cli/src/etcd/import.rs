@@ -29,8 +29,8 @@ pub(crate) async fn run(Etcd::Import(args): Etcd) -> Result {
     let imported = imported.map_err(explain)?;
     if imported.has_users {
         note(
-            "etcd's users, passwords and roles are not copied, so only this cluster's ACL rules protect the keys \
-             now: manage them with `atomix permit`",
+            "etcd's users, passwords and roles are not imported, so the keys are now protected only by \
+             this cluster's ACL rules. Manage the rules with `atomix permit`",
         );
     }
     say!(

@@ -15,7 +15,7 @@ use crate::output::text::message;
 const NO_RULES: &str = "no rule allows this client to access the cluster";
 /// The advice that follows `NO_RULES` if the command line doesn't contain a path either.
 const FIRST_RULE: &str =
-    "ask an operator to add its first rule with `atomix permit add CLIENT RIGHTS PREFIX`";
+    "ask an operator to add a rule for this client with `atomix permit add CLIENT RIGHTS PREFIX`";
 /// Tells the user where to find the client name for a new rule, because a client that uses an access token
 /// doesn't know its own name.
 const NAME: &str = "the server's log shows the name to use for CLIENT";

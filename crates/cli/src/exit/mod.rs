@@ -205,12 +205,15 @@ impl From<Error> for Failure {
                 Unreachable,
                 "check --cluster, and run `atomix status` to see whether a majority of the servers is running",
             ),
-            Error::DifferentClusters(_) => {
-                (Usage, "list the servers of only one cluster in --cluster; see `atomix status`")
-            }
+            Error::DifferentClusters(_) => (
+                Usage,
+                "make sure that all servers in --cluster belong to the same cluster; see `atomix \
+                     status`",
+            ),
             Error::DiskFailed(_) => (
                 DataDirectory,
-                "repair the disk, then start the server again; don't replace the disk unless the other servers have a leader, because it may hold the last copy of the data",
+                "repair the disk, then start the server again; the disk may hold the last copy of the \
+                 data, so don't replace it unless the other servers have a leader",
             ),
             Error::Stopped(_) | Error::Storage(_) => {
                 (DataDirectory, "fix the cause, then start the server again")
@@ -298,7 +301,8 @@ fn resource(error: &ResourceError) -> (Exit, &'static str) {
         ResourceError::BadPath(_) => "use a path such as /users or /jobs/nightly",
         ResourceError::WrongKind { .. } => "choose another path",
         ResourceError::OtherConfiguration { .. } => {
-            "all clients must use the same settings, so change this client's or use another path; only if nobody needs its contents, delete the resource and create a new one"
+            "all clients must use the same settings, so change this client's settings or use another \
+             path. If nobody needs the resource's contents, you can delete and recreate it instead"
         }
         ResourceError::Stopped(_) => {
             "fix the resource's code, restart all servers with the new code, and then run `atomix resume`"
@@ -340,20 +344,19 @@ fn advice(path: &Path, problem: DirectoryProblem) -> String {
              --data-dir, because the server would start without its data"
         }
         DirectoryProblem::Unusable => "choose a --data-dir that the server can create and write to",
-        DirectoryProblem::Failing => {
-            "check the disk and the permissions of the files, then start the server again"
-        }
+        DirectoryProblem::Failing => "check the disk and the file permissions, then start the server again",
         DirectoryProblem::Corrupt => {
             &format!("{verify}; {REJOIN}. Restore a backup only if no other server has the data")
         }
         DirectoryProblem::Irreparable => &format!(
-            "{verify}; don't delete the directory, because it may have writes that no backup has. If the cluster has a \
-             standby, run `atomix restore` on that server's directory, and otherwise on your latest backup. Starting \
-             with an empty directory creates a new cluster without any of the data"
+            "{verify}; don't delete the directory, because it may contain writes that aren't in any \
+             backup. Run `atomix restore` on a standby's data directory if the cluster has a standby, or \
+             on your latest backup if it doesn't. Starting with an empty directory creates a new cluster \
+             without any of the data"
         ),
         DirectoryProblem::Foreign => {
-            "check --data-dir, and don't touch the files if they are the data of another program or storage backend; \
-             otherwise move the other files out of it"
+            "check that --data-dir is the right directory. If the files belong to another program or \
+             storage backend, leave them alone. Otherwise, move the unrelated files out of it"
         }
         DirectoryProblem::OtherVersion => {
             &format!("the data is intact, so start the version that wrote it. If you can't, {REJOIN}")
@@ -364,8 +367,8 @@ fn advice(path: &Path, problem: DirectoryProblem) -> String {
         }
         DirectoryProblem::Sealed => &verify,
         DirectoryProblem::OtherCluster => {
-            "check that --data-dir is the right directory, and that --seeds, --bootstrap or --join lists the \
-             servers of its cluster"
+            "check that --data-dir is the right directory, and that --seeds, --bootstrap or --join lists \
+             servers from the same cluster as that directory"
         }
         _ => "choose another --data-dir",
     };

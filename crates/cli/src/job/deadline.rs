@@ -62,5 +62,5 @@ impl Alarm {
 /// Returns the time since boot. Like the clock that sessions use, it keeps running while the machine is
 /// suspended.
 pub(super) fn now() -> Duration {
-    clock_gettime(ClockId::Boottime).try_into().expect("the time since the boot is not negative")
+    clock_gettime(ClockId::Boottime).try_into().expect("the time since boot should never be negative")
 }

@@ -23,7 +23,8 @@ const MAX_DIVISOR: u32 = 3;
 pub(crate) fn grace(wanted: Option<Duration>, session_timeout: Duration) -> Result<Duration> {
     let longest = session_timeout / MAX_DIVISOR;
     if wanted.is_some_and(|grace| grace > longest) {
-        let advice = format!("choose at most {} ms, or a longer --session-timeout", longest.as_millis());
+        let advice =
+            format!("reduce it to {} ms or less, or increase --session-timeout", longest.as_millis());
         bail!(Usage, "--grace is longer than a third of --session-timeout: {advice}");
     }
     Ok(wanted.unwrap_or(DEFAULT.min(session_timeout / DEFAULT_DIVISOR)))

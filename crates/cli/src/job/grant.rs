@@ -13,8 +13,8 @@ pub(crate) trait Grant {
     /// Whether the client opens a new session and reacquires the grant after losing its session.
     const RECOVERS: bool = false;
     /// The likely reasons for losing the grant, for use in an error message.
-    const LOSS: &'static str =
-        "it was deleted, the cluster was unreachable, or the cluster was restored from a backup or a copy";
+    const LOSS: &'static str = "the resource was deleted, the cluster was unreachable, or the cluster was restored from a \
+         backup or a copy";
 
     /// Returns how much longer no other client can acquire the grant, or zero if there is no such guarantee.
     fn valid_for(&self) -> Duration;
@@ -65,6 +65,6 @@ async fn finish_task(task: Taken<Any>, has_succeeded: bool) -> Result<(), Error>
     if !has_succeeded {
         return Ok(task.fail().await?);
     }
-    let late = "the queue took the task back, because the command took too long";
+    let late = "the command ran for too long, so the queue took the task back";
     if task.done().await? { Ok(()) } else { Err(Error::Refused(late.into())) }
 }

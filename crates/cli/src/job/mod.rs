@@ -65,8 +65,8 @@ pub(crate) fn ensure_supported() -> Result {
     if !cfg!(target_os = "linux") {
         bail!(
             Usage,
-            "this command needs Linux to supervise the program that it runs: use a Linux container, or the \
-             `atomix` crate"
+            "this command requires Linux to supervise the program that it runs: run it in a Linux \
+             container, or use the `atomix` crate"
         );
     }
     Ok(())
@@ -157,7 +157,7 @@ fn reason_of_loss<G: Grant>(grant: &G) -> &'static str {
     match grant.loss() {
         Some(Loss::Revoked) => "an operator revoked it",
         Some(Loss::SessionEnded(SessionEnd::EndedByOperator | SessionEnd::RevocationIgnored)) => {
-            "an operator's action ended this client's session, and the servers' logs say who it was"
+            "an operator caused this client's session to end (the server logs show which operator)"
         }
         _ => G::LOSS,
     }

@@ -120,11 +120,12 @@ impl Watch<'_> {
                 self.supervised.descendants.names().unwrap_or_else(|| "/proc does not list them".into());
             if !names.is_empty() {
                 let held = &self.job.at.path;
-                let signal = if self.job.finishes_at_sigterm { "A second SIGTERM" } else { "SIGTERM" };
+                let signal = if self.job.finishes_at_sigterm { "SIGTERM twice" } else { "SIGTERM" };
                 stderr::tell(format_args!(
-                    "the command has exited, but it started processes that are still running: {names}; \
-                     {held} stays held until they exit. {signal} to this process stops them. To leave such \
-                     processes running without waiting for them, use --command-only"
+                    "the command exited, but some processes that it started are still running: {names}; \
+                     {held} won't be released until they exit. To stop them, send {signal} to this \
+                     process. To leave such processes running without waiting for them, use \
+                     --command-only"
                 ));
             }
         }

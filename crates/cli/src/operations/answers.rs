@@ -71,13 +71,20 @@ pub(crate) fn remedy(answer: &Answer, answers: &[Answer]) -> Option<String> {
     Some(match members.iter().find(is_there).map(|member| member.id) {
         Some(id) if is_led => {
             let automatic = "with automatic roles, the leader usually does that for you";
-            format!("{check}; if server {id} is gone for good, run `atomix member remove {id}` ({automatic})")
+            format!(
+                "{check}; if server {id} is permanently gone, run `atomix member remove {id}` \
+                 ({automatic})"
+            )
         }
         Some(id) => format!(
-            "{check}; no server leads the cluster, and server {id} can't be removed until a majority of the voters elects a leader"
+            "{check}; the cluster has no leader, and server {id} can't be removed until a majority of \
+             the voters elects a leader"
         ),
         None if members.is_empty() => check.into(),
-        None => format!("{check}; no member has this address, so correct or remove it in --cluster"),
+        None => format!(
+            "{check}; this address doesn't belong to any member, so correct it or remove it from \
+             --cluster"
+        ),
     })
 }
 
@@ -91,17 +98,19 @@ pub(crate) fn check_for(reason: &str) -> &'static str {
     } else if has(&["its cluster is named"]) {
         "that server belongs to another cluster, so leave it alone"
     } else if has(&["too old"]) {
-        "upgrade the servers, or run the command where the advertised addresses can be reached"
+        "upgrade the servers, or run the command from a machine that can reach their advertised \
+         addresses"
     } else if has(&["it is not connected to server"]) {
-        "the other servers can't reach it either: start the server, or check its network"
+        "the other servers can't reach this server either: start it, or check its network connection"
     } else if has(&["Connection refused", "no server listens"]) {
-        "nothing is listening there: start the server, and read its log if it exits again"
+        "nothing is listening at that address: start the server, and check its log if it exits again"
     } else if has(&["lookup address"]) {
         "check the host name and this machine's DNS settings"
     } else if has(&["no answer within", "timed out", "unreachable", "No route"]) {
-        "check that its machine is up, that its process isn't paused, and that no firewall blocks the port"
+        "check that the server's machine is up, that the process isn't paused, and that no firewall is \
+         blocking the port"
     } else {
-        "check that an Atomix server is listening there, and read its log"
+        "check that an Atomix server is listening at that address, and look at its log"
     }
 }
 

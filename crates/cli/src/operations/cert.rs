@@ -23,7 +23,7 @@ pub(crate) fn run(args: Cert) -> Result {
                 Authority::new(&cluster, Validity::days(days)).map_err(|error| failure!(Usage, "{error}"))?;
             if ["ca.pem", "ca.key"].iter().any(|name| dir.join(name).exists()) {
                 let dir = dir.display();
-                bail!("{dir} already contains a CA, which is never overwritten: choose another --dir");
+                bail!("{dir} already contains a CA, which won't be overwritten: choose another --dir");
             }
             save(&dir.join(CA), ca.certificate_pem(), ca.key_pem(), false, json)
         }

@@ -37,7 +37,7 @@ pub(crate) async fn run(args: Permit) -> Result {
         }
         Permit::Clear(cluster) => {
             with(&cluster, async |_, all| Ok(all.clear().await?)).await?;
-            note("there are no rules now: every client may do everything");
+            note("there are no rules now, so every client has full access");
             Ok(())
         }
         Permit::Token(PermitToken::Add { client, cluster }) => {
@@ -73,8 +73,8 @@ async fn with<T>(
     session::with(cluster, async |atomix| match atomix.permissions().await {
         Err(Error::Resource(ResourceError::UnknownKind(_))) => {
             bail!(
-                "permissions need a newer version on all servers: run `atomix upgrade status` to see \
-                whether a server must be upgraded or started, or a held upgrade must be finished"
+                "permissions require a newer version on all servers: run `atomix upgrade status` to see \
+                 whether you need to upgrade a server, start one, or finish a held upgrade"
             )
         }
         permissions => command(atomix, permissions?).await,
@@ -94,7 +94,10 @@ async fn add(atomix: &Atomix, all: &DistributedPermissions, rules: &Rules, added
         added => _ = added?,
     }
     if is_first {
-        note("this is the first rule: from now on, the cluster rejects every request that no rule allows");
+        note(
+            "this is the first rule: from now on, the cluster rejects any request that isn't allowed by \
+             a rule",
+        );
         if all.list().await.is_err() {
             let advice = format!("continue with the certificate or a token of {}", rules.client);
             note(&format!("the new rule ended this client's session: {advice}"));
@@ -124,10 +127,10 @@ impl LockoutGuard {
         change(&mut listing);
         match locked_out(&listing) {
             Some(manager) if !was_locked && !self.force && self.cluster.identity.tls()?.is_none() => bail!(
-                "this would lock everyone out of changing the rules, because no client with the `manage` \
-                 permission would have a token. Check the client's name, and run `atomix permit token add \
-                 {manager}` first. Use --force only if that client can log in with a TLS certificate; \
-                 nothing was changed"
+                "nobody would be able to change the rules afterward, because no client with the `manage` \
+                 permission would have a token. Check the client's name, and run `atomix permit token \
+                 add {manager}` first. Use --force only if that client can log in with a TLS \
+                 certificate; nothing was changed"
             ),
             _ => Ok(()),
         }

@@ -69,8 +69,8 @@ async fn list(
 async fn show(id: SessionId, ClusterQuery { cluster, json }: &ClusterQuery) -> Result {
     let found =
         session::with(cluster, async |atomix| atomix.session_details(id).await.map_err(explain_version));
-    let causes =
-        "it has ended, or it belongs to another client and you don't have the `manage` permission at /";
+    let causes = "either the session has ended, or it belongs to another client and you don't have the `manage` \
+         permission at /";
     let details = found.await?.ok_or_else(|| failure!("can't show session {id}: {causes}"))?;
     if *json {
         let mut json = as_json(&details.summary);
@@ -115,11 +115,11 @@ fn as_text(SessionDetails { summary, participants, .. }: &SessionDetails) -> Str
     } else {
         facts.row([
             "reported",
-            "nothing: the client runs an older version, or hasn't connected to this leader yet",
+            "nothing (the client is running an older version or hasn't connected to this leader yet)",
         ]);
     }
     if participants.is_empty() {
-        return format!("{facts}\nThe session holds nothing, waits for nothing, and watches nothing.");
+        return format!("{facts}\nThe session isn't holding, waiting for, or watching anything.");
     }
     let mut table = Table::new(["path", "kind", "state", "for"]);
     for participant in participants {

@@ -125,7 +125,7 @@ pub(crate) async fn query_all(
     let servers: Vec<String> = parse_addresses(servers)?.iter().map(ToString::to_string).collect();
     let mut answers = query(transport, &servers, within).await;
     let Some(first) = answers.first() else {
-        bail!(Usage, "--cluster names no server: pass at least one address, such as 127.0.0.1:8701")
+        bail!(Usage, "--cluster doesn't list any servers: pass at least one address, such as 127.0.0.1:8701")
     };
     if let (Err(reason), None) = (&first.status, answered(&answers).next()) {
         let mut failures = answers.iter().filter_map(|answer| answer.status.as_ref().err());
@@ -336,9 +336,9 @@ fn too_few_votes(answers: &[Answer]) -> Option<String> {
         return None;
     }
     Some(format!(
-        "{corrupt} of {voters} voters have no vote until they are repaired ({addresses}). \
-         Only a leader can repair them, but electing one needs {needed} votes. Stop each of these servers \
-         and run `atomix log verify` on its data directory to see the damage"
+        "{corrupt} of {voters} voters can't vote until they are repaired ({addresses}). Only a leader \
+         can repair them, but electing one requires {needed} votes. Stop each of these servers and run \
+         `atomix log verify` on its data directory to see the damage"
     ))
 }
 
@@ -434,7 +434,7 @@ mod tests {
     fn the_status_notes_that_too_few_voters_have_a_vote() {
         let all = [("pre-candidate", None, false), ("follower", Some(7), true), ("follower", Some(9), true)];
         let text = as_text(&servers(all));
-        let words = "2 of 3 voters have no vote until they are repaired (127.0.0.1:2, 127.0.0.1:3)";
+        let words = "2 of 3 voters can't vote until they are repaired (127.0.0.1:2, 127.0.0.1:3)";
         assert!(text.contains(words) && text.contains("needs 2 votes"), "{text}");
         let mut elected = all;
         elected[0].0 = "leader";

@@ -27,7 +27,7 @@ pub(crate) async fn run(args: Upgrade) -> Result {
     if action == UpgradeAction::Finish && status.switched_on.is_empty() && !status.waiting_for.is_empty() {
         bail!(
             "not done: the upgrade is waiting for {}; start each of these servers with the new version. \
-             Remove a server instead only if it is gone for good",
+             Don't remove a server unless it is permanently gone",
             list(&status.waiting_for)
         );
     }

@@ -70,13 +70,14 @@ pub(crate) async fn run_lock(args: Lock) -> Result<u8> {
 async fn share(atomix: &Atomix, at: &At, wait: &WaitLimit) -> Result<ReadGuard> {
     let lock = match atomix.read_write_lock(&at.path).await {
         Err(Error::Resource(ResourceError::WrongKind { found, .. })) if found == "lock" => {
-            let advice = "to use --shared, choose another path, or wait until no client uses this lock and \
-                then delete it";
-            bail!("{} is a lock that an older version created, so it can't be shared; {advice}", at.path)
+            let advice = "to use --shared, choose another path, or wait until no client is using this lock and \
+                 then delete it";
+            bail!("{} is a lock created by an older version, so it can't be shared; {advice}", at.path)
         }
         Err(Error::Resource(ResourceError::UnknownKind(_))) => {
             bail!(
-                "--shared needs a newer version on all servers: upgrade them, or finish a held upgrade; see `atomix upgrade status`"
+                "--shared requires a newer version on all servers: upgrade them, or finish a held \
+                 upgrade; see `atomix upgrade status`"
             )
         }
         lock => lock?,
@@ -249,7 +250,8 @@ async fn campaign(at: &At, data: Option<&Any>, job: &args::Job) -> Result<u8> {
 fn explain_version(error: LockError) -> Failure {
     if matches!(error, LockError::Resource(ResourceError::NotUnderstood { .. })) {
         return failure!(
-            "--data needs a newer version on all servers: upgrade them, or finish a held upgrade; see `atomix upgrade status`"
+            "--data requires a newer version on all servers: upgrade them, or finish a held upgrade; see \
+             `atomix upgrade status`"
         );
     }
     error.into()

@@ -32,7 +32,10 @@ pub(crate) fn with_lookalike(missing: String, found: Option<Lookalike>) -> Strin
 /// option that makes the command parse the key as JSON.
 pub(crate) fn warn_of_lookalike(path: &str, found: Option<Lookalike>, flag: &str) {
     if let Some(found) = found {
-        note(&format!("warning: what you passed has a different type: {path} has {}", advice(&found, flag)));
+        note(&format!(
+            "warning: your input has a different type than the existing data: {path} has {}",
+            advice(&found, flag)
+        ));
     }
 }
 

@@ -22,7 +22,13 @@ pub(crate) async fn delete(At { path, cluster }: &At, force: bool) -> Result {
             return Ok(());
         }
         let is_folder = atomix.keys(path).await.is_ok_and(|below| !below.is_empty());
-        ensure(!is_folder, format!("{path} is a folder: check with `atomix list` that you need none of the resources in it, and then add --recursive to delete them all"))?;
+        ensure(
+            !is_folder,
+            format!(
+                "{path} is a folder: use `atomix list` to check that you don't need any of the resources in \
+             it, and then add --recursive to delete them all"
+            ),
+        )?;
         ensure(false, nothing_at(path))
     })
     .await
@@ -72,8 +78,8 @@ async fn delete_one(atomix: &Atomix, path: &str, force: bool, timeout: Duration)
     let release = async {
         while atomix.exists(path).await?.is_some() {
             if begin.elapsed() > timeout {
-                let end = "it will be deleted when the holder's session ends. To force the session to end, \
-                    run `atomix revoke`";
+                let end = "the resource will be deleted when the holder's session ends. To force the session \
+                     to end, run `atomix revoke`";
                 bail!(OutcomeUnknown, "{path} was revoked, but its holder has not released it: {end}");
             }
             tokio::time::sleep(POLL).await;
@@ -88,8 +94,8 @@ async fn delete_one(atomix: &Atomix, path: &str, force: bool, timeout: Duration)
 fn not_deleted(error: Error) -> Failure {
     match error {
         Error::Resource(ResourceError::InUse(path)) if path == permissions::PATH => failure!(
-            "{path} holds the permissions of this cluster and can't be deleted. Only if you want to open \
-             the cluster to all clients, remove them with `atomix permit clear`"
+            "{path} stores this cluster's permissions and can't be deleted. If you really want to open \
+             the cluster to all clients, run `atomix permit clear`"
         ),
         other => other.into(),
     }
@@ -100,10 +106,12 @@ pub(crate) async fn resume(At { path, cluster }: &At) -> Result {
     let problem = match session::with(cluster, async |atomix| Ok(atomix.resume(path).await?)).await? {
         Resumed::Resumed => return Ok(()),
         Resumed::SameCode => {
-            "can't be resumed yet, because not all servers run a newer revision of the code that stopped \
-             it: upgrade them, and finish the upgrade if it is held"
+            "can't be resumed yet, because some servers aren't running a newer revision of the \
+             resource's code yet: upgrade them, and finish the upgrade if it is on hold"
         }
-        Resumed::StoppedAgain => "has stopped again; to see why, try any operation on it and read the error",
+        Resumed::StoppedAgain => {
+            "stopped again; to see why, try any operation on the resource and read the error"
+        }
         _ => "is not a stopped resource, so there is nothing to resume",
     };
     Err(failure!("{path} {problem}"))

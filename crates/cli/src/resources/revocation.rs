@@ -31,8 +31,8 @@ pub(crate) async fn revoke(args: &Revoke) -> Result {
             Revoked::OtherHolder => {
                 let holders = holders().await.unwrap_or_default();
                 bail!(
-                    "nothing was changed: {shown} is not held by the holder that you specified, but by \
-                    another one{holders}"
+                    "nothing was changed: {shown} has a different holder than the one you \
+                     specified{holders}"
                 )
             }
             Revoked::SeveralHolders => {
@@ -62,7 +62,7 @@ pub(crate) async fn end_session(EndSession { session, no_wait, json, cluster }: 
         if *no_wait {
             return Ok(());
         }
-        let state = format!("session {session} is ending, but hasn't released what it holds yet");
+        let state = format!("session {session} is ending, but hasn't yet released what it holds");
         wait(ending.completed(), &state, ending.timeout(), cluster).await
     })
     .await
@@ -142,8 +142,8 @@ async fn wait(
         tokio::time::sleep(EXPLAIN_AFTER).await;
         let longest = rough(longest);
         stderr::tell(format_args!(
-            "{state}: the cluster is waiting until the client can no longer believe that it is the holder, \
-             which takes up to about {longest}"
+            "{state}: the cluster is waiting until the client can no longer consider itself the holder, \
+             which can take about {longest}"
         ));
         std::future::pending().await
     };

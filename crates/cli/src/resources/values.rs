@@ -30,7 +30,7 @@ pub(crate) fn typed(text: &str, is_json: bool) -> Result<Any> {
     if let Some(integer) = too_long_integer(text).map(excerpt) {
         bail!(
             Usage,
-            "the integer {integer} has more than 128 bits: write it as a string, as in '\"{integer}\"'"
+            "the integer {integer} doesn't fit in 128 bits: write it as a string, as in '\"{integer}\"'"
         );
     }
     let no_json = |error| {
@@ -39,7 +39,7 @@ pub(crate) fn typed(text: &str, is_json: bool) -> Result<Any> {
     let mut value = serde_json::from_str(text).map_err(no_json)?;
     restore_integers(&mut value, text);
     match repeated_key(&value).map(excerpt) {
-        Some(key) => bail!(Usage, "the JSON has the key \"{key}\" twice: remove one"),
+        Some(key) => bail!(Usage, "the JSON contains the key \"{key}\" twice: remove one"),
         None => Ok(value),
     }
 }
@@ -85,8 +85,8 @@ fn read_source(argument: Option<&str>, file: Option<&Path>, is_json: bool) -> Re
     if bytes.len() > if is_json { JSON_BYTES } else { COMMAND_BYTES_MAX } {
         let size = bytes.len();
         bail!(
-            "not done: {source} is too large; it has {size} bytes or more, and max-command-bytes is 1 MiB by default, \
-            and at most {COMMAND_BYTES_MAX} bytes: send less data in each command"
+            "not done: {source} is too large; it is at least {size} bytes, but max-command-bytes is 1 \
+             MiB by default and can't exceed {COMMAND_BYTES_MAX} bytes. Send less data in each command"
         );
     }
     if is_json {
@@ -202,8 +202,8 @@ mod tests {
         for (text, words) in [
             ("Ada", "needs quotes"),
             ("", "needs quotes"),
-            ("{\"a\": 340282366920938463463374607431768211456}", "more than 128 bits"),
-            ("-170141183460469231731687303715884105729", "more than 128 bits"),
+            ("{\"a\": 340282366920938463463374607431768211456}", "doesn't fit in 128 bits"),
+            ("-170141183460469231731687303715884105729", "doesn't fit in 128 bits"),
             ("[{\"x\":1,\"y\":3,\"x\":2}]", "the key \"x\" twice"),
         ] {
             let failure = typed(text, true).unwrap_err();

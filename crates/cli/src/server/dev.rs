@@ -65,7 +65,8 @@ pub(crate) async fn run(args: Dev, register: impl FnOnce(Registry) -> Registry) 
         note(&format!("metrics are at http://{}/metrics", admin.address));
     }
     note(&format!(
-        "the cluster is ready, with its data in {place}; Ctrl-C stops it. In another terminal, run:"
+        "the cluster is ready and stores its data in {place}. Press Ctrl-C to stop it. In another \
+         terminal, run:"
     ));
     say!("export ATOMIX_CLUSTER={addresses}");
     loop {

@@ -74,7 +74,7 @@ impl<'a> Reloader<'a> {
             if let Err(failure) = self.reload(service, etcd).await {
                 error!(
                     target: LOG_TARGET,
-                    "SIGHUP: nothing was reloaded, so the server keeps its current settings: {failure}"
+                    "SIGHUP: nothing was reloaded, so the current settings remain in effect: {failure}"
                 );
             }
         }

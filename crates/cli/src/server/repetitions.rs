@@ -44,7 +44,7 @@ impl<S: Subscriber> Layer<S> for Repetitions {
         if number == MAX_LINES + 1 {
             let target = statement.target();
             stderr::tell(format_args!(
-                "a warning from {target} keeps repeating, so it is suppressed for up to a minute"
+                "a warning from {target} keeps repeating, so it will be suppressed for up to a minute"
             ));
         }
         number <= MAX_LINES

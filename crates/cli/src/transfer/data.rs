@@ -153,7 +153,7 @@ fn of_tag(tag: &str, content: Any) -> Result<Any, String> {
         _ => None,
     };
     data.ok_or_else(|| match tag {
-        "$int" | "$f32" | "$f64" => format!("`{tag}` needs a number of that type in quotes"),
+        "$int" | "$f32" | "$f64" => format!("`{tag}` must be a number of that type, written in quotes"),
         "$bytes" => "`$bytes` needs a Base64 string".into(),
         "$map" => "`$map` needs a list of pairs".into(),
         _ => format!(

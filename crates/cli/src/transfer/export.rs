@@ -218,7 +218,7 @@ fn name_skipped(resources: &[StoredResource], allows_incomplete: bool) -> Result
 fn seekable(source: &Path) -> Result<File> {
     let unreadable = |error: io::Error| backup::refused(source, BackupError::from(error));
     if source.is_dir() {
-        bail!(Usage, "{} is a directory: pass a file that `atomix backup` wrote", source.display());
+        bail!(Usage, "{} is a directory: pass a file written by `atomix backup`", source.display());
     }
     if source.is_file() && source.as_os_str() != "-" {
         return File::open(source).map_err(unreadable);

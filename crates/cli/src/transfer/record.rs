@@ -208,7 +208,7 @@ impl Record {
         let key_bytes = if kind == Kind::LegacyMap { limits::KEY_BYTES } else { KEY_BYTES };
         match self {
             Record::Entry { key, .. } if key.len() > key_bytes => {
-                Err(format!("the key has {} bytes, but the maximum is {key_bytes}", key.len()))
+                Err(format!("the key is {} bytes long, but the maximum is {key_bytes}", key.len()))
             }
             Record::Queued(record, _) => record.check().map_err(|refusal| refusal.to_string()),
             Record::Latch { count, left } if left > count => Err("`left` is greater than `count`".into()),

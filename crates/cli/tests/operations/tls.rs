@@ -28,7 +28,7 @@ async fn keys_are_private_and_a_ca_is_never_overwritten() {
     shell.run("cert client ada").await.check(2, &["atomix cert init"]);
     shell.out("cert init prod").await;
     let key = shell.read("ca.key");
-    shell.run("cert init prod").await.check(1, &["never overwritten"]);
+    shell.run("cert init prod").await.check(1, &["won't be overwritten"]);
     shell.run("cert client ca").await.check(1, &["--out"]);
     assert_eq!(shell.read("ca.key"), key);
     shell.out("cert client ada").await;

@@ -146,7 +146,7 @@ async fn a_worker_sets_the_attempts_and_names_a_task_that_it_can_not_pass_on() {
     let (cluster, all) = cluster(1).await;
     let worker = start(&["tasks", "run", "/t", "--attempts", "1", "--cluster", &all, "--", "true"]);
     check(&all, &[(&["tasks", "submit", "/t", r#""a\u0000""#, "--json", "--attempts", "1"], 0, "")]).await;
-    worker.ended().await.check(1, &["does not fit into the ATOMIX_TASK", "atomix tasks cancel"]);
+    worker.ended().await.check(1, &["does not fit in the ATOMIX_TASK", "atomix tasks cancel"]);
     let steps: &[(&[&str], i32, &str)] = &[
         (&["queue", "status", "/t", "--json"], 0, "{\"ready\":0,\"in_hand\":0,\"dead\":1}\n"),
         (&["multimap", "put", "/m", "k", "v", "--ttl", "1h"], 0, ""),

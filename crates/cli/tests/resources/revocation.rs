@@ -52,7 +52,7 @@ async fn the_waiting_job_runs_after_a_revocation_and_after_the_end_of_a_session(
     assert!(names_both(&revoked.out), "{revoked:?}");
     first.ended().await.check(5, &["an operator revoked it"]);
     assert_eq!(second.line().await, "begun");
-    run(&revoke).await.check(1, &["but by another one", "label nightly"]);
+    run(&revoke).await.check(1, &["has a different holder", "label nightly"]);
 
     let third = start(&lock_run(&all, "/job", &[], &["true"]));
     let session = awaited(&all, "lock", "/job").await["holder"]["session"].to_string();

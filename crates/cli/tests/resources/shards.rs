@@ -50,7 +50,7 @@ async fn commands_follow_their_shards() {
     stop(first).await;
     let status = shell.out("shards status /s").await;
     assert!(status.starts_with("1 of 2 shards owned, 0 stopping\nwithout an owner: 0 (a)\n"), "{status}");
-    shell.run("shards owner /s --shard 0").await.check(1, &["shard 0 has no owner now"]);
+    shell.run("shards owner /s --shard 0").await.check(1, &["shard 0 currently has no owner"]);
     let mut first = member(&shell, "--member a");
     assert!(first.line().await.starts_with("0 "));
     stop(second).await;

@@ -95,8 +95,8 @@ async fn a_schedule_shows_its_next_runs_in_its_own_time_zone() {
 async fn a_stored_schedule_gets_a_warning_only_if_versions_disagree_about_it() {
     let (_cluster, shell) = served().await;
     let cases = [
-        ("0 9 * * 5#2L in UTC", Some("can't run it")),
-        ("0 9 * * 5LL in Europe/Berlin", Some("can't run it")),
+        ("0 9 * * 5#2L in UTC", Some("can't run the schedule")),
+        ("0 9 * * 5LL in Europe/Berlin", Some("can't run the schedule")),
         ("0 9 * * 5/2 in UTC", Some("write `5-7/2`")),
         ("*/45 9 * * 5-7/2 in UTC", None),
         ("every 60s", None),

@@ -17,7 +17,10 @@ async fn only_the_given_settings_are_compared_or_changed() {
         .out("tasks configure /t --attempts 2 --patience 1s --backoff 1s..1h --time-limit 90s --capacity 2")
         .await;
     shell.out("tasks submit /t agrees --attempts 2").await;
-    shell.run("tasks submit /t yields --attempts 4").await.check(0, &["ignores the settings"]);
+    shell
+        .run("tasks submit /t yields --attempts 4")
+        .await
+        .check(0, &["the settings that you passed were ignored"]);
     shell.run("tasks submit /t third").await.check(1, &["full"]);
     let settings = "attempts    2\npatience    1s\ntime-limit  90s\nbackoff     1s..1h\ncapacity    none\nrate-limit  5/1s\n";
     assert_eq!(shell.out("tasks configure /t --capacity none --rate-limit 5/s").await, settings);

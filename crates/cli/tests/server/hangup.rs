@@ -19,8 +19,8 @@ async fn a_server_reloads_its_filter_names_what_needs_a_restart_and_survives_a_b
     let mut server = shell.start("serve --config a.toml");
     server.says("serving").await;
     for (more, words) in [
-        ("hartbeat = '1s'", "keeps its current settings: a.toml:4"),
-        ("log = 'loud'", "keeps its current settings: `loud` is not a valid log filter"),
+        ("hartbeat = '1s'", "current settings remain in effect: a.toml:4"),
+        ("log = 'loud'", "current settings remain in effect: `loud` is not a valid log filter"),
         ("heartbeat = '40ms'\nlog = 'debug'", "need a restart: heartbeat"),
     ] {
         shell.write("a.toml", file(more));

@@ -164,7 +164,7 @@ async fn a_separate_certificate_is_renewed_and_callers_still_show_those_of_the_c
         assert_eq!(shell.curl(&trusting(ca)).await.0, 404, "{ending}");
     }
     for (name, words, ca) in [
-        ("missing", "keeps its current settings", "second"),
+        ("missing", "current settings remain in effect", "second"),
         ("moved", "HTTPS certificate, the log", "third"),
     ] {
         shell.write("more.toml", settings(name));

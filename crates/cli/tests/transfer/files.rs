@@ -25,7 +25,7 @@ async fn a_fault_in_the_last_line_imports_nothing() {
     let entry = |rest: &str| format!(r#"{{"type":"map","path":"/m",{rest}}}"#);
     let long = "x".repeat(2 << 20);
     for (last, code, words) in [
-        (HEADER.into(), 2, "cut off"),
+        (HEADER.into(), 2, "truncated"),
         (HEADER.replace(":1,", ":2,"), 2, "newer version of atomix"),
         (GOOD[..30].into(), 2, "line 3: this JSON object is incomplete"),
         (GOOD.into(), 2, "line 3: this line sets the same data in /m as line 1"),

@@ -74,7 +74,7 @@ async fn a_wrong_call_exits_with_2() {
         (&["status", "--cluster", "127.0.0.1"], "not an address"),
         (&["status", "--cluster", "http://127.0.0.1:1/"], "write 127.0.0.1:1"),
         (&["map", "list", "/m", "--cluster", ":8701"], "no host"),
-        (&["status", "--cluster", ", "], "names no server"),
+        (&["status", "--cluster", ", "], "doesn't list any servers"),
         (&["map", "list", "/m", "--cluster", ""], "no server address"),
         (&["map", "get", "/m", "k", "--cluster", "127.0.0.1:70000"], "not an address"),
         (&["lock", "run", "/l", "--cluster", "a:1"], "COMMAND"),

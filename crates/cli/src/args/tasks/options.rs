@@ -106,7 +106,7 @@ fn capacity(text: &str) -> Result<u64, String> {
 
 /// Parses a rate such as `10/s` or `100/5m`.
 fn rate_limit(text: &str) -> Result<(u32, Duration), String> {
-    let form = "expected a number above zero and a period, such as 10/s or 100/5m, or `none`";
+    let form = "expected a positive number and a time period, such as 10/s or 100/5m, or `none`";
     let (tasks, period) = text.split_once('/').ok_or(form)?;
     let tasks = tasks.trim().parse().ok().filter(|tasks| *tasks > 0).ok_or(form)?;
     let count = if period.trim_start().starts_with(char::is_alphabetic) { "1" } else { "" };

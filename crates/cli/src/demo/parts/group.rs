@@ -33,7 +33,7 @@ pub(super) async fn run(stage: &mut Stage) -> Result {
     let start = |id| Ok((id, Process::start(stage, "a member", &["demo-member", "--id", id])?));
     let mut members = IDS.into_iter().map(start).collect::<Result<_>>()?;
     all_answered(&mut members).await?;
-    stage.step("each member has run tasks for both of the others");
+    stage.step("each member ran tasks for the other two");
     let killed = IDS[1];
     members.remove(killed).expect("a member").signal(Signal::KILL)?;
     for member in members.values_mut() {

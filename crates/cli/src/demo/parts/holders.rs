@@ -175,7 +175,7 @@ impl<'a> Holders<'a> {
         self.stage.check("the store rejected the old holder's next write", &measured, held);
         let lost = lost.filter(|lost| *lost >= resumed).map(|lost| milliseconds(lost - resumed));
         let measured = lost.as_ref().map_or("it wasn't".into(), |time| format!("{time} after it resumed"));
-        self.stage.check("the old holder was notified that it was replaced", &measured, lost.is_some());
+        self.stage.check("the old holder was notified that it had been replaced", &measured, lost.is_some());
         Ok(new)
     }
 
@@ -186,7 +186,7 @@ impl<'a> Holders<'a> {
         let measured =
             greatest.map_or("it was accepted".into(), |greatest| format!("{} < {greatest}", old.token));
         let held = greatest == Some(new.token);
-        self.stage.check("the store rejects a write with the killed holder's token", &measured, held);
+        self.stage.check("the store rejects a write that uses the killed holder's token", &measured, held);
         Ok(new)
     }
 }

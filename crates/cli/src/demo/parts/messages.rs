@@ -50,13 +50,13 @@ pub(super) async fn run(stage: &mut Stage) -> Result {
         clients.running.spawn(talk(id, stage.connect().await?, clients.log.clone()));
     }
     more(&mut clients, |got| got.message.is_none()).await?;
-    stage.step("each client has received responses from every client");
+    stage.step("every client received responses from all three clients");
     let known = clients.log.borrow().len();
     signal_all(stage, Signal::STOP)?;
     let answered = more(&mut clients, |got| got.message.is_none()).await;
     signal_all(stage, Signal::CONT)?;
     answered?;
-    stage.step("froze all servers, and requests on the bus continued");
+    stage.step("requests on the bus kept working while all servers were frozen");
     more(&mut clients, |got| got.message.is_some()).await?;
     let received = clients.log.send_replace(Vec::new());
     let unanswered = received[known..].iter().filter(|got| got.from.is_none()).count();

@@ -42,9 +42,9 @@ pub(crate) async fn run(args: &Backup, register: impl FnOnce(Registry) -> Regist
         // Allow the name if the file exists, so that a job that already writes to it keeps working.
         (_, Some(word), None) if GUESSED_COMMANDS.contains(&word) && !file.exists() => bail!(
             Usage,
-            "`atomix backup` has no command `{word}`: backups are plain files. List them with `ls`, check \
-             one with `atomix backup inspect FILE`, or restore one with `atomix restore FILE`. To write a \
-             backup with that name, use ./{word}"
+            "`atomix backup` has no `{word}` command, because backups are plain files. List them with \
+             `ls`, check one with `atomix backup inspect FILE`, or restore one with `atomix restore \
+             FILE`. To write a backup with that name, use ./{word}"
         ),
         (None, _, None) => write(file, cluster, *json).await,
         (None, _, Some(keep)) => rotation::run(args, *keep, register).await,
@@ -107,9 +107,9 @@ fn not_written(error: Error) -> Failure {
     match error {
         Error::Settings(reason) if is_full => failure!(
             Usage,
-            "{reason}; no backup was made, because the disk must have space for the new backup in addition \
-             to the ones that are kept. Enlarge the volume, or keep fewer backups. If you remove files, \
-             keep the newest backup and never touch a data directory"
+            "{reason}; no backup was made, because the disk needs space for both the new backup and the \
+             existing ones. Enlarge the volume, or keep fewer backups. If you remove files, keep the \
+             newest backup and never touch a data directory"
         ),
         Error::Settings(reason) => failure!(Usage, "{reason}; no backup was made"),
         error => denial::of_manager(error),
@@ -160,7 +160,7 @@ fn unknown(name: &str, kinds: &[String]) -> String {
     let kinds = message(kinds.join(", "));
     format!(
         "{name}: the checksums are correct, but this binary can't check the contents, because it doesn't \
-         know these resource types: {kinds}"
+         support these resource types: {kinds}"
     )
 }
 
@@ -225,7 +225,7 @@ pub(crate) fn refused(backup: &Path, error: BackupError) -> Failure {
         BackupError::Io(_) if let Some(cause) = files::explain(&error, backup, Need::Read) => &cause.clone(),
         BackupError::Io(_) => "check the path and its permissions",
         BackupError::Foreign(_) => {
-            "pass a file exactly as `atomix backup` wrote it, or pipe one in and pass `-`"
+            "pass an unmodified file written by `atomix backup`, or pipe one in and pass `-`"
         }
         BackupError::OtherVersion => "use the version of atomix that wrote it",
         BackupError::Unreadable(_) => OTHER_PROGRAM,
@@ -243,7 +243,7 @@ fn not_restored(error: Error, source: &Path) -> Failure {
     let Error::DataDirectory { path, problem, .. } = &error else { return error.into() };
     let advice = match problem {
         _ if files::is_explained(&error.to_string()) => return error.into(),
-        DirectoryProblem::InUse => "stop the server or the restore that is using it",
+        DirectoryProblem::InUse => "stop the server or restore command that is using the directory",
         _ if path != source => {
             "nothing was restored: check the directory's permissions and free space, or choose another \
              --data-dir"
@@ -253,7 +253,7 @@ fn not_restored(error: Error, source: &Path) -> Failure {
              data directory instead. If there is none, use a backup, which may be older",
             path.display()
         ),
-        DirectoryProblem::Failing => "check its disk and the permissions of its files",
+        DirectoryProblem::Failing => "check the disk and the file permissions",
         DirectoryProblem::OtherVersion | DirectoryProblem::Unreadable => OTHER_PROGRAM,
         _ => "pass a backup file, or the readable data directory of a stopped server",
     };

@@ -37,8 +37,8 @@ pub(super) async fn run(
     if !directory.is_dir() {
         bail!(
             Usage,
-            "{} is not a directory, and --keep needs one: create it, or leave out --keep to write a single \
-             file",
+            "{} is not a directory, but --keep requires one: create it, or leave out --keep to write a \
+             single file",
             directory.display()
         );
     }
@@ -185,7 +185,7 @@ fn remove_older(directory: &Path, new: Option<&Path>, ours: &Header, keep: NonZe
                     }
                 }
                 Err(error) => note(&format!(
-                    "{} was kept, but failed its check and doesn't count toward --keep: {error}",
+                    "{} was kept, but it failed verification and doesn't count toward --keep: {error}",
                     path.display()
                 )),
             }

@@ -105,8 +105,8 @@ async fn open_pipe(path: &Path, limit: Duration) -> Result<File> {
             Err(Errno::NXIO) => {
                 bail!(
                     Usage,
-                    "{} is a pipe without a reader: start the program that reads from it, or write to a \
-                     file instead",
+                    "{} is a pipe that nothing is reading from: start the program that should read it, \
+                     or write to a file instead",
                     path.display()
                 )
             }

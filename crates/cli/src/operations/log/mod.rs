@@ -52,7 +52,7 @@ fn unreadable(error: Error) -> Failure {
         Some(DirectoryProblem::InUse) => "stop its server first",
         Some(DirectoryProblem::Foreign) => "pass the directory that a server uses as its --data-dir",
         Some(DirectoryProblem::OtherVersion) => "use the version of atomix that wrote it",
-        Some(DirectoryProblem::Failing) => "check its disk and the permissions of its files",
+        Some(DirectoryProblem::Failing) => "check the disk and the file permissions",
         _ => "check that the directory exists and that you can read it",
     };
     failure!(DataDirectory, "{error}; {advice}")

@@ -68,7 +68,7 @@ pub(super) async fn newcomer(address: &str, operator: &Operator) -> Result<Statu
             Err(denied) if denied.exit == Exit::Refused => return Err(denied),
             Err(_) if operator.may_retry().await => {}
             Err(error) => {
-                bail!(Unreachable, "{address} does not answer: {error}; start the new server first")
+                bail!(Unreachable, "{address} is not responding: {error}; start the new server first")
             }
         }
     }
@@ -96,7 +96,8 @@ pub(super) fn fits(address: &str, new: &Status, view: &View) -> Result {
         }
     };
     bail!(
-        "{address} {reason}; if you may still need its old data, move that aside rather than deleting it, and then start it with an empty data directory"
+        "{address} {reason}; if you might still need the old data, move it aside rather than deleting \
+         it. Then start the server with an empty data directory"
     )
 }
 
@@ -136,11 +137,14 @@ async fn replaceable(
 ) -> Result {
     if configuration.member(other).is_some() {
         let Some(&Member { id, kind, .. }) = known else { return Ok(()) };
-        ensure(id != other, format!("{address} is server {other} itself: a server can't replace itself"))?;
+        ensure(
+            id != other,
+            format!("{address} is the address of server {other}, and a server can't replace itself"),
+        )?;
         let reason = format!("server {id} is already a voter, so it can't replace another server");
         return ensure(
             kind != MemberKind::Voter,
-            format!("{reason}; if server {other} should leave anyway, use `atomix member remove {other}`"),
+            format!("{reason}; to remove server {other} anyway, use `atomix member remove {other}`"),
         );
     }
     // Request a plan only to learn the next unused server ID, which tells us whether `other` ever existed. It
@@ -202,7 +206,8 @@ async fn complete(
             }
             Err(refused @ ChangeRefused::NotCaughtUp { behind, .. }) => {
                 let advice = format!(
-                    "run `atomix member promote {id}` once it has caught up, or retry with a longer --timeout"
+                    "run `atomix member promote {id}` once the server has caught up, or retry with a \
+                     longer --timeout"
                 );
                 ensure(
                     operator.may_retry().await,

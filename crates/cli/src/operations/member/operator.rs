@@ -183,7 +183,7 @@ impl Operator {
             let tried = self.addresses.join(", ");
             bail!(
                 Unreachable,
-                "no server leads the cluster (tried {tried}): check that a majority of the voters are \
+                "the cluster has no leader (tried {tried}): check that a majority of the voters are \
                  running and can reach each other"
             );
         }
@@ -372,17 +372,19 @@ fn is_temporary(refused: &ChangeRefused) -> bool {
 /// Converts the leader's rejection of a change into a failure with advice.
 pub(super) fn refusal(refused: ChangeRefused) -> Failure {
     let advice = match &refused {
-        ChangeRefused::Changed(_) => "check it with `atomix member list`, then retry",
+        ChangeRefused::Changed(_) => "check the membership with `atomix member list`, then retry",
         ChangeRefused::UnknownMember(_) => "`atomix member list` shows the members",
         ChangeRefused::AlreadyMember(_) => {
-            "if `atomix member list` shows it, there is nothing to do; only if it was removed should you \
-             move its data aside and start it with an empty data directory"
+            "if `atomix member list` shows the server, there is nothing to do. If the server was \
+             removed, move its data aside and start it with an empty data directory"
         }
-        ChangeRefused::NotALearner => "promote it to learner first, and wait until it has caught up",
-        ChangeRefused::NotCaughtUp { .. } => "retry once `atomix member list` shows that it has caught up",
+        ChangeRefused::NotALearner => "promote the server to learner first, and wait until it has caught up",
+        ChangeRefused::NotCaughtUp { .. } => {
+            "retry once `atomix member list` shows that the server has caught up"
+        }
         ChangeRefused::NoQuorum { .. } => {
-            "start the servers that aren't responding (a server with a hung disk counts as one of them). \
-             Only if they are gone for good, remove them instead"
+            "start the servers that aren't responding (including any with a hung disk). Don't remove \
+             them unless they are permanently gone"
         }
         refused if is_temporary(refused) => "retry in a moment",
         _ => "nothing was changed",
@@ -392,7 +394,7 @@ pub(super) fn refusal(refused: ChangeRefused) -> Failure {
 
 fn unknown(what: &str, command: &str) -> Failure {
     let advice = format!("check with `{command}`");
-    failure!(OutcomeUnknown, "no answer in time: {what} may have happened, or may still happen; {advice}")
+    failure!(OutcomeUnknown, "the request timed out: {what} may have happened, or may still happen; {advice}")
 }
 
 fn unexpected(outcome: &ManageOutcome) -> Failure {

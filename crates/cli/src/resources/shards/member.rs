@@ -53,8 +53,8 @@ pub(super) async fn run(args: &ShardRun) -> Result {
             tokio::select! {
                 _ = signals.next() => {}
                 () = starts.impossible.notified() => {
-                    obstacle = Some(failure!(Usage, "the command can't be started, so this member has left \
-                        and gets no more shards"));
+                    obstacle = Some(failure!(Usage, "the command can't be started, so this member left and won't receive any more \
+                         shards"));
                 }
                 failure = job::timeout_becomes_too_short(&atomix, grace) => obstacle = Some(failure),
             }

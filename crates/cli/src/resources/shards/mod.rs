@@ -67,7 +67,7 @@ async fn owner(ResourceQuery { at, json }: ResourceQuery, key: String, number: O
             (Some(_), _) => None,
         };
         match shard {
-            Some(shard) => bail!("shard {shard} has no owner now: see `atomix shards status {path}`"),
+            Some(shard) => bail!("shard {shard} currently has no owner: see `atomix shards status {path}`"),
             None => bail!("{path} has no such shard"),
         }
     });

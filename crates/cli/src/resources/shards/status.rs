@@ -33,7 +33,8 @@ fn data(member: &MemberStatus) -> Option<Any> {
 fn text(found: &Inspection) -> String {
     let mut text = format!("{} of {} shards owned, {} stopping", found.owned, found.shards, found.stopping);
     if found.is_resizing {
-        text += "\nthe number of shards is changing: none is granted until all owners have stopped";
+        text += "\nthe number of shards is changing, so no shards will be assigned until all owners have \
+             stopped";
     }
     if !found.unowned.is_empty() {
         let first = found.unowned.iter().take(MAX_NAMED_SHARDS).map(|(shard, member)| match member {

@@ -84,7 +84,8 @@ pub(super) fn dead_line(task: &Task) -> String {
 /// Formats all of a task's details as multiple lines of text.
 pub(super) fn as_text(task: &Task) -> String {
     let mut table = Table::new(["id".into(), task.id.to_string()]);
-    let explanation = if task.is_unreadable { ": it waits for a worker that can decode it" } else { "" };
+    let explanation =
+        if task.is_unreadable { " (waiting for a worker that can decode the task)" } else { "" };
     table.row(["state", &(state(task) + explanation)]);
     table.row(["age", &or_dash(task.age.map(rough))]);
     table.row(["attempts", &task.attempts.to_string()]);

@@ -24,7 +24,7 @@ pub(crate) fn read(file: &Path) -> Result<String> {
         (File::open(file).map_err(explained).and_then(|mut file| read_all(&mut file)), file.to_string_lossy())
     };
     if length.map_err(|error| failure!("can't read {source}: {error}"))? as u64 > FILE_BYTES {
-        bail!("not done: {source} has more than {} MiB: split it", FILE_BYTES >> 20);
+        bail!("not done: {source} is larger than {} MiB; split it into smaller parts", FILE_BYTES >> 20);
     }
     decode(bytes)
         .map_err(|line| failure!(Usage, "line {line} of {source} is not valid UTF-8: save it as UTF-8"))

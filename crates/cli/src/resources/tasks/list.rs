@@ -181,14 +181,15 @@ pub(super) async fn status(ResourceQuery { at, json }: &ResourceQuery) -> Result
     }
     say!("{due} due, {delayed} delayed, {unreadable} unreadable, {in_hand} in hand, {dead} dead");
     if is_paused {
-        say!("the queue is paused: workers get no task until `atomix tasks resume`");
+        say!("the queue is paused: workers won't receive any tasks until you run `atomix tasks resume`");
     }
     if longest_wait >= NOTABLE_WAIT {
         say!("the oldest task has been due for {}", durations::rough(longest_wait));
     }
     if unreadable > 0 {
         say!(
-            "unreadable tasks wait for a worker that can decode them: see `atomix tasks list --state unreadable`"
+            "unreadable tasks are waiting for a worker that can decode them: see `atomix tasks list \
+             --state unreadable`"
         );
     }
     say!("\n{}", named.below(settings::as_text(&settings)));

@@ -19,7 +19,7 @@ impl ChosenTask {
     }
 
     fn index(&self) -> Index {
-        Index(self.id.expect("required by the command line, unless there is a key"))
+        Index(self.id.expect("the argument parser should require a task ID unless a key is given"))
     }
 }
 
@@ -47,10 +47,10 @@ pub(super) async fn cancel(chosen: &ChosenTask) -> Result {
         let Some(Task { id, state, .. }) = chosen.get(&tasks).await? else { return Ok(false) };
         match state {
             TaskState::Dead => bail!(
-                "task {id} is dead, so it can't be canceled: if it never has to run again, remove it with \
-                 `atomix tasks discard`"
+                "task {id} is dead, so it can't be canceled: if you don't need it to run again, remove \
+                 it with `atomix tasks discard`"
             ),
-            TaskState::InHand => bail!("task {id} is in progress: only a waiting task can be canceled"),
+            TaskState::InHand => bail!("task {id} is in progress, and only waiting tasks can be canceled"),
             _ => bail!("task {id} changed state while it was being canceled: try again"),
         }
     });

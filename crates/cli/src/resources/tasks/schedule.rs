@@ -38,7 +38,7 @@ pub(super) async fn run(args: &TaskSchedule) -> Result {
             let times = schedule.to_string();
             let known = tasks.schedules().await?.into_iter().find(|known| known.name == *name);
             if let Some(known) = known.filter(|known| known.times != times) {
-                let advice = "stop any processes that still run the old schedule";
+                let advice = "stop any processes that are still running the old schedule";
                 stderr::tell(format_args!(
                     "the schedule `{name_shown}` was previously set to {}: {advice}",
                     known.times
@@ -78,7 +78,7 @@ fn schedule(args: &TaskSchedule) -> Result<Schedule> {
         (None, Some(cron), Some(zone)) => {
             Schedule::cron(cron, zone).map_err(|error| failure!(Usage, "{error}"))?
         }
-        _ => unreachable!("the command line requires --every, or --cron with --time-zone"),
+        _ => unreachable!("the argument parser should require either --every or --cron with --time-zone"),
     };
     let missed = match args.missed {
         MissedTicks::Latest => Missed::Latest,
@@ -126,8 +126,8 @@ fn problems(times: &str) -> Vec<String> {
     match Schedule::cron(expression, zone) {
         Ok(schedule) => schedule.upgrade_warnings(),
         Err(error) => vec![format!(
-            "this version of Atomix can't run it or compute its next tick, so it only runs as long as a client \
-             that accepts it does: {error}"
+            "this version of Atomix can't run the schedule or compute its next tick, so the schedule \
+             only runs while a client that supports it is running: {error}"
         )],
     }
 }

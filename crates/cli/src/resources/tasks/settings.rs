@@ -58,13 +58,13 @@ pub(super) async fn open(atomix: &Atomix, path: &str, given: &TaskSettings) -> R
                 let kept = tasks.inspect().await?.settings;
                 if wanted == QueueSettings::default() && kept != wanted {
                     note(&format!(
-                        "{path} already exists and keeps its settings: {kept}; change them with `atomix \
-                         tasks configure`"
+                        "{path} already exists, so its settings were not changed ({kept}); to change \
+                         them, use `atomix tasks configure`"
                     ));
                 } else if changed(kept, given) != kept {
                     note(&format!(
-                        "{path} ignores the settings that you passed, and keeps the ones from `atomix tasks \
-                         configure`: {kept}"
+                        "the settings that you passed were ignored, because {path} uses the ones set \
+                         with `atomix tasks configure`: {kept}"
                     ));
                 }
                 return Ok(tasks);

@@ -83,7 +83,7 @@ async fn await_outcome(tasks: &AnyTasks, task: &Any, is_json: bool) -> Result {
     } else {
         say!("{text}")
     }
-    ensure(outcome == Outcome::Done, format!("the task was not done: it is {text}"))
+    ensure(outcome == Outcome::Done, format!("the task didn't complete because it is {text}"))
 }
 
 async fn submit_lines(args: &Submit, file: &Path) -> Result {
@@ -160,8 +160,8 @@ fn task(args: &Submit, (number, line): (usize, &str)) -> Result<(Any, TaskOption
     if args.unique && line.len() > NAME_BYTES {
         bail!(
             Usage,
-            "line {number} is too long for --unique: the line is used as the task's key, which can have at \
-             most {NAME_BYTES} bytes"
+            "line {number} is too long for --unique: the line is used as the task's key, which is \
+             limited to {NAME_BYTES} bytes"
         );
     }
     let in_line = |failure: Failure| Failure::new(Exit::Usage, format!("line {number}: {failure}"));

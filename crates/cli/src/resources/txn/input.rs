@@ -28,8 +28,8 @@ pub(super) fn parse(text: &str) -> Result<Any> {
     if text.len() > JSON_BYTES {
         let size = text.len();
         bail!(
-            "not done: the transaction is too large; its JSON has {size} bytes, but the limit is \
-             {JSON_BYTES}: split it"
+            "not done: the transaction is too large; its JSON is {size} bytes, but the limit is \
+             {JSON_BYTES}. Split it into smaller transactions"
         );
     }
     if text.trim().is_empty() {
@@ -46,7 +46,7 @@ pub(super) fn parse(text: &str) -> Result<Any> {
         let integer = excerpt(integer);
         bail!(
             Usage,
-            "the integer {integer} in line {line} has more than 128 bits: write it as a string, as in \
+            "the integer {integer} on line {line} doesn't fit in 128 bits: write it as a string, as in \
              \"{integer}\""
         );
     }
@@ -61,7 +61,9 @@ fn remedy(text: &str, error: &serde_json::Error) -> &'static str {
     let found = line[line.floor_char_boundary(error.column().saturating_sub(1))..].chars().next();
     let cause = error.to_string();
     match found {
-        _ if error.classify() == Category::Eof => "it ends too early: close each quote, [ and {",
+        _ if error.classify() == Category::Eof => {
+            "the input is incomplete; check for an unclosed quote, bracket or brace"
+        }
         _ if cause.starts_with("trailing comma") => "remove the comma before this bracket",
         _ if cause.starts_with("invalid escape") => r"write a backslash in a string as \\",
         _ if cause.starts_with("control character") => {
@@ -71,7 +73,7 @@ fn remedy(text: &str, error: &serde_json::Error) -> &'static str {
         _ if cause.starts_with("recursion") => "nest the value less deeply",
         Some('`') => "remove the lines with backticks around the JSON",
         Some('N' | 'I') if line.contains("NaN") || line.contains("Infinity") => {
-            "JSON has only finite numbers: use a string or null"
+            "JSON only supports finite numbers: use a string or null"
         }
         Some('/' | '#') => "JSON has no comments: remove this one",
         Some('\'' | '‘' | '’' | '“' | '”' | '„') => {
@@ -81,7 +83,7 @@ fn remedy(text: &str, error: &serde_json::Error) -> &'static str {
             "replace this non-ASCII space with a plain one"
         }
         _ if cause.starts_with("trailing characters") => {
-            "one call takes one transaction: remove what follows it"
+            "pass only one transaction at a time, and remove any text after it"
         }
         _ if cause.starts_with("expected `,`") => "a comma or a bracket is missing before this position",
         _ if !text.contains('"') => {
@@ -100,7 +102,7 @@ mod tests {
     fn a_syntax_error_names_its_place_and_a_remedy() {
         for (text, words) in [
             (" \r\n", "is empty"),
-            ("{\"if\": [", "ends too early"),
+            ("{\"if\": [", "is incomplete"),
             ("{\"if\": [],\r\n}", "line 2 column 1; remove the comma"),
             ("{\n// why\n\"if\": []}", "no comments"),
             ("{'if': []}", "plain double quotes"),
@@ -116,7 +118,7 @@ mod tests {
             ("{\"a\": 007}", "write a number"),
             ("{\"a\": 1e999}", "write a number"),
             ("{}\n{}", "one transaction"),
-            ("{\"a\":\n340282366920938463463374607431768211456}", "in line 2 has more than 128 bits"),
+            ("{\"a\":\n340282366920938463463374607431768211456}", "on line 2 doesn't fit in 128 bits"),
         ] {
             let failure = parse(text).unwrap_err();
             assert!(failure.exit == Exit::Usage && failure.message.contains(words), "{text}: {failure}");

@@ -66,8 +66,8 @@ async fn execute<'a>(atomix: &Atomix, plan: &'a Plan, timeout: Duration) -> Resu
     let lookalikes = plan.lookalikes(&handles).await;
     if let Some((place, found)) = lookalikes.first() {
         note(&format!(
-            "warning: {}: what you wrote has a different type: {} has {}. In JSON, strings have quotes and \
-             numbers don't",
+            "warning: {}: your input has a different type than the existing data ({} has {}). In JSON, \
+             strings have quotes and numbers don't",
             with_others(place, lookalikes.len()),
             place.path,
             found.describe()
@@ -87,7 +87,7 @@ async fn execute<'a>(atomix: &Atomix, plan: &'a Plan, timeout: Duration) -> Resu
             TransactionError::Conflict(_) if begin.elapsed() < timeout => continue,
             TransactionError::Conflict(_) => failure!(
                 "not done: this read kept conflicting with concurrent writes for {}; retry, or move the \
-                 read into a transaction that changes nothing",
+                 read into a read-only transaction",
                 exact(timeout)
             ),
             TransactionError::Refused(_, reason) => failure!("not done: {reason}; nothing was changed"),

@@ -19,14 +19,16 @@ pub(super) fn explain(text: &str, error: &Error) -> String {
             return "this is a JSON array; put each object on its own line with `jq -c '.[]'`".into();
         }
         Err(error) if text.starts_with('{') => return of_syntax(&error),
-        _ => return format!("this is not a JSON object; each line must be one, such as {EXAMPLE}"),
+        _ => {
+            return format!("this is not a JSON object; each line must contain one object, such as {EXAMPLE}");
+        }
     };
     let Some(Value::String(kind)) = fields.get("type") else {
-        return format!("the line needs a `type` field that holds a string, as in {EXAMPLE}");
+        return format!("the line needs a `type` field with a string value, as in {EXAMPLE}");
     };
     let words = message_of(error);
     if let Some(name) = words.strip_prefix(MISSING) {
-        return format!("this `{kind}` is missing the field {name}; add it");
+        return format!("this `{kind}` line is missing the field {name}; add it");
     }
     if let Some(name) = words.strip_prefix("duplicate field ") {
         return format!("the field {name} appears twice; remove one");
@@ -75,7 +77,7 @@ fn of_field(name: &str, value: &Value, words: &str) -> String {
     }
     let wanted = match (name, expected) {
         _ if words.starts_with("unknown variant") => expected,
-        ("backoff_ms", _) => "the initial and the maximum delay, such as [1000,60000]",
+        ("backoff_ms", _) => "the initial and maximum delays, such as [1000,60000]",
         ("rate_limit", _) => r#"an object such as {"tasks":10,"period_ms":1000}"#,
         ("headers", _) => r#"a list of pairs of strings, such as [["name","value"]]"#,
         ("errors", _) => r#"a list such as [{"attempt":1,"reason":"Failed","text":"timeout"}]"#,

@@ -188,13 +188,14 @@ impl<'a> Parser<'a> {
         match &line {
             Line::Export(header) if header.format != FORMAT => {
                 return Err(format!(
-                    "the export has format {}, which needs a newer version of atomix",
+                    "the export uses format {}, which requires a newer version of atomix",
                     header.format
                 ));
             }
             Line::Export(_) if self.open.is_some() => {
                 return Err(
-                    "a new export starts here, but the previous one is cut off before its `end` line".into(),
+                    "a new export starts here, but the previous one is truncated and has no `end` line"
+                        .into(),
                 );
             }
             Line::Export(header) => {
@@ -299,8 +300,8 @@ impl<'a> Parser<'a> {
         if self.open.is_some() {
             bail!(
                 Usage,
-                "{name} is cut off: it is missing the line that ends every export, {{\"type\":\"end\"}}; \
-                 export it again; nothing was imported"
+                "{name} is truncated (the final {{\"type\":\"end\"}} line is missing), so run the export \
+                 again; nothing was imported"
             );
         }
         if self.resources.is_empty() && self.facts.folder.is_none() {
@@ -320,7 +321,7 @@ fn parse(line: &[u8]) -> Result<Option<Line>, String> {
             .into());
     }
     if line.len() > JSON_BYTES {
-        return Err(format!("the line has more than {JSON_BYTES} bytes; put each object on its own line"));
+        return Err(format!("the line is longer than {JSON_BYTES} bytes; put each object on its own line"));
     }
     let text = str::from_utf8(line).ok().filter(|text| !text.contains('\0'));
     let text = text.ok_or("this is not UTF-8; decompress the file, or save it as UTF-8")?;
@@ -331,7 +332,7 @@ fn parse(line: &[u8]) -> Result<Option<Line>, String> {
     }
     let line = serde_json::from_str(text).map_err(|error| faults::explain(text, &error))?;
     if json::has_long_number(text) && is_rounded(text) {
-        return Err("an integer has more than 64 bits; write it as {\"$int\":\"…\"}".into());
+        return Err("an integer doesn't fit in 64 bits; write it as {\"$int\":\"…\"}".into());
     }
     Ok(Some(line))
 }

@@ -108,8 +108,8 @@ fn warn_of_times(input: &Input) {
     }
     if let expired @ 1.. = input.facts.expired {
         note(&format!(
-            "warning: {expired} of the entries would have expired since the export; each one gets the TTL \
-             that it had left when it was exported"
+            "warning: {expired} of the entries would have expired since the export; each one will be \
+             imported with the TTL that remained at the time of the export"
         ));
     }
     if let undated @ 1.. = input.facts.undated {

@@ -109,13 +109,13 @@ pub(super) fn goal(session: &Arc<dyn Session>, input: &Input) -> Result<u64> {
     let mut goal = input.facts.index;
     if gap(session, goal) > MAX_NO_OPS {
         let Signs { resource, id } = &input.facts.signs;
-        let danger = "the exported cluster has a far longer log, so this cluster may generate the same IDs \
-            again and issue lower fencing tokens";
+        let danger = "the exported cluster has a much longer log, so this cluster may generate the same IDs again \
+             and issue lower fencing tokens";
         let remedy = format!(
-            "you can accept that with --allow-lower-tokens, which {WHEN_SAFE}. Otherwise, raise this \
-             cluster's IDs and tokens by restoring it: stop all clients, because later writes would be \
-             lost, take a new backup, and replace this cluster by running `atomix restore` on that backup; \
-             nothing was imported"
+            "you can accept this risk with --allow-lower-tokens, which {WHEN_SAFE}. Otherwise, restore \
+             this cluster to raise its IDs and tokens. To do that, stop all clients (any later writes \
+             would be lost), take a new backup, and replace this cluster by running `atomix restore` on \
+             that backup; nothing was imported"
         );
         if let Some(path) = resource {
             bail!("{danger}, and {path} uses them; {remedy}");
@@ -131,9 +131,9 @@ pub(super) fn goal(session: &Arc<dyn Session>, input: &Input) -> Result<u64> {
     }
     if let entries @ 1.. = gap(session, goal) {
         note(&format!(
-            "the import first writes up to {entries} empty entries to the log, so that this cluster's IDs \
-             and fencing tokens are higher than the exported cluster's. You can skip this step with \
-             --allow-lower-tokens, which {WHEN_SAFE}"
+            "the import will first write up to {entries} empty entries to the log, so that this \
+             cluster's IDs and fencing tokens are higher than the exported cluster's. You can skip this \
+             step with --allow-lower-tokens, which {WHEN_SAFE}"
         ));
     }
     Ok(goal)

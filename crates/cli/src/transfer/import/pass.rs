@@ -88,8 +88,9 @@ impl<'a> Pass<'a> {
         match atomix.exists(self.path).await? {
             Some(other) if other != kind.name() => {
                 bail!(
-                    "it is a {other} in the cluster, but a {} in the input; use --to to import to another \
-                     path. Only if nobody needs its contents, delete it instead",
+                    "the resource is a {other} in the cluster, but a {} in the input; use --to to import \
+                     to another path. If nobody needs the existing resource's contents, you can delete \
+                     it instead",
                     kind.name()
                 )
             }

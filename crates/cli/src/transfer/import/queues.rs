@@ -201,8 +201,8 @@ fn check_origins(pass: &Pass<'_>) -> Result {
             bail!(
                 Usage,
                 "lines {first} and {second} have the same origin, so they describe the same task; if you \
-                 copied a line, remove `origin` from the copy. If you joined several exports of one queue, \
-                 import them separately"
+                 copied a line, remove `origin` from the copy. If you concatenated several exports of \
+                 one queue, import them separately"
             );
         }
     }

@@ -77,8 +77,8 @@ async fn count_down(pass: &mut Pass<'_>, line: u64, count: u64, left: u64) -> Re
         pass.keep_existing(
             1,
             line,
-            "is a latch with a different count; add --skip-existing to keep it. \
-            Only if no client uses it, delete it instead",
+            "is a latch with a different count; add --skip-existing to keep it. If no client uses the \
+             latch, you can delete it instead",
         );
     } else if pass.decide(line, Found::Nothing) {
         handle.command(&latch::op::CountDown { by: count - left }).await?;

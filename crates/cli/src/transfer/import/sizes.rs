@@ -23,7 +23,7 @@ pub(super) fn check_unparsed(line: &[u8], number: u64) -> Result {
 fn check_maximum(bytes: usize, line: u64) -> Result {
     if bytes > COMMAND_BYTES {
         bail!(
-            "line {line} needs {bytes} bytes or more, but max-command-bytes can't be raised above \
+            "line {line} needs at least {bytes} bytes, but max-command-bytes can't be raised above \
              {COMMAND_BYTES_MAX}; remove the line; nothing was imported"
         );
     }
@@ -45,7 +45,8 @@ pub(super) async fn check(session: &Arc<dyn Session>, input: &Input) -> Result {
     let probe = format!("{path}/{}", "x".repeat(bytes - path.len()));
     if no_op(session, &probe).await == Err(ResourceError::NotDone(NotDone::TooLarge)) {
         bail!(
-            "line {line} needs {bytes} bytes, which is above this cluster's max-command-bytes; raise it on all servers, or remove the line; nothing was imported"
+            "line {line} needs {bytes} bytes, which exceeds this cluster's max-command-bytes; raise that \
+             setting on all servers, or remove the line; nothing was imported"
         );
     }
     Ok(())

@@ -72,7 +72,7 @@ async fn a_damaged_backup_pushes_no_whole_one_out_and_runs_may_overlap() {
     shell
         .run("backup nights --keep 2")
         .await
-        .check(0, &["02T00-00-00Z.backup was kept, but failed its check and doesn't count"]);
+        .check(0, &["02T00-00-00Z.backup was kept, but it failed verification and doesn't count"]);
     assert!(shell.path(&whole).exists());
 
     for run in Vec::from_iter((0..6).map(|_| shell.start("backup nights --keep 2"))) {

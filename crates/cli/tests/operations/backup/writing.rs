@@ -33,7 +33,7 @@ async fn a_stream_that_loses_the_backup_is_no_success() {
         ("atomix backup - > /dev/full", 1, "No space left"),
         ("atomix backup - >&-", 2, "closed"),
         ("cp good twice; atomix backup - >> twice", 2, "isn't empty"),
-        ("mkfifo fifo; atomix backup fifo --timeout 100ms", 2, "without a reader"),
+        ("mkfifo fifo; atomix backup fifo --timeout 100ms", 2, "nothing is reading from"),
     ] {
         place.run(script).await.check(code, &[words]);
     }
@@ -143,7 +143,7 @@ async fn verify_needs_no_cluster_and_is_still_a_name_for_a_file() {
     place.out("unset ATOMIX_CLUSTER; atomix backup verify verify").await;
     place.run("unset ATOMIX_CLUSTER; atomix backup file").await.check(2, &["--cluster"]);
     place.run("atomix backup verfy good").await.check(2, &["atomix backup verify FILE"]);
-    place.run("atomix backup list").await.check(2, &["no command `list`", "./list"]);
+    place.run("atomix backup list").await.check(2, &["no `list` command", "./list"]);
     place.out("test ! -e list && atomix backup ./list && atomix backup list").await;
     place.run("atomix log verify good").await.check(6, &["`atomix backup verify good`"]);
     place.run("atomix backup verify data").await.check(6, &["`atomix log verify data`"]);

@@ -90,8 +90,8 @@ impl<'a> Attempts<'a> {
         let text = shown(&task, false);
         if let Some(misfit) = undeliverable_reason(&text, Some(task.attempt())) {
             self.report(task.fail(format!("the task {misfit}")), &shutdown).await;
-            let advice = "if it isn't listed by `atomix tasks dead` and no other worker can run it, remove \
-                it with `atomix tasks cancel`";
+            let advice = "if `atomix tasks dead` doesn't list the task and no other worker can run it, remove it \
+                 with `atomix tasks cancel`";
             return Ok(End::Undeliverable(failure!("task {id} of {path} {misfit}; {advice}")));
         }
         if shutdown.has_begun() {
@@ -271,8 +271,8 @@ impl<'a> Attempts<'a> {
 pub(super) fn undeliverable_reason(text: &str, attempt: Option<&Attempt>) -> Option<String> {
     if text.len() > TASK_BYTES || text.contains('\0') {
         return Some(format!(
-            "does not fit into the ATOMIX_TASK environment variable: it has more than {TASK_BYTES} bytes or \
-             contains a zero byte"
+            "does not fit in the ATOMIX_TASK environment variable, because it is larger than \
+             {TASK_BYTES} bytes or contains a zero byte"
         ));
     }
     let names = [("key", attempt?.key()), ("group", attempt?.group())];
