@@ -94,7 +94,7 @@ fn completed(mut document: Value) -> Value {
     fields["grant"] =
         json!({ "type": "integer", "description": "If a release was rejected, the current grant number." });
     fields["unmet"] =
-        json!({ "type": "string", "description": "The part of the transaction whose condition wasn't met." });
+        json!({ "type": "string", "description": "Identifies the transaction condition that wasn't met." });
     let mut paths = Map::new();
     for (path, item) in document["paths"].as_object_mut().into_iter().flatten() {
         for operation in item.as_object_mut().into_iter().flat_map(Map::values_mut) {
@@ -147,7 +147,9 @@ fn flatten(schemas: &mut Value, name: &str, part: &str) {
 fn add_problems(responses: &mut Value) {
     responses["4XX"]["description"] = "The request was rejected. `detail` explains why.".into();
     responses["5XX"]["description"] =
-        "The request couldn't be completed. `effect` says whether it may have taken effect.".into();
+        "The request couldn't be completed. The `effect` field indicates whether the request may have \
+         taken effect."
+            .into();
     for (status, response) in responses.as_object_mut().into_iter().flatten() {
         if status.starts_with(['4', '5']) {
             response["content"] =

@@ -69,8 +69,8 @@ impl Gateway {
             .method_not_allowed_fallback(async || {
                 Problem::new(
                     Code::WrongMethod,
-                    "this route doesn't support that HTTP method: the `Allow` header lists the ones it \
-                     does",
+                    "this route doesn't support that HTTP method: see the `Allow` header for the supported \
+                     methods",
                 )
             })
             .route_layer(from_fn_with_state(self.shared.clone(), request::admit))

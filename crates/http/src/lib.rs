@@ -21,7 +21,7 @@
 //!
 //! `GET /v1/openapi.json` describes all routes. For an introduction to the API, see `docs/guide/http.md`.
 
-#![allow(unused_qualifications, reason = "`utoipa::path` generates them")]
+#![allow(unused_qualifications, reason = "the `utoipa::path` macro generates qualified paths")]
 
 mod callers;
 mod dashboard;

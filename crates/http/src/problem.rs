@@ -29,9 +29,9 @@ pub(crate) enum Code {
     NotFound,
     WrongMethod,
     SlowBody,
-    #[cfg_attr(not(feature = "server"), allow(dead_code, reason = "only the server reads heads"))]
+    #[cfg_attr(not(feature = "server"), allow(dead_code, reason = "only the server parses request headers"))]
     SlowHead,
-    #[cfg_attr(not(feature = "server"), allow(dead_code, reason = "only the server reads heads"))]
+    #[cfg_attr(not(feature = "server"), allow(dead_code, reason = "only the server parses request headers"))]
     HeadTooLarge,
     Refused,
     WrongKind,

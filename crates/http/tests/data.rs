@@ -194,7 +194,7 @@ async fn a_wrong_request_is_refused_with_its_cause() {
             entry,
             &large,
             413,
-            "2097154 bytes; encoded, and with its keys, it must fit into this server's 1048576",
+            "2097154 bytes. After encoding, the body and its keys must not exceed this server's limit (1048576",
         ),
         ("PUT", "/v1/maps/entry/m", "1", 400, "`key`"),
         ("PUT", "/v1/maps/entry/m?key=a&key=b", "1", 400, "duplicate"),
@@ -206,7 +206,7 @@ async fn a_wrong_request_is_refused_with_its_cause() {
         ("PUT", "/v1/numbers/value/n", "1.5", 400, "i64"),
         ("DELETE", "/v1/maps/entries/m?key=k", "", 400, "`all`"),
         ("GET", "/v1/maps/entries/m?page=x", "", 400, "`next`"),
-        ("GET", "/v1/maps/entries/m?limit=0", "", 400, "from 1"),
+        ("GET", "/v1/maps/entries/m?limit=0", "", 400, "between 1"),
         ("POST", entry, "1", 405, "Allow"),
         ("GET", "/v1/map/m", "", 404, "openapi"),
     ] {

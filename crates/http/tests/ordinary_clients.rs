@@ -65,7 +65,7 @@ async fn a_caller_does_not_break_a_rust_reader_by_accident() {
     let watch = http.begin("GET", "/v1/maps/events/orders?key=7", "".into()).await;
     assert_eq!(watch.status(), 200);
     let first = watch.into_body().into_data_stream().next().await.unwrap().unwrap();
-    assert!(first.starts_with(b": the map has this key only as JSON"), "{first:?}");
+    assert!(first.starts_with(b": this key exists in the map only as a JSON key"), "{first:?}");
     for query in ["key=7&json_key=false", "key=7", "key=8"] {
         http.put(&format!("/v1/maps/entry/orders?{query}"), 2).await.ok();
     }

@@ -115,7 +115,7 @@ async fn strangers_are_refused_and_renewed_files_count_without_a_signal() {
     let (shell, entry) = (&cluster.shell, cluster.entry(0, "shop/m"));
     shell.curl_until(&format!("{ADA} -X PUT -d 1 {entry}"), 201).await;
     let (status, refusal) = shell.curl(&entry.replace("https", "http")).await;
-    assert!(status == 400 && refusal.contains("write https://"), "{refusal}");
+    assert!(status == 400 && refusal.contains("use https://"), "{refusal}");
     for path in ["live", "ready", "metrics"] {
         shell.curl_until(&format!("--cacert ca.pem https://{}/{path}", cluster.http[0]), 200).await;
     }

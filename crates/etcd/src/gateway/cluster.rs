@@ -177,7 +177,7 @@ pub(super) async fn alarms(call: CallContext, request: AlarmRequest) -> Result<A
     if request.action == ACTIVATE {
         return Err(refusals::own(
             Code::Unimplemented,
-            "raising an alarm manually isn't supported: to reject puts, lower `--etcd-quota` instead",
+            "alarms can't be raised manually; to make the server reject puts, lower `--etcd-quota` instead",
         ));
     }
     let view = call.caller.latest().await?;

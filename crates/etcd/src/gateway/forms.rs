@@ -103,7 +103,10 @@ impl Form {
             let encoder = ProstEncoder::new(BufferSettings::new(PREFIX + length, 0));
             let mut body = pin!(EncodeBody::new_client(encoder, stream::iter([Ok(reply)]), None, None));
             let frame = body.frame().now_or_never().flatten().and_then(|frame| frame.ok()?.into_data().ok());
-            return frame.expect("a reply that has its permit fits into a message");
+            return frame.expect(
+                "the response should fit in one gRPC message because its size was already \
+                checked",
+            );
         }
         let (open, close): (&[u8], &[u8]) = if is_streamed { (b"{\"result\":", b"}\n") } else { (b"", b"") };
         let mut text = open.to_vec();
@@ -161,7 +164,13 @@ fn without_mark(text: &[u8]) -> &[u8] {
 }
 
 fn not_json(error: serde_json::Error) -> Status {
-    refusals::own(Code::InvalidArgument, format!("the request is not JSON, or is nested too deeply: {error}"))
+    refusals::own(
+        Code::InvalidArgument,
+        format!(
+            "the request is invalid JSON or is nested too deeply: \
+        {error}"
+        ),
+    )
 }
 
 fn from_json<M: Message>(value: Value) -> Result<M> {

@@ -64,11 +64,13 @@ pub(super) fn servers_lack_the_store() -> Status {
 }
 
 pub(super) fn too_many_keys_for_earlier_servers() -> Status {
-    let limit =
-        format!("a write or a lease is limited to {MAX_KEYS} keys until the cluster's upgrade is finished");
+    let limit = format!(
+        "writes and leases are limited to {MAX_KEYS} keys each until the cluster's upgrade is \
+            finished"
+    );
     own(
         Code::ResourceExhausted,
-        format!("{limit}, so nothing was done: use fewer keys, or finish the upgrade"),
+        format!("{limit}, so nothing was done; use fewer keys or finish the upgrade"),
     )
 }
 
@@ -103,7 +105,7 @@ impl From<Refusal> for Status {
             Refusal::TooManyKeys => own(
                 Code::ResourceExhausted,
                 format!(
-                    "the write would compare or change more than the limit of {MANY_KEYS} keys, so \
+                    "the write would compare or change too many keys (the limit is {MANY_KEYS}), so \
                      nothing was done: use smaller ranges"
                 ),
             ),
@@ -117,7 +119,7 @@ impl From<Refusal> for Status {
             Refusal::Importing => own(
                 Code::Unavailable,
                 "the keys are unavailable because an import has not finished: wait for `atomix etcd \
-                 import`, or run it again if it was interrupted",
+                 import` to complete, or rerun the command if it was interrupted",
             ),
             Refusal::Malformed | Refusal::NotEmpty | Refusal::ImportReplaced => own(
                 Code::Internal,
@@ -152,9 +154,9 @@ pub(super) fn of_client(error: Error) -> Status {
         Error::Resource(WrongKind { .. }) => own(
             Code::FailedPrecondition,
             format!(
-                "the etcd gateway stores its keys at {PATH}, but another resource is at that path: if \
-                 an application uses that resource, move it first with `atomix export` and `atomix \
-                 import --to`, and only then delete it"
+                "the etcd gateway stores its keys at {PATH}, but another resource already exists there. If \
+                 an application still needs that resource, copy it to another path with `atomix export` \
+                 and `atomix import --to`. Then delete the original to free the path"
             ),
         ),
         _ => timed_out(),

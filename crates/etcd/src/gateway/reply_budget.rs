@@ -90,8 +90,8 @@ impl ReplyWriter {
         if bytes > self.budget.bytes {
             let (needed, max) = (bytes.div_ceil(1 << 20), self.budget.bytes >> 20);
             let text = format!(
-                "the response would need {needed} MiB, but the limit is {max} MiB: set a limit on the \
-                 request and read in pages"
+                "the response would need {needed} MiB, but the maximum is {max} MiB: set a limit on the \
+                 request and read the keys one page at a time"
             );
             return Err(refusals::own(Code::ResourceExhausted, text));
         }

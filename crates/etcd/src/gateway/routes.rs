@@ -63,7 +63,7 @@ const UNSUPPORTED: &[(&str, &str, &str)] = &[
         "auth/",
         "set permissions with `atomix permit add`, and create passwords with `atomix permit token add`",
     ),
-    ("/etcdserverpb.KV/RangeStream", "kv/rangestream", "use Range with a limit to read in pages"),
+    ("/etcdserverpb.KV/RangeStream", "kv/rangestream", "use Range with a limit to read one page at a time"),
     ("/etcdserverpb.Maintenance/Snapshot", "maintenance/snapshot", "use `atomix backup`"),
     ("/etcdserverpb.Maintenance/MoveLeader", "maintenance/transfer-leadership", "use `atomix member`"),
     ("/etcdserverpb.Maintenance/Hash", "maintenance/hash", "use `atomix doctor`"),
@@ -152,8 +152,8 @@ fn check(method: &Method, headers: &HeaderMap) -> Result<()> {
     if headers.contains_key(ORIGIN) {
         return Err(refusals::own(
             Code::PermissionDenied,
-            "the request has an `Origin` header, and web pages can't use this API: call it from a \
-             server",
+            "requests with an `Origin` header are rejected because web pages can't use this API; call the \
+             API from a server instead",
         ));
     }
     if headers.get("grpc-encoding").is_some_and(|encoding| encoding != "identity") {

@@ -59,7 +59,11 @@ pub(super) fn start(
     );
     describe_gauge!(REVISION, "Current revision of the etcd key space on this server.");
     describe_gauge!(BYTES, "Memory used by etcd keys, their history and leases, in bytes.");
-    describe_gauge!(QUOTA, "Quota of the etcd key space, in bytes. Puts are rejected above this size.");
+    describe_gauge!(
+        QUOTA,
+        "Size limit of the etcd key space, in bytes. Puts are rejected once it is \
+        exceeded."
+    );
     describe_gauge!(WATCHES, "Watches that etcd clients have open on this server.");
     let mut tasks = JoinSet::new();
     tasks.spawn(follow_status(shared.clone()));
@@ -136,15 +140,15 @@ async fn observe(shared: Arc<Shared>, gauges: Gauges) {
     while let Ok(view) = shared.local.reach(atomix::Index::ZERO).await {
         let is_full = view.check_quota(shared.quota()).is_err();
         if is_full && !was_full {
-            let remedy = "to make space, compact history or delete keys that you no longer need, or raise \
-                `--etcd-quota`";
+            let remedy = "raise `--etcd-quota`, or free up space by compacting the history or deleting \
+                keys you no longer need";
             warn!(
                 bytes = view.bytes(),
                 quota = shared.quota(),
                 "the etcd key space has reached its quota, so puts are rejected: {remedy}"
             );
         } else if was_full && !is_full {
-            info!("the etcd key space is below its quota again");
+            info!("the etcd key space is back under its quota");
         }
         was_full = is_full;
         gauges.set(view.bytes(), shared.quota());

@@ -106,7 +106,7 @@ pub enum ImportError {
     /// Clients wrote to the source during the import.
     #[error(
         "clients wrote to etcd during the import (its revision went from {copied} to {present}): stop \
-         those clients, and import again"
+         those clients, then run the import again"
     )]
     Changed {
         /// The revision that was copied.
@@ -116,8 +116,8 @@ pub enum ImportError {
     },
     /// The source uses authentication, but this cluster would let any client access the keys.
     #[error(
-        "etcd protects its keys with users and passwords, but this cluster would serve them to any \
-         client that can connect: before importing, add ACL rules for {PATH} with `atomix permit`"
+        "the source etcd cluster requires authentication, but this cluster would serve the imported keys \
+         to any client that can connect; add ACL rules for {PATH} with `atomix permit` before importing"
     )]
     OpenCluster,
     /// The key space rejected the import, for example because it isn't empty.
@@ -216,7 +216,7 @@ impl Import {
         while progress.keys < all_keys {
             let page = read_page(&source, request.clone()).await?;
             let last = page.kvs.last().ok_or_else(|| {
-                ImportError::Source("it returned fewer keys than it reported having".into())
+                ImportError::Source("the server returned fewer keys than it said it had".into())
             })?;
             let bytes: usize = page.kvs.iter().map(|kv| kv.key.len() + kv.value.len()).sum();
             request.key = [&last.key[..], b"\0"].concat().into();
@@ -255,7 +255,7 @@ impl Import {
                     "{source} uses TLS, so you must also provide its CA certificate"
                 )));
             }
-            Some(_) => return Err(ImportError::Settings(format!("{source} must begin with {scheme}://"))),
+            Some(_) => return Err(ImportError::Settings(format!("{source} must start with {scheme}://"))),
         };
         let unusable = |error| ImportError::Settings(format!("can't use {source}: {}", with_causes(&error)));
         let mut endpoint = Endpoint::from_shared(url)
@@ -275,7 +275,11 @@ impl Import {
         Ok(client.with(
             "token",
             token.parse().map_err(|_| {
-                ImportError::Source("the login token that it returned isn't valid in a header".into())
+                ImportError::Source(
+                    "the server returned a login token that isn't a valid header \
+                    value"
+                        .into(),
+                )
             })?,
         ))
     }

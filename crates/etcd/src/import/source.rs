@@ -109,7 +109,10 @@ pub(super) async fn only_leases_ended(source: &Client, first: i64, last: i64) ->
 
 pub(super) fn unreadable(status: Status) -> ImportError {
     let remedy = match status.code() {
-        Code::OutOfRange => ": stop etcd's clients, turn off its automatic compaction, and import again",
+        Code::OutOfRange => {
+            "; stop all etcd clients, turn off automatic compaction in etcd, and run the \
+            import again"
+        }
         _ => "",
     };
     let cause = status.source().map_or_else(|| status.message().to_owned(), with_causes);

@@ -79,27 +79,29 @@ fn explain<T>(outcome: Result<(atomix::Index, Result<T, Refusal>), ResourceError
         Ok((_, Ok(reply))) => return Ok(reply),
         Ok((_, Err(Refusal::NotEmpty))) => {
             format!(
-                "clients have used this cluster's key space. If they still need their keys, import into a different cluster. Only if you want to erase those keys, take a backup and run `atomix delete {PATH} --force`"
+                "this cluster's etcd key space has already been used. If clients still need the existing \
+                 keys, import into a different cluster. If you are sure you want to erase the keys, take a \
+                 backup and then run `atomix delete {PATH} --force`"
             )
         }
         Ok((_, Err(Refusal::ImportReplaced))) => {
-            "a newer import replaced this one: let that import finish".into()
+            "this import was superseded by a newer import; wait for the newer one to finish".into()
         }
         Ok((_, Err(Refusal::NoSpace))) => {
-            "the keys don't fit in the etcd quota: raise the quota both on the servers and for the \
-             import"
+            "the keys would exceed the etcd quota: raise the quota on the servers, then run the import \
+             again with the same higher quota"
                 .into()
         }
         Ok((_, Err(Refusal::LeaseFull))) => {
             format!(
-                "a lease has more than the limit of {MANY_KEYS} keys: spread its keys over several \
-                 leases in etcd, and import again"
+                "a lease has too many keys (the limit is {MANY_KEYS}): spread the keys across several \
+                 leases in etcd, then run the import again"
             )
         }
         Err(ResourceError::NotUnderstood { .. }) => {
             format!(
                 "a lease has more than {MAX_KEYS} keys, which this cluster doesn't support until its \
-                 upgrade is finished: finish the upgrade, and import again"
+                 upgrade is finished: finish the upgrade, then run the import again"
             )
         }
         Ok((_, Err(refusal))) => format!("the source sent data that isn't valid for etcd: {refusal:?}"),

@@ -179,7 +179,11 @@ impl Json for Bytes {
         // Remove line breaks, because the `base64` command wraps its output.
         text.retain(|character| !matches!(character, '\r' | '\n'));
         let bytes = BASE64.decode(&text).or_else(|_| BASE64_FOR_URLS.decode(&text));
-        bytes.map(Bytes::from).map_err(|_| "must be in base64, like all keys and values in this API".into())
+        bytes.map(Bytes::from).map_err(|_| {
+            "must be base64-encoded, like all keys and values in this \
+            API"
+            .into()
+        })
     }
 }
 

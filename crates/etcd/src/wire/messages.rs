@@ -3,7 +3,7 @@
 //! Messages that have the same fields share one type. The alternatives of a `oneof` are declared as ordinary
 //! fields, which have the same encoding.
 
-#![allow(missing_docs, reason = "etcd's documentation explains the messages")]
+#![allow(missing_docs, reason = "these messages are described in the etcd documentation")]
 
 use bytes::Bytes;
 use serde_json::Value;

@@ -227,8 +227,8 @@ impl From<PoolError> for Refusal {
             PoolError::Full(max) => Problem::new(
                 Code::Limit,
                 format!(
-                    "this server has reached its limit of {max} clients with different credentials: \
-                     try another server"
+                    "this server has reached its limit of {max} distinct client credentials: try another \
+                     server"
                 ),
             ),
             PoolError::Crowded => Problem::new(

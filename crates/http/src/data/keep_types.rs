@@ -55,7 +55,7 @@ fn conform(new: &Any, old: &Any, place: &str) -> Result<Any> {
         let (expected, new) = (type_name(old), brief(new));
         Problem::new(
             Code::Refused,
-            format!("nothing was written, because {place} must be {expected}, not {new}"),
+            format!("nothing was written because {place} must be {expected}, not {new}"),
         )
     })
 }

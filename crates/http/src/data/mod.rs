@@ -91,8 +91,7 @@ impl Lifetime {
 fn time_to_live(ttl_ms: Option<u64>) -> Result<Option<Duration>> {
     match ttl_ms {
         Some(0) => Err(Problem::malformed(
-            "`ttl_ms` is zero: set it to at least 1, or don't set a TTL if the value should never \
-             expire",
+            "`ttl_ms` must be at least 1; omit the TTL if the value should never expire",
         )),
         ttl_ms => Ok(ttl_ms.map(Duration::from_millis)),
     }

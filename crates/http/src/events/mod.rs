@@ -186,7 +186,7 @@ async fn fill(ring: Arc<Mutex<Ring>>, source: impl Stream<Item = Result<Event>>,
             event = source.next() => match event {
                 Some(Ok(event)) => ring.lock().push(&event),
                 Some(Err(problem)) => break problem.of_read(),
-                None => break Problem::new(Code::Unavailable, "the subscription has ended: reconnect to \
+                None => break Problem::new(Code::Unavailable, "the subscription was closed: reconnect to \
                     resume the stream"),
             },
         }

@@ -57,8 +57,8 @@ impl ElectedLeader {
 #[utoipa::path(put, path = "/v1/elections/leader/{*path}", tag = "elections", params(At, Wait, SessionHeader),
     request_body = Option<Candidacy>, responses(
     (status = 200, description = "The session is the leader", body = Grant),
-    (status = 409, description = "Another client is the leader. If you waited, your place in line is kept \
-        for up to 2 seconds"),
+    (status = 409, description = "Another client is the leader. If the request timed out while waiting, \
+        the session keeps its place in line for up to 2 seconds"),
 ))]
 async fn run_for_leader(
     request: SessionRequest,

@@ -75,8 +75,8 @@ impl Contention {
 /// If you repeat the request, a holder gets a new `grant` number, and a waiter keeps its place in line.
 #[utoipa::path(put, path = "/v1/locks/holder/{*path}", tag = "locks", params(At, Acquire, SessionHeader), responses(
     (status = 200, description = "The session holds the lock", body = Grant),
-    (status = 409, description = "Another client holds the lock. If you waited, your place in line is \
-        kept for up to 2 seconds"),
+    (status = 409, description = "Another client holds the lock. If the request timed out while waiting, \
+        the session keeps its place in line for up to 2 seconds"),
 ))]
 async fn acquire_lock(
     request: SessionRequest,
@@ -88,7 +88,7 @@ async fn acquire_lock(
 
 /// Releases the lock, or stops waiting for it.
 #[utoipa::path(delete, path = "/v1/locks/holder/{*path}", tag = "locks", params(At, Release, SessionHeader),
-    responses((status = 204, description = "The session no longer holds or waits for the lock")))]
+    responses((status = 204, description = "The session is no longer holding or waiting for the lock")))]
 async fn release_lock(
     request: SessionRequest,
     At(path): At,

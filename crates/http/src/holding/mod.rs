@@ -87,7 +87,7 @@ async fn contend(
     let held = || {
         Problem::new(
             Code::Held,
-            format!("another client holds {path}: retry, and set `wait_ms` to wait for it"),
+            format!("another client holds {path}: retry with `wait_ms` to wait until it is released"),
         )
     };
     Ok(Json(grant.ok_or_else(held)?))

@@ -8,7 +8,7 @@ use crate::problem::{Code, Problem};
 pub(super) fn ended(cause: impl Display) -> Problem {
     Problem::new(
         Code::SessionEnded,
-        format!("{cause}; stop using the locks and tasks that it held, and open a new session"),
+        format!("{cause}; stop using the session's locks and tasks, and open a new session"),
     )
 }
 
@@ -19,14 +19,14 @@ pub(super) fn gone() -> Problem {
 pub(super) fn foreign() -> Problem {
     Problem::new(
         Code::Forbidden,
-        "this session belongs to another client: send a token or certificate of the client that opened \
-         it (until the upgrade to 0.1.4 is finished, it must be the very same token or certificate)",
+        "this session belongs to another client: authenticate as the client that opened the session (until \
+         the upgrade to 0.1.4 is finished, you must use the same token or certificate that opened it)",
     )
 }
 
 pub(super) fn unconfirmed() -> Problem {
-    let detail = "the session couldn't be confirmed with the cluster's leader: retry, and stop using anything \
-        that it holds once its `valid_for_ms` has passed";
+    let detail = "the session couldn't be confirmed with the cluster's leader. Retry the request; if \
+        `valid_for_ms` runs out first, stop using everything the session holds";
     Problem::new(Code::Unavailable, detail)
 }
 
@@ -39,9 +39,9 @@ pub(super) fn too_many_sessions(max: usize) -> Problem {
 
 pub(super) fn too_many_own_sessions(share: usize, max: usize) -> Problem {
     let detail = format!(
-        "each token, certificate or anonymous program may have at most {share} of this server's {max} \
-         sessions, and yours has reached that limit: retry later, or use another server; `atomix \
-         session list` shows any sessions that a crashed process left behind"
+        "you have reached the limit of {share} sessions per token, certificate or anonymous application \
+         (this server allows {max} in total). Retry later or use another server. To check for sessions \
+         left behind by a crashed process, run `atomix session list`"
     );
     Problem::new(Code::Limit, detail)
 }
@@ -50,8 +50,8 @@ pub(super) fn too_many_grants(max: usize) -> Problem {
     Problem::new(
         Code::Limit,
         format!(
-            "this session has reached its limit of {max} locks, tasks and other things that it holds or \
-             waits for: release one first"
+            "this session has reached its limit of {max} held or requested grants (such as locks and \
+             tasks): release one first"
         ),
     )
 }
@@ -71,8 +71,8 @@ pub(super) fn key_used() -> Problem {
     Problem::new(
         Code::Refused,
         // Released Python clients match on "Idempotency-Key", so never reword it.
-        "this `Idempotency-Key` belongs to an earlier take request that has ended: send a new key to \
-         take the next item or task",
+        "this `Idempotency-Key` was used for an earlier request whose item or task is no longer held: send \
+         a new key to take the next item or task",
     )
 }
 
@@ -80,8 +80,8 @@ pub(super) fn no_such_grant(number: u64, path: &str) -> Problem {
     Problem::new(
         Code::NotFound,
         format!(
-            "this session has no grant {number} at {path}: send the `grant` number from the response to \
-             your request"
+            "this session has no grant {number} at {path}: use the `grant` number that was returned when \
+             you acquired it"
         ),
     )
 }
@@ -90,7 +90,7 @@ pub(super) fn lost(number: u64) -> Problem {
     Problem::new(
         Code::Lost,
         format!(
-            "grant {number} is lost, and another client may hold it now: stop the work that depends on it"
+            "grant {number} was lost, and another client may hold it now: stop any work that depends on it"
         ),
     )
 }
@@ -109,8 +109,8 @@ pub(super) fn forgotten(number: u64) -> Rejection {
 /// Rejects a release whose grant number was replaced by a later `PUT`.
 pub(super) fn renumbered(newest: u64, path: &str) -> Rejection {
     let detail = format!(
-        "the session still holds {path}, because a later `PUT` acquired it again with a new grant \
-         number: if no work relies on that `PUT`, release it with `?grant={newest}`"
+        "the session still holds {path}, because a later `PUT` reacquired it with a new grant number. If \
+         nothing depends on the new grant, release it with `?grant={newest}`"
     );
     Rejection::still_held(newest, detail)
 }

@@ -59,7 +59,7 @@ async fn acquire_permits(
 /// Releases the permits, or stops waiting for them.
 #[utoipa::path(delete, path = "/v1/semaphores/holder/{*path}", tag = "semaphores",
     params(At, Release, SessionHeader),
-    responses((status = 204, description = "The session no longer holds or waits for the permits")))]
+    responses((status = 204, description = "The session is no longer holding or waiting for the permits")))]
 async fn release_permits(
     request: SessionRequest,
     At(path): At,

@@ -89,7 +89,7 @@ impl Sessions {
     pub(super) async fn open(caller: &Caller, ttl: Duration, reported: &Introduction) -> Result<Opened> {
         let max_wait = caller.shared.limits.operation_time;
         let Ok(Ok(_turn)) = timeout(max_wait, caller.shared.sessions.openings.acquire()).await else {
-            let detail = "too many new sessions are waiting for the cluster: retry, or use another server";
+            let detail = "too many sessions are waiting to be opened: retry, or use another server";
             return Err(Problem::new(Code::Unavailable, detail));
         };
         let connection = Connection::open(caller, ttl, reported).await.map_err(Problem::of_read)?;
@@ -135,7 +135,7 @@ impl Connection {
 /// Describes the header that [`SessionRequest`] reads, for the OpenAPI document.
 #[derive(IntoParams)]
 #[into_params(parameter_in = Header)]
-#[expect(dead_code, reason = "only the description uses the field")]
+#[expect(dead_code, reason = "the field is only used to generate the OpenAPI document")]
 pub(super) struct SessionHeader {
     /// The `session` value returned by `POST /v1/sessions`.
     #[param(rename = "Atomix-Session", pattern = "^[0-9a-f]{48}$")]
@@ -164,10 +164,10 @@ impl<S: Send + Sync> FromRequestParts<S> for SessionRequest {
             return request.map(SessionRequest::Bound);
         }
         delegated::SessionRequest::of(id, caller).map(SessionRequest::Delegated).ok_or_else(|| {
-            let detail = "this server doesn't know the session: it was opened before the cluster's upgrade was \
-                finished, either on another server or before this one restarted; use the server that \
-                opened it, or open a new session (what the old one holds remains held until its \
-                `valid_for_ms` has passed)";
+            let detail = "this server doesn't recognize the session. Sessions opened before the cluster's \
+                upgrade finished only work on the server that opened them, and don't survive a restart of \
+                that server. Use the original server or open a new session. The old session keeps its \
+                grants until its `valid_for_ms` runs out";
             Problem::new(Code::SessionElsewhere, detail)
         })
     }

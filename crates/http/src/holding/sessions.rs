@@ -72,13 +72,13 @@ async fn open_session(
     if !(shortest..=longest).contains(&ttl) {
         let (shortest, longest) = (milliseconds(shortest), milliseconds(longest));
         return Err(Problem::malformed(format!(
-            "`ttl_ms` is out of range: it must be from {shortest} to {longest}"
+            "`ttl_ms` is out of range: it must be between {shortest} and {longest}"
         )));
     }
     let label = settings.label.unwrap_or_default();
     if label.chars().count() > LABEL_CHARACTERS {
         return Err(Problem::malformed(format!(
-            "`label` is too long: it can have at most {LABEL_CHARACTERS} characters"
+            "`label` is too long: the limit is {LABEL_CHARACTERS} characters"
         )));
     }
     let mut reported = Introduction::default();
@@ -93,10 +93,10 @@ async fn open_session(
 
 /// Renews the session and its grants.
 #[utoipa::path(put, path = "/v1/sessions/current", tag = "sessions", params(SessionHeader), responses(
-    (status = 200, description = "What the session holds, and for how long", body = Renewal),
+    (status = 200, description = "The session's grants and how long they remain valid", body = Renewal),
     (status = 410, description = "The session has ended"),
-    (status = 421, description = "The session can only be used on another server. Its grants remain held \
-        until they expire"),
+    (status = 421, description = "The session belongs to a different server. The session's grants aren't \
+        released until they expire"),
 ))]
 async fn renew_session(request: SessionRequest, _: NoParams) -> Result<Json<Renewal>> {
     request.renew().await.map(Json)
@@ -105,8 +105,8 @@ async fn renew_session(request: SessionRequest, _: NoParams) -> Result<Json<Rene
 /// Closes the session and releases everything that it holds.
 #[utoipa::path(delete, path = "/v1/sessions/current", tag = "sessions", params(SessionHeader), responses(
     (status = 204, description = "The session has ended"),
-    (status = 421, description = "The session can only be used on another server. Its grants remain held \
-        until they expire"),
+    (status = 421, description = "The session belongs to a different server. The session's grants aren't \
+        released until they expire"),
 ))]
 async fn close_session(request: Result<SessionRequest>, _: NoParams) -> Result<StatusCode> {
     match async { request?.close().await }.await {

@@ -128,7 +128,7 @@ async fn take_item(
 /// Marks an item that the session took as done, which removes it from the queue.
 #[utoipa::path(post, path = "/v1/queues/done/{*path}", tag = "queues", params(At, TakenGrant, SessionHeader), responses(
     (status = 204, description = "The item was removed"),
-    (status = 409, description = "The session has lost the item"),
+    (status = 409, description = "The session no longer holds the item"),
 ))]
 async fn finish_item(
     request: Result<SessionRequest>,
@@ -167,7 +167,7 @@ async fn take_task(
 /// Marks a task that the session took as done, which removes it from the queue.
 #[utoipa::path(post, path = "/v1/tasks/done/{*path}", tag = "tasks", params(At, TakenGrant, SessionHeader), responses(
     (status = 204, description = "The task is done"),
-    (status = 409, description = "The session has lost the task"),
+    (status = 409, description = "The session no longer holds the task"),
 ))]
 async fn finish_task(
     request: Result<SessionRequest>,
@@ -180,8 +180,8 @@ async fn finish_task(
 /// Reports that the current attempt at a task failed.
 #[utoipa::path(post, path = "/v1/tasks/fail/{*path}", tag = "tasks", params(At, TakenGrant, SessionHeader),
     request_body = Option<TaskFailure>, responses(
-    (status = 204, description = "The task will be retried, or is now dead"),
-    (status = 409, description = "The session has lost the task"),
+    (status = 204, description = "The task will be retried or was moved to the dead-letter queue"),
+    (status = 409, description = "The session no longer holds the task"),
 ))]
 async fn fail_task(
     request: Result<SessionRequest>,
@@ -215,7 +215,7 @@ async fn release_task(
 /// Extends a task's visibility timeout, up to the queue's time limit.
 #[utoipa::path(post, path = "/v1/tasks/extend/{*path}", tag = "tasks", params(At, Extend, SessionHeader), responses(
     (status = 200, description = "The task, with an updated `valid_for_ms`", body = Grant),
-    (status = 409, description = "The session has lost the task"),
+    (status = 409, description = "The session no longer holds the task"),
 ))]
 async fn extend_task(
     request: SessionRequest,

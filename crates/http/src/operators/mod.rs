@@ -22,7 +22,7 @@ const MAX_PAGE_ROWS: usize = 10_000;
 /// The maximum number of concurrent doctor runs.
 pub(crate) const EXAMINATIONS: usize = 2;
 
-#[cfg_attr(not(unix), expect(unused_variables, reason = "only Unix has controls"))]
+#[cfg_attr(not(unix), expect(unused_variables, reason = "server controls are only available on Unix"))]
 pub(crate) fn routes(shared: &Shared) -> Routes {
     let routes = status::routes().merge(doctor::routes()).merge(resources::routes());
     let routes = routes.merge(sessions::routes()).merge(shards::routes()).merge(participants::routes());
@@ -37,6 +37,6 @@ pub(crate) fn routes(shared: &Shared) -> Routes {
 fn page_rows(limit: Option<usize>) -> Result<usize> {
     match limit.unwrap_or(PAGE_ROWS) {
         rows @ 1..=MAX_PAGE_ROWS => Ok(rows),
-        _ => Err(Problem::malformed(format!("`limit` must be from 1 to {MAX_PAGE_ROWS}"))),
+        _ => Err(Problem::malformed(format!("`limit` must be between 1 and {MAX_PAGE_ROWS}"))),
     }
 }

@@ -142,7 +142,7 @@ async fn revoke_grant(
                 let holders = handover.holders().iter().map(holder).collect();
                 return Ok((StatusCode::ACCEPTED, Json(ClusterHandover { holders })));
             }
-            Revoked::OtherHolder => (Code::ConditionFailed, format!("{path} has another holder now")),
+            Revoked::OtherHolder => (Code::ConditionFailed, format!("{path} now has a different holder")),
             Revoked::SeveralHolders => (
                 Code::Refused,
                 format!(

@@ -116,7 +116,8 @@ async fn get_cluster_session(
     let own = client.atomix.session().await?.id();
     let details = client.atomix.session_details(SessionId(id)).await?.ok_or_else(|| {
         let causes =
-            "has ended, or belongs to another client and you don't have the permission `manage` at /";
+            "has ended or belongs to another client (viewing other clients' sessions requires the `manage` \
+             permission on /)";
         Problem::new(Code::NotFound, format!("session {id} {causes}"))
     })?;
     let participants = details.participants.into_iter().map(Into::into).collect();
@@ -125,10 +126,11 @@ async fn get_cluster_session(
 
 /// Ends another client's session. Requires the `manage` permission at `/`, and is safe to retry.
 #[utoipa::path(delete, path = "/v1/cluster/session", tag = "cluster", params(One), responses(
-    (status = 202, description = "The session will end once its timeout has passed",
+    (status = 202, description = "The session will be closed when its timeout expires",
         body = ClusterSessionEnding),
     (status = 404, description = "The session is not open"),
-    (status = 409, description = "The gateway uses this session to handle your requests"),
+    (status = 409, description = "The session can't be closed because the gateway is using it to handle \
+        your requests"),
 ))]
 async fn end_cluster_session(
     caller: Caller,

@@ -140,7 +140,7 @@ impl From<TaskInfo<Any>> for Task {
 async fn list_tasks(caller: Caller, At(path): At, Params(params): Params<List>) -> Result<Json<TaskPage>> {
     let limit = params.limit.unwrap_or(DEFAULT_LIMIT);
     if !(1..=MAX_LIMIT).contains(&limit) {
-        return Err(Problem::malformed(format!("`limit` must be from 1 to {MAX_LIMIT}")));
+        return Err(Problem::malformed(format!("`limit` must be between 1 and {MAX_LIMIT}")));
     }
     let after = params.page.map(|page| page.parse().map(Index)).transpose();
     let after = after

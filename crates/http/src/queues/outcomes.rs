@@ -60,9 +60,10 @@ struct TaskOutcome {
 
 /// Waits for the outcome of a task that was submitted with `keep_outcome`.
 #[utoipa::path(get, path = "/v1/tasks/outcome/{*path}", tag = "tasks", params(At, Awaited), responses(
-    (status = 200, description = "The outcome, or `pending` if the task didn't end in time",
+    (status = 200, description = "The outcome, or `pending` if the task didn't finish in time",
         body = TaskOutcome),
-    (status = 404, description = "The outcome was not kept, or the task left the queue over 10 minutes ago"),
+    (status = 404, description = "The outcome was not kept, or the task left the queue more than 10 \
+        minutes ago"),
 ))]
 async fn get_task_outcome(
     caller: Caller,
@@ -97,8 +98,8 @@ async fn get_task_outcome(
 
 fn untracked(path: &str, id: Index) -> Problem {
     let detail = format!(
-        "{path} has no outcome for task {id}: the task was submitted without `keep_outcome`, it ended \
-         over 10 minutes ago, or its queue was deleted{}",
+        "{path} has no outcome for task {id}: the task was submitted without `keep_outcome`, it finished \
+         more than 10 minutes ago, or its queue was deleted{}",
         rounding_hint(&Selector::Id(id))
     );
     Problem::new(Code::NotFound, detail)

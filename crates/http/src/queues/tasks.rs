@@ -57,14 +57,14 @@ impl Submit {
         let mut options = TaskOptions::new().delay(delay).priority(self.priority.unwrap_or(0));
         if self.rerun == Some(true) {
             if self.key.is_none() {
-                return Err(Problem::malformed("`rerun` only applies to a task that has a key: add `key`"));
+                return Err(Problem::malformed("`rerun` can only be used together with `key`"));
             }
             options = options.rerun();
         }
         if let Some(key) = self.key {
             if key.len() > NAME_BYTES {
                 return Err(Problem::malformed(format!(
-                    "the `key` of a task can have at most {NAME_BYTES} bytes"
+                    "a task's `key` can't be longer than {NAME_BYTES} bytes"
                 )));
             }
             options = options.key(key);
@@ -130,8 +130,8 @@ impl Dead {
         }
         if id.is_none() && is_keyed {
             return Err(Problem::malformed(
-                "`all=true` can't be used with `Idempotency-Key`, because it may need several writes: \
-                 remove the header",
+                "`all=true` can't be used with `Idempotency-Key` because the operation may require several \
+                 writes; remove the header",
             ));
         }
         Ok(id)
@@ -233,7 +233,8 @@ async fn cancel_task(caller: Caller, At(path): At, Params(chosen): Params<Chosen
 /// With `all`, a task remains dead if another task is using its key.
 #[utoipa::path(post, path = "/v1/tasks/revive/{*path}", tag = "tasks", params(At, Dead), responses(
     (status = 204, description = "The task is waiting again"),
-    (status = 404, description = "There is no such dead task, or another task has its key"),
+    (status = 404, description = "The dead task doesn't exist, or another task with the same key is \
+        waiting or running"),
 ))]
 async fn revive_task(caller: Caller, At(path): At, Params(dead): Params<Dead>) -> Result<StatusCode> {
     let Some(id) = dead.id(caller.keyed.is_some())? else {

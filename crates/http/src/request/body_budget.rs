@@ -25,7 +25,7 @@ impl BodyBudget {
         let bytes = (json.len() + elements * size_of::<Any>()).min(self.shared.limits.arriving_bytes);
         let permit = self.shared.arriving.try_acquire_many(u32::try_from(bytes).unwrap_or(u32::MAX));
         let permit = permit.map_err(|_| {
-            Problem::new(Code::Limit, "this server is busy with too many large requests: retry shortly")
+            Problem::new(Code::Limit, "this server is handling too many large requests: retry shortly")
         })?;
         self.taken.fetch_add(permit.num_permits(), Ordering::Relaxed);
         permit.forget();

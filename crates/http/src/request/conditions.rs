@@ -32,7 +32,7 @@ pub(crate) enum Condition {
 /// Describes the headers that [`Condition`] reads, for the OpenAPI document.
 #[derive(IntoParams)]
 #[into_params(parameter_in = Header)]
-#[expect(dead_code, reason = "only the description uses the fields")]
+#[expect(dead_code, reason = "the fields are only used to generate the OpenAPI document")]
 pub(crate) struct ConditionHeaders {
     /// Only writes if the current `ETag` matches this one. With `*`, only writes if a value exists.
     #[param(rename = "If-Match", nullable = false, example = "\"17\"", pattern = r#"^(\*|"[0-9]+")$"#)]
@@ -53,7 +53,7 @@ impl Condition {
     pub(crate) fn failed(self) -> Problem {
         let cause = match self {
             Condition::Absent => "a value already exists",
-            Condition::Version(_) => "the value was removed or has another version now: read it again",
+            Condition::Version(_) => "the value was changed or removed; read it again",
             Condition::None | Condition::Present => "there is no value",
         };
         Problem::new(Code::ConditionFailed, format!("not done: {cause}"))
@@ -72,8 +72,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Condition {
                 Problem::malformed("`If-Match` must be * or a single `ETag` in quotes, such as \"17\"")
             }),
             _ => Err(Problem::malformed(
-                "a write accepts either `If-Match` or `If-None-Match: *`, but not both, and no other \
-                 `If-None-Match` value",
+                "a write can't use both `If-Match` and `If-None-Match`, and `If-None-Match` must be `*`",
             )),
         }
     }
@@ -100,7 +99,7 @@ impl ReadCondition {
         if self.if_match.as_ref().is_some_and(|tags| !has(tags)) {
             return Err(Problem::new(
                 Code::ConditionFailed,
-                format!("the value has another version: {version}"),
+                format!("the value has a different version: {version}"),
             ));
         }
         Ok(if self.if_none_match.as_ref().is_some_and(has) {
@@ -137,7 +136,7 @@ pub(crate) struct Fence(pub(crate) FencingToken);
 /// Describes the header that `Option<Fence>` reads, for the OpenAPI document.
 #[derive(IntoParams)]
 #[into_params(parameter_in = Header)]
-#[expect(dead_code, reason = "only the description uses the field")]
+#[expect(dead_code, reason = "the field is only used to generate the OpenAPI document")]
 pub(crate) struct FenceHeader {
     /// The `fence` string that you received with a lock or leadership. The cluster rejects the write if there
     /// has been a newer holder.

@@ -58,7 +58,7 @@ pub(crate) enum Writes {
 
 #[derive(IntoParams)]
 #[into_params(parameter_in = Header)]
-#[expect(dead_code, reason = "only the description uses the field")]
+#[expect(dead_code, reason = "the field is only used to generate the OpenAPI document")]
 struct KeyHeader {
     /// A unique string, such as a UUID, that makes this request safe to retry. For 10 minutes, a retry with
     /// the same key on any server returns the original response, with an `Idempotent-Replayed: true` header.
@@ -96,7 +96,8 @@ pub(super) fn undecided(problem: Problem) -> Response {
     // Released Python clients match on this text, so never reword it.
     let mut detail = format!("{}; an earlier request with this key may have taken effect", problem.detail);
     if matches!(problem.code, Code::Unauthenticated | Code::Forbidden) {
-        detail += ", so don't retry with a different access token, which would count as a new write";
+        detail += ", so don't retry with a different access token, because the retry would be treated as a \
+            new write";
     }
     Problem::new(problem.code, detail).with_fields(json!({ "effect": Outcome::Unknown }))
 }
@@ -153,7 +154,7 @@ async fn answer(shared: &Shared, request: Request, next: Next) -> Result<Respons
     }
     Err(Problem::new(
         Code::Deleted,
-        "the response to the original request is no longer available, because a resource that it used \
+        "the response to the original request is no longer available because one of the resources involved \
          was replaced",
     ))
 }
@@ -180,8 +181,8 @@ fn conclusion(finding: Finding, response: Response) -> Option<Result<Response>> 
         Finding::Full => {
             let (minutes, mebibytes) = (KEPT_FOR.as_secs() / 60, MOST_BYTES >> 20);
             let detail = format!(
-                "the idempotency records for the last {minutes} minutes have reached their limit \
-                 of {mebibytes} MiB: retry later"
+                "the idempotency records from the last {minutes} minutes have reached the {mebibytes} MiB \
+                 storage limit: retry later"
             );
             Err(Problem::new(Code::Limit, detail))
         }
@@ -200,7 +201,7 @@ fn key_of(parts: &Parts) -> Result<&str> {
         return Ok(key);
     }
     Err(Problem::malformed(format!(
-        "`Idempotency-Key` must have 1 to {MAX_KEY} visible ASCII characters: use a UUID, for example"
+        "`Idempotency-Key` must consist of 1 to {MAX_KEY} visible ASCII characters, such as a UUID"
     )))
 }
 
@@ -230,8 +231,8 @@ fn response_of(note: &Bytes) -> Response {
     match status {
         None => Problem::new(
             Code::Unreadable,
-            "the original request with this `Idempotency-Key` made no write, so it has no stored \
-             response",
+            "the original request with this `Idempotency-Key` didn't write anything, so no response was \
+             stored",
         )
         .into_response(),
         Some(status) if note.len() == 2 => status.into_response(),

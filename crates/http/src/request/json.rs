@@ -59,7 +59,7 @@ pub(crate) fn parse<T: DeserializeOwned>(what: &str, text: &str) -> Result<T> {
         && let Some(integer) = too_long_integer(text)
     {
         return Err(Problem::malformed(format!(
-            "the integer {} has more than 128 bits: send it as a string",
+            "the integer {} doesn't fit in 128 bits: send it as a string",
             brief(integer)
         )));
     }
@@ -108,9 +108,8 @@ pub(crate) async fn read(body: Body, shared: &Shared) -> Result<Vec<u8>> {
         let max = limits.body_bytes;
         let max_command = shared.reception.command_bytes();
         let detail = format!(
-            "the request body is too large (at least {bytes} bytes): a body may have up to {max} \
-             bytes, and up to {max_command} after encoding (`max-command-bytes`), so send less data \
-             per request"
+            "the request body is too large (at least {bytes} bytes). The limit is {max} bytes as sent and \
+             {max_command} bytes after encoding (`max-command-bytes`). Send less data per request"
         );
         Problem::new(Code::TooLarge, detail)
     };

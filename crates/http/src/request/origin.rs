@@ -41,7 +41,7 @@ impl Hosts {
             `GatewayBuilder::host`";
         Err(Problem::new(
             Code::UnknownHost,
-            format!("this server does not answer requests for the host name `{}`: {remedy}", brief(&host)),
+            format!("this server doesn't accept requests for the host name `{}`: {remedy}", brief(&host)),
         ))
     }
 
@@ -58,18 +58,18 @@ impl Hosts {
             (Some(_), _) => String::new(),
             (None, Some(page)) if self.is_own(page, host) => return Ok(()),
             (None, Some(page)) => format!(
-                ". The page is at `{}`, but the `Host` header is `{}`: if there is a proxy in between, \
-                 make it forward the original `Host` header",
+                ". The page is at `{}`, but the `Host` header is `{}`. If you use a proxy, configure it to \
+                 forward the original `Host` header",
                 brief(page),
                 brief(host)
             ),
             (None, None) if !may_be_foreign_stream(request) => return Ok(()),
-            (None, None) => ". If the page has the same origin, it must send the header `X-Requested-With: \
+            (None, None) => ". Pages from the same origin must send the header `X-Requested-With: \
                 XMLHttpRequest`"
                 .into(),
         };
         let detail =
-            format!("web pages from other origins can't use this API: call it from a server{detail}");
+            format!("web pages from other origins can't use this API; call it from a server instead{detail}");
         Err(Problem::new(Code::ForeignOrigin, detail))
     }
 

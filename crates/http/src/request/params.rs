@@ -115,7 +115,7 @@ impl<'de> Deserializer<'de> for Parameter<'_> {
         let visited = match (u64::try_from(number), i64::try_from(number)) {
             (Ok(number), _) => visitor.visit_u64(number),
             (_, Ok(number)) => visitor.visit_i64(number),
-            _ => return Err(self.wrong("a whole number of at most 64 bits")),
+            _ => return Err(self.wrong("a whole number that fits in 64 bits")),
         };
         visited.map_err(|error| self.name_in(error))
     }

@@ -26,8 +26,9 @@ pub(super) fn note_body(bytes: usize) {
 pub(crate) fn advice() -> Option<String> {
     let advice = SIZES.try_with(|sizes| {
         format!(
-            "the body has {} bytes; encoded, and with its keys, it must fit into this server's {} \
-             bytes and the leader's limit: send less data, or raise `max-command-bytes` on all servers",
+            "the request body is {} bytes. After encoding, the body and its keys must not exceed this \
+             server's limit ({} bytes) or the leader's limit. Send less data, or raise `max-command-bytes` \
+             on all servers",
             sizes.body.get(),
             sizes.max_command
         )

@@ -133,8 +133,8 @@ async fn serve_requests(
             meters.refused(Limit::HeadBytes);
             let max = limits.head_bytes;
             let detail = format!(
-                "the request headers are too large: a request may have up to 100 headers and {max} \
-                 bytes, including the request line"
+                "the request headers are too large: the limit is 100 headers and {max} bytes, including \
+                 the request line"
             );
             Problem::new(Code::HeadTooLarge, detail)
         }

@@ -34,8 +34,7 @@ pub(super) async fn accept(
         return None;
     }
     if first != [HANDSHAKE_RECORD] {
-        let problem =
-            Problem::malformed("this address only accepts HTTPS: write https:// instead of http://");
+        let problem = Problem::malformed("this address only accepts HTTPS: use https:// instead of http://");
         refusal::refuse(&mut socket, &problem).await;
         return None;
     }

@@ -84,7 +84,7 @@ fn submit(part: &Fields<'_>) -> Parsed<Effect> {
     }
     if part.optional("rerun", Fields::flag)? == Some(true) {
         if !part.has("key") {
-            return Err("\"rerun\" only applies to a task that has a key: add \"key\"".into());
+            return Err("\"rerun\" can only be used together with \"key\"".into());
         }
         options = options.rerun();
     }
@@ -114,7 +114,7 @@ pub fn task_key(text: &str) -> Result<String, String> {
         // An empty key usually comes from an unset script variable, and would give all tasks the same key.
         0 => Err("it is empty".into()),
         1..=NAME_BYTES => Ok(text.into()),
-        _ => Err(format!("a key or a group can have at most {NAME_BYTES} bytes")),
+        _ => Err(format!("a key or group name can't be longer than {NAME_BYTES} bytes")),
     }
 }
 

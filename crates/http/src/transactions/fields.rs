@@ -47,7 +47,8 @@ pub fn duration(text: &str) -> Result<Duration, String> {
         }
         let (_, unit) = units.find(|(known, _)| *known == name.trim()).ok_or_else(|| {
             format!(
-                "`{text}` is not a duration: write a whole number and one of {names}, or several as in 1h30m"
+                "`{text}` is not a duration: use a whole number followed by a unit ({names}), or a \
+                 combination such as 1h30m"
             )
         })?;
         milliseconds = milliseconds.saturating_add(number.saturating_mul(unit));
@@ -117,7 +118,7 @@ impl Fields<'_> {
     pub(super) fn version(&self) -> Parsed<Version> {
         match self.index("version")? {
             Index::ZERO => {
-                Err("no write has the version 0: to require that nothing is stored, use \"map absent\" or \
+                Err("0 is not a valid version: to check that no value exists, use \"map absent\" or \
                     \"value absent\""
                     .into())
             }

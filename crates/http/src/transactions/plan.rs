@@ -83,15 +83,15 @@ impl Plan {
     /// Returns a message that identifies the invalid part and says how to fix it.
     pub fn parse(json: &Any) -> Result<Self, String> {
         let lists = object(json).filter(|lists| !lists.is_empty()).ok_or(
-            "a transaction must be an object with the lists \"if\", \"read\" or \"then\": see `atomix txn \
-             --help`",
+            "a transaction must be an object containing at least one of the lists \"if\", \"read\" and \
+             \"then\"; see `atomix txn --help`",
         )?;
         for (position, (name, _)) in lists.iter().enumerate() {
             if ![IF, READ, THEN].contains(name) {
                 return Err(format!("the transaction has {}", unknown("list", name, &[IF, READ, THEN])));
             }
             if lists[..position].iter().any(|(earlier, _)| earlier == name) {
-                return Err(format!("the transaction has \"{name}\" twice: merge the two lists"));
+                return Err(format!("\"{name}\" appears twice in the transaction: merge the two lists"));
             }
         }
         let plan = Plan {
@@ -109,9 +109,10 @@ impl Plan {
     /// Returns a message that identifies the first part over the limit.
     pub fn check_length(&self) -> Result<(), String> {
         match self.places().nth(MOST_PARTS) {
-            Some(place) => {
-                Err(format!("{place}: not done: a transaction has at most {MOST_PARTS} parts; split it"))
-            }
+            Some(place) => Err(format!(
+                "{place}: not done: the transaction exceeds the limit of {MOST_PARTS} parts; \
+                    split it into smaller transactions"
+            )),
             None => Ok(()),
         }
     }
@@ -148,7 +149,8 @@ fn refuse_repeated_tasks(effects: &[(Place, Effect)]) -> Parsed<()> {
             && !completed.insert((&place.path, token))
         {
             return Err(format!(
-                "{place}: an earlier part already completes the same task: remove one of them"
+                "{place}: this task is already completed by an earlier part of the transaction; remove one \
+                 of the two parts"
             ));
         }
     }
@@ -159,7 +161,7 @@ fn parse_list<T>(lists: &[(&str, &Any)], list: &str, table: &[Operation<T>]) -> 
     let parts = match lists.iter().find(|(name, _)| *name == list) {
         None => return Ok(Vec::new()),
         Some((_, Any::List(parts))) => parts,
-        Some(_) => return Err(format!("\"{list}\" is not a list: write its parts between [ and ]")),
+        Some(_) => return Err(format!("\"{list}\" is not a list: enclose its parts in square brackets")),
     };
     let parse = |(position, part)| {
         let name = format!("{list}[{position}]");
@@ -169,13 +171,13 @@ fn parse_list<T>(lists: &[(&str, &Any)], list: &str, table: &[Operation<T>]) -> 
 }
 
 fn parse_part<T>(name: &str, part: &Any, table: &[Operation<T>]) -> Parsed<(Place, T)> {
-    let example = "as in {\"op\": \"map get\", \"path\": \"/users\", \"key\": \"ada\"}";
+    let example = "for example {\"op\": \"map get\", \"path\": \"/users\", \"key\": \"ada\"}";
     let fields = Fields(object(part).ok_or(format!("each part must be an object, {example}"))?);
     if let Some(key) = repeated_key(part) {
-        return Err(format!("it has \"{}\" twice: remove one", excerpt(key)));
+        return Err(format!("the key \"{}\" appears twice: remove one", excerpt(key)));
     }
     if !fields.has("op") {
-        return Err(format!("the field \"op\" is missing: name the operation, {example}"));
+        return Err(format!("the field \"op\" is missing: specify an operation, {example}"));
     }
     let operation = find(fields.text("op")?, table)?;
     let known = [&["op", "path"], operation.fields].concat();
@@ -248,7 +250,7 @@ mod tests {
             ("{}", "must be an object"),
             (r#"{"If": []}"#, r#"no list "If": did you mean "if"?"#),
             (r#"{"else": []}"#, r#"choose from "if", "read", "then""#),
-            (r#"{"if": [], "then": [], "if": []}"#, r#""if" twice"#),
+            (r#"{"if": [], "then": [], "if": []}"#, r#""if" appears twice"#),
             (r#"{"if": null}"#, "not a list"),
             (r#"{"if": {"op": "value absent", "path": "/v"}}"#, "not a list"),
         ] {
@@ -271,14 +273,14 @@ mod tests {
                 r#""map absent" has no field "kye": did you"#,
             ),
             (r#"{"op": "map present", "path": "/m", "key": 1, "value": 2}"#, r#""map present" has no field"#),
-            (r#"{"op": "map absent", "path": "/m", "key": 1, "key": 2}"#, r#"it has "key" twice"#),
+            (r#"{"op": "map absent", "path": "/m", "key": 1, "key": 2}"#, r#"the key "key" appears twice"#),
             (r#"{"op": "map absent", "path": "/m"}"#, r#"the field "key" is missing"#),
             (r#"{"op": "value absent", "path": 5}"#, r#""path" is 5: write text"#),
             (
                 r#"{"op": "value version", "path": "/v", "version": null}"#,
                 r#""version" is null: write a whole"#,
             ),
-            (r#"{"op": "value version", "path": "/v", "version": 0}"#, "no write has the version 0"),
+            (r#"{"op": "value version", "path": "/v", "version": 0}"#, "0 is not a valid version"),
             (r#"{"op": "lock held", "path": "/l", "token": ""}"#, r#""token" is "": write a whole"#),
             (r#"{"op": "long equals", "path": "/n", "value": 1.5}"#, r#""value" is 1.5: write a whole"#),
             (r#"{"op": "long equals", "path": "/n", "value": 9223372036854775808}"#, r#""value" is 922"#),

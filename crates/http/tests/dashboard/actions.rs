@@ -32,7 +32,7 @@ async fn the_keyboard_revokes_the_grant_that_was_shown_and_ends_a_session() {
     drop(first);
     let second = lock.lock().await.unwrap();
     browser.press(&format!("{TAB}{ENTER}")).await;
-    browser.shows("/jobs/nightly has another holder now").await;
+    browser.shows("/jobs/nightly now has a different holder").await;
     assert_eq!(second.loss(), None);
     browser.press(ESCAPE).await;
     browser

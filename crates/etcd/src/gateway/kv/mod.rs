@@ -167,7 +167,7 @@ async fn scan(
     match finished {
         Err(Refusal::TooManyKeys) => {
             let text = format!(
-                "the request would read more than the limit of {MAX_SCANNED_KEYS} keys: use smaller ranges"
+                "the request would read too many keys (the limit is {MAX_SCANNED_KEYS}): use smaller ranges"
             );
             Err(refusals::own(Code::ResourceExhausted, text))
         }

@@ -100,8 +100,8 @@ async fn write(map: Map, key: &Any, value: Option<&Any>, condition: Condition) -
         body = Data, headers(("ETag" = String, description = "The value's version"))),
     (status = 304, description = "The current `ETag` matches `If-None-Match`"),
     (status = 412, description = "The current `ETag` doesn't match `If-Match`"),
-    (status = 404, description = "The key doesn't exist. `detail` says if a different `json_key` setting \
-        would find it"),
+    (status = 404, description = "The key doesn't exist. If it exists under a different `json_key` \
+        setting, `detail` includes a hint"),
 ))]
 async fn get_entry(
     caller: Caller,
@@ -123,8 +123,8 @@ async fn get_entry(
     (status = 200, description = "The existing value was replaced",
         body = Written, headers(("ETag" = String))),
     (status = 201, description = "The key was added", body = Written, headers(("ETag" = String))),
-    (status = 409, description = "The key exists only in its JSON form and `json_key` wasn't set, or \
-        `keep_types` found a different type"),
+    (status = 409, description = "Either the key exists only as a JSON key and `json_key` wasn't set, or \
+        `keep_types` is set and the new value has a different type"),
     (status = 412, description = "The `If-Match` or `If-None-Match` condition wasn't met"),
 ))]
 async fn put_entry(
@@ -159,8 +159,8 @@ async fn put_entry(
 #[utoipa::path(delete, path = "/v1/maps/entry/{*path}", tag = "maps",
     params(At, Key, ConditionHeaders, FenceHeader), responses(
     (status = 204, description = "The key was removed"),
-    (status = 404, description = "The key doesn't exist. `detail` says if a different `json_key` setting \
-        would find it"),
+    (status = 404, description = "The key doesn't exist. If it exists under a different `json_key` \
+        setting, `detail` includes a hint"),
     (status = 412, description = "The `If-Match` or `If-None-Match` condition wasn't met"),
 ))]
 async fn remove_entry(
@@ -183,8 +183,8 @@ async fn remove_entry(
 /// Returns an entry's remaining time to live.
 #[utoipa::path(get, path = "/v1/maps/ttl/{*path}", tag = "maps", params(At, Key), responses(
     (status = 200, description = "The remaining time to live", body = Lifetime),
-    (status = 404, description = "The key doesn't exist. `detail` says if a different `json_key` setting \
-        would find it"),
+    (status = 404, description = "The key doesn't exist. If it exists under a different `json_key` \
+        setting, `detail` includes a hint"),
 ))]
 async fn get_entry_ttl(caller: Caller, At(path): At, Params(params): Params<Key>) -> Result<Json<Lifetime>> {
     let key = &key_of(&params.key, params.json_key)?;
@@ -199,8 +199,8 @@ async fn get_entry_ttl(caller: Caller, At(path): At, Params(params): Params<Key>
 #[utoipa::path(put, path = "/v1/maps/ttl/{*path}", tag = "maps", request_body = Lifetime,
     params(At, Key, FenceHeader), responses(
     (status = 204, description = "The time to live was updated"),
-    (status = 404, description = "The key doesn't exist. `detail` says if a different `json_key` setting \
-        would find it"),
+    (status = 404, description = "The key doesn't exist. If it exists under a different `json_key` \
+        setting, `detail` includes a hint"),
 ))]
 async fn set_entry_ttl(
     caller: Caller,

@@ -140,7 +140,7 @@ mod cursor {
 async fn list_entries(caller: Caller, At(path): At, Params(range): Params<Range>) -> Result<Json<EntryPage>> {
     let limit = range.limit.unwrap_or(PAGE_ENTRIES);
     if !(1..=MAX_PAGE_ENTRIES).contains(&limit) {
-        return Err(Problem::malformed(format!("`limit` must be from 1 to {MAX_PAGE_ENTRIES}")));
+        return Err(Problem::malformed(format!("`limit` must be between 1 and {MAX_PAGE_ENTRIES}")));
     }
     let bounds = range.bounds()?;
     let read = |map: Map| read_page(map, &range, bounds.clone(), limit);
@@ -206,8 +206,8 @@ async fn clear_map(
 ) -> Result<StatusCode> {
     if !clear.all {
         return Err(Problem::malformed(
-            "this request would remove every entry in the map: to remove one entry, use /v1/maps/entry \
-             instead, or add `all=true` if you do want to remove them all",
+            "this request would remove every entry in the map. To remove a single entry, use \
+             /v1/maps/entry. If you really want to remove them all, add `all=true`",
         ));
     }
     let clear = |map: Map| async move { fenced(map, fence).clear().await.map_err(problem) };

@@ -23,8 +23,8 @@ pub(super) async fn reject_lookalike(map: &Map, path: &str, key: &Any) -> Result
     let (key, twin) = (brief(key), brief(twin));
     let detail = format!(
         "not done: {path} already has the key {twin}, and this request would add the text {key} as a \
-         separate key: add `json_key=true` to write to the existing key, or `json_key=false` if you do \
-         mean the text"
+         separate key. Add `json_key=true` to write to the existing key, or `json_key=false` to create the \
+         text key"
     );
     Err(Problem::new(Code::Refused, detail))
 }
@@ -50,7 +50,8 @@ pub(super) async fn with_hint(caller: &Caller, path: &str, key: &Any, problem: P
 /// Starts an event stream with a comment that warns about the key's type. The watch isn't rejected, because
 /// the string key may still be added later.
 pub(super) fn with_comment(events: Response) -> Response {
-    const COMMENT: &[u8] = b": the map has this key only as JSON: to watch that key, send `json_key=true`\n";
+    const COMMENT: &[u8] = b": this key exists in the map only as a JSON key; to watch it, add \
+        `json_key=true`\n";
     let comment = stream::iter([Ok::<_, axum::Error>(Bytes::from_static(COMMENT))]);
     events.map(|body| Body::from_stream(comment.chain(body.into_data_stream())))
 }
@@ -73,5 +74,5 @@ pub(super) async fn hint(caller: &Caller, path: &str, key: &Any) -> Option<Strin
     };
     let client = caller.client().await.ok()?;
     let is_misspelled = client.find(path, has_only_other).await.ok()??;
-    is_misspelled.then(|| format!("the map does have the key {}: to use that key, {remedy}", brief(other)))
+    is_misspelled.then(|| format!("however, the map has the key {} (to use it, {remedy})", brief(other)))
 }

@@ -67,8 +67,8 @@ struct Run<'a> {
     (status = 200, description = "The transaction was committed", body = TransactionResult),
     (status = 409, description = "An operation was rejected, or the lock or leadership in `Atomix-Fence` \
         is no longer held"),
-    (status = 412, description = "A condition wasn't met, or the task in `tasks done` was lost. `unmet` \
-        identifies the part, such as `if[0]`"),
+    (status = 412, description = "A condition wasn't met, or the task in `tasks done` is no longer held. \
+        `unmet` identifies the part of the transaction that failed, such as `if[0]`"),
 ))]
 async fn run_transaction(
     caller: Caller,
@@ -83,7 +83,7 @@ async fn run_transaction(
         Ok(Outcome::Done(report)) => done(&report, keyed),
         Ok(Outcome::Unmet(place)) => {
             let cause = if place.completes_task() {
-                "refers to a task that is lost or has ended, or its `token` was rounded (send the \
+                "refers to a task that you no longer hold, or uses a `token` that was rounded (send the \
                  `token_text` that you received with the task)"
             } else {
                 "does not hold"
@@ -118,8 +118,8 @@ fn done(report: &Report, keyed: Option<&KeyedRequest>) -> Response {
 /// Prefixes a problem's message with the part of the transaction that caused it.
 fn blame(place: &Place, problem: Problem) -> Problem {
     if problem.code == Code::NeedsUpgrade && place.completes_task() {
-        let remedy = "completing a task in a transaction requires Atomix 0.1.4 or later: upgrade all servers, \
-            and finish the upgrade";
+        let remedy = "completing a task in a transaction requires Atomix 0.1.4 or later: update every \
+            server and then finish the cluster upgrade";
         return Problem::new(problem.code, format!("{place}: {remedy}"));
     }
     Problem::new(problem.code, format!("{place}: {}", problem.detail))

@@ -20,8 +20,8 @@ impl ToSchema for TransactionBody {
 
 impl PartialSchema for TransactionBody {
     fn schema() -> RefOr<Schema> {
-        let summary = "A transaction consists of conditions (`if`), reads (`read`) and writes (`then`). The \
-            reads see the state before the writes.";
+        let summary = "A transaction consists of conditions (`if`), reads (`read`) and writes (`then`). \
+            Reads return the state from before the writes are applied.";
         let mut transaction = closed().description(Some(summary)).min_properties(Some(1));
         for (list, forms) in forms() {
             let parts = forms.iter().fold(OneOfBuilder::new(), |parts, form| parts.item(part(form)));

@@ -157,14 +157,14 @@ impl Polling<'_> {
             Answer::KeyUsed => refusals::key_used(),
             Answer::Full(Shortage::Bytes) => Problem::new(
                 Code::Limit,
-                "the headers of the tasks that this session holds have reached their size limit: \
-                 complete or release a task first",
+                "this session has reached the limit on the total size of its tasks' headers: complete or \
+                 release a task first",
             ),
             Answer::Full(_) => refusals::too_many_grants(self.max_grants()),
             Answer::Lost => Problem::new(
                 Code::Lost,
-                "the session lost what it had acquired before the response was sent: send the request \
-                 again",
+                "the request succeeded, but the session lost the grant before the response could be sent; \
+                 send the request again",
             ),
             _ => unexpected(),
         }
@@ -201,7 +201,7 @@ impl Contact<'_> {
         }
         let detail = match decode_value(&promise.data) {
             Ok(value) => return Ok(Grant { data: Some(Data(value)), ..grant }),
-            Err(error) => format!("an item can't be read: {error}"),
+            Err(error) => format!("can't decode a queue item: {error}"),
         };
         let call = Some(kinds::unreadable(kind, detail.clone()));
         let (name, number) = (promise.name.clone(), promise.number);

@@ -41,7 +41,7 @@ pub(super) async fn open(caller: &Caller, connection: Connection) -> Result<Open
     // never use it.
     caller.holding_client().await?;
     let id = Id::make(cluster.id(), *ttl)?;
-    let Id { key, .. } = Id::read(&id, &identity).expect("a new id can be read");
+    let Id { key, .. } = Id::read(&id, &identity).expect("a newly created session ID should be valid");
     let max = caller.shared.limits.sessions;
     let share = permit.account.share_of(max);
     let terms = Terms {

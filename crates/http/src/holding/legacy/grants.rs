@@ -334,8 +334,8 @@ impl SessionRequest {
             Err(problem) if problem.code != Code::Deleted => {
                 // The client keeps retrying a release, so we can never report it as *not done*.
                 let detail = format!(
-                    "the release wasn't confirmed, but it will happen no later than when the \
-                     session ends: {}",
+                    "the release wasn't confirmed, but the grant will be released when the session ends, \
+                     if not sooner: {}",
                     problem.detail
                 );
                 Err(Problem::new(Code::OutcomeUnknown, detail).into())

@@ -49,11 +49,11 @@ impl Claim {
     }
 
     pub(super) fn task(&self) -> &TakenTask<Any> {
-        self.0.as_ref().expect("only `into_task` and `drop` take the task")
+        self.0.as_ref().expect("the task should be present until `into_task` or `drop` is called")
     }
 
     fn into_task(mut self) -> TakenTask<Any> {
-        *self.0.take().expect("only `into_task` and `drop` take the task")
+        *self.0.take().expect("the task should be present until `into_task` or `drop` is called")
     }
 }
 

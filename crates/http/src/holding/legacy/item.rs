@@ -62,7 +62,7 @@ impl Items {
             })),
             Err(error) => {
                 return_to_queue(&queue, hold, Returned::Unreadable);
-                Err(Problem::new(Code::Unreadable, format!("an item can't be read: {error}")))
+                Err(Problem::new(Code::Unreadable, format!("can't decode a queue item: {error}")))
             }
         }
     }
@@ -95,7 +95,7 @@ impl Item {
 
     /// Immediately sends the command that either removes the item or returns it as a failed attempt.
     pub(super) fn end(mut self, ending: &Ending) -> Report {
-        let hold = self.hold.take().expect("only `end` and `drop` take the hold");
+        let hold = self.hold.take().expect("the hold should be present until `end` or `drop` is called");
         let (queue, request) = (self.queue.reserved(), hold.request());
         let call = match ending {
             Ending::Done => queue.command(&Done { request }),

@@ -119,12 +119,10 @@ impl Controls {
         let is_last =
             !servers.iter().any(|other| other.is_running() && other.id != Some(id) && can_take_over(other));
         if is_last && servers[place].is_running() && condition != Condition::Running {
-            let reason = "without it, no server could check your permission to bring the others back; start \
-                another server first";
-            let detail = format!(
-                "server {id} is the last one that is running and has the current ACL \
-                rules: {reason}"
-            );
+            let reason = "if it goes down, no server will be able to authorize your requests to restart \
+                the others; start another server first";
+            let detail =
+                format!("server {id} is the last running server with the current ACL rules: {reason}");
             return Err(Problem::new(Code::Refused, detail));
         }
         let changed = match (servers[place].condition, condition) {

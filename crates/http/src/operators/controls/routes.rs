@@ -118,8 +118,8 @@ async fn authorize(caller: &Caller, controls: &Controls) -> Result<()> {
         // giving a reason.
         Err(error) => {
             let detail = format!(
-                "controlling servers requires the permission `manage` at /, which the server didn't \
-                 confirm for you: {error}"
+                "controlling servers requires the `manage` permission on /, and the permission check \
+                 failed: {error}"
             );
             Err(Problem::new(Code::Forbidden, detail))
         }
