@@ -30,7 +30,7 @@ pub(crate) fn limit(read: &dyn Fn(&Path) -> Option<String>) -> Option<u64> {
 /// Releases free heap pages to the operating system. On its own, glibc only releases those at the top of a
 /// heap.
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
-#[expect(unsafe_code, reason = "std has no call that trims the heap")]
+#[expect(unsafe_code, reason = "the standard library has no function for trimming the heap")]
 pub(crate) fn release() {
     // SAFETY: This is the signature in glibc's `malloc.h`. The function accepts any number, locks each arena
     // itself, and touches no allocated block.

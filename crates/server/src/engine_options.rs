@@ -24,15 +24,15 @@ fn check_lists(options: &ServerOptions) -> Result<(), ServerError> {
     if let Some(long) = named.into_iter().find(|address| address.is_too_long()) {
         let bytes = long.as_str().len();
         let max = limits::ADDRESS_BYTES;
-        return refused(format!("an address has {bytes} bytes: the limit is {max}"));
+        return refused(format!("an address is {bytes} bytes long, but the limit is {max}"));
     }
     if !options.seeds.is_empty() {
         return check_seeds(options).map_err(ServerError::Settings);
     }
     if options.has_ephemeral_disk {
         return refused(
-            "a server with an ephemeral disk leaves the cluster whenever it stops, which requires automatic \
-             roles: start it from seeds"
+            "a server with an ephemeral disk leaves the cluster whenever it stops, so it requires automatic \
+             roles: start the server with seeds"
                 .into(),
         );
     }
@@ -49,7 +49,8 @@ fn check_lists(options: &ServerOptions) -> Result<(), ServerError> {
         }
         if options.kind == MemberKind::Leaving {
             return refused(
-                "a server can't join as a leaving member: choose voter, learner or reserve".into(),
+                "a server can't join the cluster with the role `leaving`: choose voter, learner or reserve"
+                    .into(),
             );
         }
         return Ok(());
@@ -81,13 +82,16 @@ fn check_seeds(options: &ServerOptions) -> Result<(), String> {
             options.seeds.len()
         ))
     } else if !(1..=limits::VOTERS).contains(&voters) {
-        Err(format!("a cluster can't have {voters} voters: choose 1 to {}, usually 3 or 5", limits::VOTERS))
+        Err(format!(
+            "a cluster can't have {voters} voters: choose a number from 1 to {} (3 or 5 is typical)",
+            limits::VOTERS
+        ))
     } else if options.zone.len() > ZONE_BYTES {
-        Err(format!("the zone name is {} bytes long: the maximum is {ZONE_BYTES}", options.zone.len()))
+        Err(format!("the zone name is {} bytes long, but the maximum is {ZONE_BYTES}", options.zone.len()))
     } else if replace_after < longest {
         Err(format!(
-            "voters would be replaced after only {replace_after:?}, so an election could be enough to \
-             replace one: choose at least {longest:?}"
+            "voters would be replaced after only {replace_after:?}, so an ordinary election could trigger a \
+             replacement: choose at least {longest:?}"
         ))
     } else {
         Ok(())
@@ -148,7 +152,8 @@ pub(crate) fn engine_options(
     engine.hold = options.hold_upgrades;
     if options.resource_timeout.is_zero() {
         return Err(ServerError::Settings(
-            "the resource timeout is zero, so every call would be treated as hung: raise it".into(),
+            "the resource timeout is zero, so every call would be treated as hung: set a longer timeout"
+                .into(),
         ));
     }
     engine.resource_timeout = options.resource_timeout;
@@ -174,7 +179,7 @@ pub(crate) fn engine_limits(
 ) -> Result<BTreeMap<Limit, u64>, ServerError> {
     if let Some((limit, _)) = limits.iter().find(|(_, max)| **max == 0) {
         return Err(ServerError::Settings(format!(
-            "the limit `{limit}` is zero, which would reject everything: raise it"
+            "the limit `{limit}` is zero, which would reject everything: set a higher limit"
         )));
     }
     // The engine must reach its connection limit before the transport starts dropping connections, because

@@ -36,7 +36,7 @@ pub enum ServerError {
     /// The server stopped, but is still a cluster member because no leader removed it in time.
     #[error(
         "this server has stopped but is still a member, because no leader removed it in time; the leader \
-         will replace and remove it after it has been gone for a while"
+         will eventually replace this server and remove it from the cluster"
     )]
     StillMember,
     /// The server was shut down.

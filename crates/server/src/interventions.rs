@@ -26,7 +26,7 @@ pub(crate) fn log(server: u64, term: u64, report: &InterventionReport) {
             client,
             operator_session,
             operator,
-            "an operator has revoked a grant (a lock, permit, leadership or shard)"
+            "an operator revoked a lock, permit, leadership or shard"
         ),
         Intervention::Ignored { path, token, .. } => warn!(
             server,
@@ -37,8 +37,8 @@ pub(crate) fn log(server: u64, term: u64, report: &InterventionReport) {
             token = token.0,
             session,
             client,
-            "a client didn't release a revoked lock, permit, leadership or shard, so its session will end \
-             after its timeout"
+            "a client didn't release a revoked lock, permit, leadership or shard, so the client's session \
+             will end once the session timeout elapses"
         ),
         Intervention::Overdue { path, token, .. } => warn!(
             server,
@@ -49,7 +49,8 @@ pub(crate) fn log(server: u64, term: u64, report: &InterventionReport) {
             token = token.0,
             session,
             client,
-            "a client missed the deadline for a handoff, so what it held was revoked"
+            "a client missed the deadline for a handoff, so the lock, permit, leadership or shard that it \
+             held was revoked"
         ),
         Intervention::Ended { .. } => warn!(
             server,
@@ -60,13 +61,13 @@ pub(crate) fn log(server: u64, term: u64, report: &InterventionReport) {
             client,
             operator_session,
             operator,
-            "an operator has ended a session; the session keeps its locks and anything else it holds until \
-             its timeout has passed"
+            "an operator ended a session; any locks and other items that the session holds will be released \
+             once the session timeout elapses"
         ),
         other => {
             warn!(
                 server,
-                term, index, replayed, session, client, operator, "an operator has intervened: {other:?}"
+                term, index, replayed, session, client, operator, "an operator intervened: {other:?}"
             )
         }
     }

@@ -120,7 +120,7 @@ fn log(server: u64, term: u64, notice: &Notice) {
         }
         Notice::Refused { link, detail } => debug!(server, term, %link, detail, "a connection was refused"),
         Notice::Rejected { address, detail } => {
-            warn!(server, term, address = %brief(address), detail, "another server refuses this one")
+            warn!(server, term, address = %brief(address), detail, "another server rejected this server")
         }
         Notice::RestoredWaits(reason) => warn!(server, term, "{reason}"),
         Notice::Expired(session, client) => {
@@ -132,16 +132,16 @@ fn log(server: u64, term: u64, notice: &Notice) {
             info!(
                 server,
                 term,
-                "upgrades are held for {time:?}: new features stay disabled until then, so \
-                you can still roll back"
+                "upgrades are held for {time:?}: new features will remain disabled during that time so that \
+                 you can still roll back"
             )
         }
         Notice::UpgradeHeld(None) => {
             info!(
                 server,
                 term,
-                "upgrades are held: new features stay disabled until you run `atomix upgrade finish`, \
-                    so you can still roll back"
+                "upgrades are held: new features will remain disabled until you run `atomix upgrade \
+                 finish`, so you can still roll back"
             )
         }
         Notice::HoldEnded => {
@@ -169,26 +169,28 @@ fn log_membership(server: u64, term: u64, notice: &Notice) {
             info!(server = server.0, %cluster, "this server is a member of the cluster")
         }
         Notice::OtherCluster(problem) => warn!(server, term, "{problem}"),
-        Notice::OneCluster => info!(server, term, "the seeds no longer lead to another cluster"),
+        Notice::OneCluster => {
+            info!(server, term, "the seed addresses no longer point to a different cluster")
+        }
         Notice::NewIdentity => info!(
             "this data directory is a copy of another server's but contains no \
             data, so this server is taking a new identity"
         ),
         Notice::Joiner { cluster, asks: true } => {
-            info!(%cluster, "joining the cluster; this server has no vote yet")
+            info!(%cluster, "this server is joining the cluster and can't vote yet")
         }
         Notice::Joiner { cluster, asks: false } => {
-            warn!(%cluster, "this server has no vote, because the listed servers already form a cluster \
-                that doesn't include this data directory; to join that cluster, start this server with \
-                `--join`");
+            warn!(%cluster, "this server can't vote because the listed servers already form a cluster that \
+                 doesn't include this data directory; to join that cluster, start this server with \
+                 `--join`");
         }
         Notice::PromotionNotRequested => {
             warn!(
                 server,
                 term,
-                "this server has a lower role than its settings ask for. An operator may have demoted it, \
-                 so it won't request a promotion. If it should have the higher role, run `atomix member \
-                 promote`"
+                "this server has a lower role than the one in its settings. An operator may have demoted \
+                 the server, so it won't request a promotion automatically. To give it the higher role, \
+                 run `atomix member promote`"
             );
         }
         Notice::Configuration { index, members, joint } => {
@@ -207,15 +209,16 @@ fn log_membership(server: u64, term: u64, notice: &Notice) {
                 server,
                 term,
                 index = configuration.0,
-                "this server was removed from the cluster and has no vote. If you want it back, {REJOIN}"
+                "this server was removed from the cluster and can no longer vote. If you want it to rejoin, \
+                 {REJOIN}"
             );
         }
         Notice::BootstrapDiffers => {
             warn!(
                 server,
                 term,
-                "the servers listed at startup differ from the cluster's current members, so this \
-                    server uses the current members"
+                "the servers listed at startup differ from the cluster's current members, so this server \
+                 will use the current members instead"
             )
         }
         other => log_roles(server, term, other),
@@ -238,10 +241,10 @@ fn log_roles(server: u64, term: u64, notice: &Notice) {
             info!(server, term, "{change}, because {}", step.reason)
         }
         Notice::Voter { server: member, address, is_lost: true, tolerance } => {
-            warn!(server, term, member = member.0, address = %brief(address), failure_tolerance = tolerance, "a voter does not answer")
+            warn!(server, term, member = member.0, address = %brief(address), failure_tolerance = tolerance, "a voter is not responding")
         }
         Notice::Voter { server: member, address, is_lost: false, tolerance } => {
-            info!(server, term, member = member.0, address = %brief(address), failure_tolerance = tolerance, "a voter answers again")
+            info!(server, term, member = member.0, address = %brief(address), failure_tolerance = tolerance, "a voter is responding again")
         }
         Notice::Outage { time, reason } => {
             warn!(
@@ -250,16 +253,16 @@ fn log_roles(server: u64, term: u64, notice: &Notice) {
             )
         }
         Notice::OutageEnded { time, leader: Some(leader) } => {
-            info!(server, term, leader = leader.0, "this server has a leader again, after {time:.0?}")
+            info!(server, term, leader = leader.0, "this server has a leader again after {time:.0?}")
         }
         Notice::OutageEnded { time, leader: None } => {
-            info!(server, term, "this server can reach another member again after {time:.0?}")
+            info!(server, term, "this server regained contact with another member after {time:.0?}")
         }
         Notice::StopTakesMajority => warn!(
             server,
             term,
-            "stopping this server leaves the cluster without a majority, so it will be unavailable until \
-             enough voters have restarted"
+            "stopping this server leaves the cluster without a majority, so the cluster will be unavailable \
+             until enough voters have restarted"
         ),
         Notice::KeepsVote { cause, is_needed } => log_kept_vote(server, term, *cause, *is_needed),
         Notice::AwaitsSuccessor(time) => warn!(
@@ -284,27 +287,32 @@ fn log_roles(server: u64, term: u64, notice: &Notice) {
 fn log_kept_vote(server: u64, term: u64, cause: KeptVote, is_needed: bool) {
     let why = match cause {
         KeptVote::PersistentMajority => {
-            "only servers with ephemeral disks could take it, and persistent disks would lose their majority"
+            "transferring the vote to one of the available servers, which all have ephemeral disks, would \
+             leave the voters with persistent disks without a majority"
         }
-        KeptVote::NoSuccessor => "no other server is available to take it",
-        KeptVote::NotMoved => "no leader moved it to another server in time",
+        KeptVote::NoSuccessor => "no other server is available to take over the vote",
+        KeptVote::NotMoved => "no leader transferred the vote to another server in time",
     };
     let remove = format!("`atomix member remove {server}`");
     let advice = if is_needed {
         format!(
-            "Don't delete its data directory: the voters that are still running are not a majority. To retire this server, start it again, remove any voters that are gone for good, and then run {remove}"
+            "Don't delete this server's data directory, because the voters that are still running don't \
+             form a majority. To retire this server, start it again, remove any voters that are \
+             permanently lost, and then run {remove}"
         )
     } else {
         format!(
-            "If it is coming back with its data directory, don't remove it, even if you are stopping the whole cluster for maintenance. If it isn't coming back, run {remove} or start a replacement with a persistent disk before you stop another voter"
+            "If this server will restart with the same data directory, don't remove it, even if you are \
+             stopping the whole cluster for maintenance. Otherwise, run {remove} or start a replacement \
+             with a persistent disk before you stop another voter"
         )
     };
     // The other causes don't deserve a warning, because they occur in every restart of a cluster without
     // standbys.
     if cause == KeptVote::PersistentMajority {
-        warn!(server, term, "this server is stopping but keeps its vote, because {why}. {advice}");
+        warn!(server, term, "this server is stopping but will remain a voter, because {why}. {advice}");
     } else {
-        info!(server, term, "this server is stopping but keeps its vote, because {why}. {advice}");
+        info!(server, term, "this server is stopping but will remain a voter, because {why}. {advice}");
     }
 }
 
@@ -319,8 +327,8 @@ fn log_call(server: u64, term: u64, call: &SlowCall, hangs: bool) {
             operation,
             session,
             client,
-            "a resource has not returned for {duration:.1?}, so this server is not ready and can't be the \
-             leader. Fix the resource's code, then restart the server"
+            "a call into a resource's code has been stuck for {duration:.1?}, so this server is not ready \
+             and can't be the leader. Fix the resource's code, then restart the server"
         );
     } else {
         let verb = if age.is_some() { "has taken" } else { "has been running for" };
@@ -331,7 +339,7 @@ fn log_call(server: u64, term: u64, call: &SlowCall, hangs: bool) {
             operation,
             session,
             client,
-            "a slow call into a resource's code {verb} {duration:.1?}, which delays other requests"
+            "a slow call into a resource's code {verb} {duration:.1?}, delaying other requests"
         );
     }
 }
@@ -365,7 +373,7 @@ fn log_difference(server: u64, term: u64, notice: &Notice) {
             path,
             index = index.0,
             follower = follower.0,
-            "a follower that runs a different executable produced different responses, events or timers for \
+            "a follower running a different executable produced different responses, events or timers for \
              this resource; roll back the upgrade, and guard the code change with `cx.revision()`"
         ),
         _ => {}
@@ -397,10 +405,15 @@ fn log_disk(server: u64, term: u64, notice: &Notice) {
             );
         }
         Notice::Corrupt { damage, repair_until: None } => {
-            warn!(server, term, damage = damage.join("; "), "a file is corrupt, but no data is lost")
+            warn!(server, term, damage = damage.join("; "), "a file is corrupt, but no data was lost")
         }
         Notice::Repaired(index) => {
-            info!(server, term, index = index.0, "the corrupt log is repaired; this server votes again")
+            info!(
+                server,
+                term,
+                index = index.0,
+                "the corrupt log was repaired, and this server can vote again"
+            )
         }
         Notice::FilesCorrupt { damage, repeats: 0 } => warn!(
             server,
@@ -414,11 +427,11 @@ fn log_disk(server: u64, term: u64, notice: &Notice) {
             term,
             damage,
             repeats,
-            "stored data is corrupt again soon after a repair; this server will keep repairing it, with \
-             longer pauses in between. Keep it running while another voter is down or the cluster has no \
-             leader, and otherwise replace the disk"
+            "stored data became corrupt again soon after a repair; this server will keep repairing the \
+             data, with longer pauses between repairs. If another voter is down or the cluster has no \
+             leader, keep this server running. Otherwise, replace the disk"
         ),
-        Notice::FilesReplaced => info!(server, term, "the corrupt files are replaced"),
+        Notice::FilesReplaced => info!(server, term, "the corrupt files were replaced"),
         Notice::Forgetful { server: follower, address } => {
             warn!(
                 server,
@@ -428,14 +441,17 @@ fn log_disk(server: u64, term: u64, notice: &Notice) {
                 "a member is missing log entries that it had acknowledged, but it reports no corrupt files. \
                  Don't empty its data directory while another voter is down or the cluster has no leader. \
                  Otherwise, if the directory was replaced by an older copy, move it aside and start the \
-                 member with an empty directory and its seeds, or `--join` for fixed roles"
+                 member with an empty directory and its seeds (or with `--join` if the cluster uses fixed \
+                 roles)"
             );
         }
         Notice::Full(true) => {
             warn!(
                 server,
                 term,
-                "the disk is full except for the reserve, so this server accepts only deletions and releases. Never delete files in the data directory: enlarge the volume, or delete data that you no longer need through a client"
+                "the disk is full except for its reserved space, so this server accepts only requests that \
+                 delete or release something. Never delete files in the data directory. Instead, enlarge \
+                 the volume or use a client to delete data that you no longer need"
             );
         }
         Notice::Full(false) => info!(server, term, "the disk has free space again"),
@@ -446,10 +462,11 @@ fn log_disk(server: u64, term: u64, notice: &Notice) {
                 server,
                 term,
                 successor,
-                "the disk failed: {why}; this server stopped serving and only reports its status: repair the disk, then restart the server"
+                "the disk failed: {why}. This server no longer handles requests, except to report its \
+                 status. Repair the disk, then restart the server"
             );
         }
-        other => error!(server, term, notice = ?other, "a notice without a log message"),
+        other => error!(server, term, notice = ?other, "no log message is defined for this notice"),
     }
 }
 
@@ -459,11 +476,11 @@ fn log_disk_change(server: u64, term: u64, change: DiskChange) {
             server,
             term,
             waited_ms = waited.as_millis(),
-            "the disk hangs, so this server can't store log entries or vote: check the device, and keep the \
-             other servers running"
+            "the disk is not responding, so this server can't store log entries or vote: check the device, \
+             and keep the other servers running"
         ),
         DiskChange::Responds(waited) => {
-            info!(server, term, waited_ms = waited.as_millis(), "the disk responds again")
+            info!(server, term, waited_ms = waited.as_millis(), "the disk is responding again")
         }
         DiskChange::Slow(write) => warn!(
             server,

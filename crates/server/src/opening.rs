@@ -70,8 +70,8 @@ fn open(
     );
     let found = found.map_err(ServerError::Storage)?;
     if found.hard_state == SEAL {
-        let finding = "before this server restarted, it found that a leader was missing entries that are \
-            committed here";
+        let finding = "before restarting, this server found that a leader was missing entries that this \
+             server had committed";
         return Err(ServerError::MustStop(StopReason::Contradicted(finding.into())));
     }
     let writer = storage.snapshot_writer().map_err(ServerError::Storage)?;

@@ -17,15 +17,19 @@ const GAUGES: [(&str, &str, Reading); 4] = [
     ("atomix_queue_waiting_tasks", "Tasks that are waiting, including delayed tasks.", |queue| {
         queue.waiting as f64
     }),
-    ("atomix_queue_oldest_task_seconds", "How long the oldest waiting task has been due.", |queue| {
-        queue.longest_wait.as_secs_f64()
-    }),
+    (
+        "atomix_queue_oldest_task_seconds",
+        "How long the oldest waiting task has been ready to run.",
+        |queue| queue.longest_wait.as_secs_f64(),
+    ),
     ("atomix_queue_running_tasks", "Tasks that workers are currently processing.", |queue| {
         queue.running as f64
     }),
-    ("atomix_queue_dead_tasks", "Dead tasks, which used up their attempts or failed permanently.", |queue| {
-        queue.dead as f64
-    }),
+    (
+        "atomix_queue_dead_tasks",
+        "Number of dead tasks (tasks that used up their attempts or failed permanently).",
+        |queue| queue.dead as f64,
+    ),
 ];
 
 /// The gauges of the queues that currently exist, for an exporter that collects them on every scrape.

@@ -41,8 +41,8 @@ impl Driver {
             return Err(ServerError::MustStop(atomix_engine::StopReason::MustJoinAgain));
         };
         warn!(
-            "the leader has removed this member, because it was unreachable or had left; this server is \
-             moving its data aside and joining again"
+            "the leader removed this server because it was unreachable or had left; the server is moving \
+             its old data aside and rejoining the cluster"
         );
         writer.join().await;
         reader.join().await;

@@ -21,7 +21,8 @@ impl Driver {
         let Err(error) = self.write_seal().await else { return };
         let mut status = self.engine.status(self.host.now());
         status.notice = format!(
-            "{reason}. Don't restart this server on its data, which it would then lose, because it can't record this finding: {error}"
+            "{reason}. Don't restart this server with its current data, or that data will be lost. The \
+             server couldn't record the problem on disk: {error}"
         );
         error!("{}", status.notice);
         self.report.publish(status);

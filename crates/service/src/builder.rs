@@ -190,8 +190,8 @@ async fn warn_of_aliases(listed: Vec<Address>) {
     for name in &listed {
         let sockets = Vec::from_iter(lookup_host(name.as_str()).await.into_iter().flatten());
         if let Some(other) = sockets.iter().find_map(|socket| names.get(socket)) {
-            tracing::warn!(target: LOG_TARGET, "`bootstrap` lists {other} and {name}, which lead to the \
-                same server, so the cluster can't form: list each server once, by its advertised address");
+            tracing::warn!(target: LOG_TARGET, "`bootstrap` lists {other} and {name}, which refer to the \
+                 same server, so the cluster can't form: list each server once, by its advertised address");
         }
         names.extend(sockets.into_iter().map(|socket| (socket, name)));
     }

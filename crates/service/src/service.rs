@@ -31,7 +31,7 @@ const SHUTDOWN: Duration = Duration::from_secs(5);
 ///
 /// See the [crate documentation](crate) for an example.
 #[derive(Debug)]
-#[must_use = "dropping it stops its server"]
+#[must_use = "the server stops when the service is dropped"]
 pub struct Service {
     pub(crate) replica: Replica,
     pub(crate) health: Arc<Health>,
@@ -50,7 +50,7 @@ impl Service {
     }
 
     /// Returns the service's replica. Call [`Replica::atomix`] on it to get a client for your application.
-    #[must_use = "it only returns the replica"]
+    #[must_use = "this method returns the replica and has no other effect"]
     pub fn replica(&self) -> &Replica {
         &self.replica
     }
@@ -183,8 +183,7 @@ impl Service {
         let failure = timeout(Duration::ZERO, self.replica.failed()).await.ok();
         let longest = SHUTDOWN.saturating_add(self.replica.longest_hand_over());
         let ended = timeout(longest, end(self.replica)).await.unwrap_or_else(|_| {
-            warn!(target: LOG_TARGET, "the server did not stop in {} s, so it is exiting without \
-                handing off its responsibilities", longest.as_secs());
+            warn!(target: LOG_TARGET, "the server did not stop within {} s, so it is exiting without handing off its responsibilities", longest.as_secs());
             failure.map_or(Ok(()), Err)
         });
         Ok(ended?)

@@ -192,7 +192,9 @@ impl SegmentHeader {
 }
 
 fn narrow(number: u64) -> u32 {
-    u32::try_from(number).expect("segments are shorter than 32 GiB, and fewer than 4 billion are skipped")
+    u32::try_from(number).expect(
+        "a segment should be smaller than 32 GiB, and fewer than 4 billion segments should be skipped",
+    )
 }
 
 /// The type of a record. Zero isn't a valid type, so zero-filled space is never mistaken for a record.

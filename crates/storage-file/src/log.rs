@@ -355,7 +355,11 @@ impl Log {
         let mut last = batch.truncate_after.unwrap_or_else(|| self.catalog.lock().last());
         for entry in &batch.entries {
             let continues = entry.id.index == last.index.next() && entry.id.term >= last.term;
-            assert!(continues, "a batch must continue the log, but {:?} follows {last:?}", entry.id);
+            assert!(
+                continues,
+                "a batch must start where the log ends and have no gaps, but {:?} follows {last:?}",
+                entry.id
+            );
             last = entry.id;
         }
         last

@@ -126,7 +126,7 @@ impl Copies {
 pub(crate) fn verify(read_file: &mut ReadFile<'_>, name: &str, generation: u64) -> Result<(), StorageError> {
     match read(read_file, u64::MAX)? {
         Copy::Whole(found, _) if found == generation => Ok(()),
-        _ => Err(StorageError::Corrupt(format!("{name}: does not verify"))),
+        _ => Err(StorageError::Corrupt(format!("{name}: is corrupt"))),
     }
 }
 

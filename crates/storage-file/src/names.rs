@@ -111,16 +111,16 @@ impl Listing {
             } else if let Some(last) = parse_snapshot(&name) {
                 listing.snapshots.push((last, length));
             } else if name == UNFINISHED_RESTORE {
-                let reason =
-                    "a restore into it was interrupted: run `atomix restore` with this directory again";
+                let reason = "a restore into this directory was interrupted: run `atomix restore` with this \
+                     directory again";
                 return Err(StorageError::Unusable(reason.into()));
             } else if name == SETTING_ASIDE {
-                let reason = "its server was interrupted while moving old data aside: start that server \
-                    again so that it can finish";
+                let reason = "the server that uses this directory was interrupted while moving old data \
+                     aside: restart that server so that it can finish";
                 return Err(StorageError::Unusable(reason.into()));
             } else if has_our_extension(&name) {
                 return Err(StorageError::Foreign(format!(
-                    "it contains {name}, which is named like an Atomix data file but is not one"
+                    "the directory contains {name}, which is named like an Atomix data file but is not one"
                 )));
             }
         }

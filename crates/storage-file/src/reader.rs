@@ -61,8 +61,7 @@ impl FileReader {
                     return Ok(false);
                 }
                 let name = names::segment(from.segment);
-                let text =
-                    format!("{name} at {at}: the record before entry {} does not verify", request.next);
+                let text = format!("{name} at {at}: the record before entry {} is corrupt", request.next);
                 return Err(StorageError::Corrupt(text));
             };
             let header = record.header;

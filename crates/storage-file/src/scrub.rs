@@ -157,7 +157,7 @@ fn verify_snapshot(
     position: &mut Option<SnapshotPosition>,
     bytes: u64,
 ) -> Result<bool, StorageError> {
-    let corrupt = || StorageError::Corrupt(format!("{}: does not verify", names::snapshot(*last)));
+    let corrupt = || StorageError::Corrupt(format!("{}: is corrupt", names::snapshot(*last)));
     let Some(SnapshotPosition { meta, offset, crc }) = position else {
         match snapshot::describe(read, *last, None)? {
             Decoded::Valid(meta) => *position = Some(SnapshotPosition { meta, offset: 0, crc: 0 }),
@@ -191,7 +191,7 @@ fn verify_segment(
         read(0, &mut header)?;
         let seed = match SegmentHeader::decode(&header) {
             Decoded::Valid(header) if header.segment == extent.number => header.seed,
-            _ => return Err(corrupt(0, "the header does not verify")),
+            _ => return Err(corrupt(0, "the header is corrupt")),
         };
         *position = Some(SegmentPosition { seed, offset: HEADER as u64, chain: seed, unused: 0 });
         return Ok(false);
@@ -203,7 +203,7 @@ fn verify_segment(
             Window::new(&mut read, extent.number, (extent.end - *offset).min(bytes.max(MIN_WINDOW)));
         loop {
             let record = window.record(*offset, *seed)?.filter(|record| record.header.chain == *chain);
-            let record = record.ok_or_else(|| corrupt(*offset, "a record does not verify"))?;
+            let record = record.ok_or_else(|| corrupt(*offset, "a record is corrupt"))?;
             *offset = record.end;
             *chain = record.chain;
             if *offset >= until {

@@ -205,7 +205,7 @@ impl Snapshots {
         unreadable.retain(|id| *id != last);
         if let Some(newest) = list.published.last().filter(|(newest, _)| newest.index > last.index) {
             return Err(StorageError::BadSnapshot(format!(
-                "the snapshot at {last} is older than the published one at {}",
+                "the snapshot at {last} is older than the published snapshot at {}",
                 newest.0
             )));
         }
@@ -283,7 +283,8 @@ pub(crate) fn describe(
 }
 
 fn encode_header(meta: &SnapshotMeta, encoded_meta: &[u8]) -> [u8; HEADER] {
-    let length = u32::try_from(encoded_meta.len()).expect("a description is bounded far below 4 GiB");
+    let length =
+        u32::try_from(encoded_meta.len()).expect("snapshot metadata should be much smaller than 4 GiB");
     preamble(MAGIC)
         .put(meta.size.to_le_bytes())
         .put(length.to_le_bytes())
@@ -368,7 +369,7 @@ impl SnapshotWriter for FileSnapshotWriter {
         let verifies = (self.checksums.size, self.checksums.crc()) == (meta.size, meta.checksum);
         if begun != Some(meta.last) || !verifies {
             return Err(StorageError::BadSnapshot(format!(
-                "the bytes written do not match the description of {}",
+                "the data written for the snapshot at {} does not match the snapshot's metadata",
                 meta.last
             )));
         }

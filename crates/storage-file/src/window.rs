@@ -174,7 +174,10 @@ impl<'a, 'b> Window<'a, 'b> {
         }
         let piece = self.position(offset, length).map(|at| self.held.slice(at..at + length));
         piece.ok_or_else(|| {
-            StorageError::Corrupt(format!("log segment {} became shorter while it was read", self.segment))
+            StorageError::Corrupt(format!(
+                "log segment {} was truncated while it was being read",
+                self.segment
+            ))
         })
     }
 }

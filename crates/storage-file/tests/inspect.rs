@@ -73,7 +73,7 @@ fn check(image: &Image, text: &str) -> Report {
             .strip_prefix(damage.as_str())
             .unwrap_or_else(|| panic!("{text}: {reported}, not {damage}"));
         assert!(
-            rest.is_empty() || rest.starts_with("; the server has no vote until "),
+            rest.is_empty() || rest.starts_with("; the server can't vote until "),
             "{text}: {reported}, not {damage}"
         );
     }
@@ -137,7 +137,7 @@ fn row_clean() {
 
 #[test]
 fn row_fresh() {
-    let report = row(&Image::default(), "fresh", &["nothing was ever acknowledged here"]);
+    let report = row(&Image::default(), "fresh", &["no write to this directory was ever acknowledged"]);
     assert_eq!((report.verdict, report.findings.len()), (Verdict::Fresh, 0));
 }
 
@@ -175,7 +175,7 @@ fn row_torn() {
     let report = row(
         &flipped(&image, &name, image.used(&name) - 1),
         "torn",
-        &[&name, "removes the torn batch", "a crash interrupted a batch"],
+        &[&name, "removes the torn batch", "a crash interrupted a write"],
     );
     assert_eq!(
         (report.findings.len(), report.log_last.index),
@@ -194,7 +194,7 @@ fn row_a_later_record() {
     let report = row(
         &flipped(&image, &name, 100),
         "a later record",
-        &[&name, " at 64: batch 3 does not verify", &words, "batch 4"],
+        &[&name, " at 64: batch 3 is corrupt", &words, "batch 4"],
     );
     assert_eq!((report.log_last.index, report.abstains_until), (index(6), Some(index(10))));
 }
@@ -208,9 +208,9 @@ fn the_reason_is_that_of_the_row() {
     let snapshots = image.named("snapshot-");
     let name = image.named("log-").pop().unwrap();
     let damaged = flipped(&without(&image, &[&snapshots[0], &snapshots[1]]), &name, image.used(&name) - 1);
-    let report = row(&damaged, "a synced batch", &["manifest-0: is missing", "those between 0@0 and"]);
+    let report = row(&damaged, "a synced batch", &["manifest-0: is missing", "the entries between 0@0 and"]);
     assert!(
-        report.reason.starts_with(&name) && report.reason.contains("the log was synced to"),
+        report.reason.starts_with(&name) && report.reason.contains("the log was synced up to"),
         "{report:#?}"
     );
 }
@@ -220,7 +220,8 @@ fn row_a_synced_batch() {
     let image = written(&log());
     let name = image.named("log-").pop().unwrap();
     let damaged = flipped(&image, &name, image.used(&name) - 1);
-    let report = row(&damaged, "a synced batch", &[&name, " at ", "the log was synced to", "up to index 10"]);
+    let report =
+        row(&damaged, "a synced batch", &[&name, " at ", "the log was synced up to", "up to index 10"]);
     assert_eq!((report.log_last.index, report.abstains_until), (index(9), Some(index(10))));
 }
 
@@ -231,7 +232,7 @@ fn row_a_missing_segment() {
     row(
         &without(&image, &[&name]),
         "a missing segment",
-        &[&name, "is missing or has lost its header", "has no vote until"],
+        &[&name, "is missing or has lost its header", "can't vote until"],
     );
     row(&flipped(&image, &name, 3), "a missing segment", &[&name, "has lost its header"]);
 }
@@ -247,7 +248,7 @@ fn row_a_lost_snapshot() {
         "a lost snapshot",
         &[&name, "is missing", "the log ends with 10@2", "up to index 20"],
     );
-    row(&flipped(&image, &name, 70), "a lost snapshot", &[&name, "does not verify", "up to index 20"]);
+    row(&flipped(&image, &name, 70), "a lost snapshot", &[&name, "is corrupt", "up to index 20"]);
 }
 
 #[test]
@@ -258,7 +259,7 @@ fn row_a_gap() {
     let snapshots = image.named("snapshot-");
     assert!(image.named("log-")[0] != written(&log()).named("log-")[0], "nothing was compacted");
     let damaged = flipped(&without(&image, &[&snapshots[0]]), &snapshots[1], 70);
-    let report = row(&damaged, "a gap", &[&snapshots[1], "those between 0@0 and", "up to index 10"]);
+    let report = row(&damaged, "a gap", &[&snapshots[1], "the entries between 0@0 and", "up to index 10"]);
     assert!(report.segments.iter().any(|segment| segment.part == Part::GivenUp), "{report:#?}");
 }
 
@@ -267,20 +268,16 @@ fn row_a_gap() {
 fn damage_is_found_in_files_that_a_start_does_not_need() {
     let image = written(&with_snapshots());
     let snapshots = image.named("snapshot-");
-    row(&flipped(&image, &snapshots[0], 70), "clean", &[&snapshots[0], "does not verify", "nothing is lost"]);
+    row(&flipped(&image, &snapshots[0], 70), "clean", &[&snapshots[0], "is corrupt", "nothing is lost"]);
     row(
         &flipped(&image, &snapshots[1], 70),
         "clean",
         &[&snapshots[1], "the newest valid snapshot ends at 3@1"],
     );
-    row(&flipped(&image, "manifest-1", 70), "clean", &["manifest-1: does not verify", "other copy is whole"]);
-    row(&without(&image, &["manifest-0"]), "clean", &["manifest-0: is missing", "other copy is whole"]);
-    row(
-        &flipped(&image, "mark", 20),
-        "clean",
-        &["mark at 0: this slot does not verify", "the other slot is used"],
-    );
-    row(&flipped(&image, "mark", 540), "clean", &["mark at 512: this slot does not verify"]);
+    row(&flipped(&image, "manifest-1", 70), "clean", &["manifest-1: is corrupt", "other copy is intact"]);
+    row(&without(&image, &["manifest-0"]), "clean", &["manifest-0: is missing", "other copy is intact"]);
+    row(&flipped(&image, "mark", 20), "clean", &["mark at 0: this slot is corrupt", "will be used instead"]);
+    row(&flipped(&image, "mark", 540), "clean", &["mark at 512: this slot is corrupt"]);
     for damaged in [flipped(&image, &snapshots[0], 70), flipped(&image, "mark", 20)] {
         assert_eq!(check(&damaged, "one thing").findings.len(), 1);
     }
@@ -288,14 +285,14 @@ fn damage_is_found_in_files_that_a_start_does_not_need() {
     row(
         &flipped(&image, first, 100),
         "clean",
-        &[first, " at 64: batch 1 does not verify", "a snapshot covers it"],
+        &[first, " at 64: batch 1 is corrupt", "a snapshot covers this batch"],
     );
     let lost = row(&without(&image, &["mark"]), "clean", &["the file `mark`"]);
     assert_eq!(lost.findings.len(), 0, "a crash can take the mark");
     let mut steps = log();
     steps.push(repair_until(Some(index(99))));
     let repairing =
-        row(&written(&steps), "clean", &["has no vote until", "up to index 99", "an earlier start"]);
+        row(&written(&steps), "clean", &["can't vote until", "up to index 99", "a previous startup"]);
     assert_eq!((repairing.findings.len(), repairing.verdict), (1, Verdict::Serve));
 }
 

@@ -242,8 +242,8 @@ fn check_format(database: &Database) -> Result<(), Problem> {
         // Check for a newer version before checking the CRC, because newer versions may encode the rest of
         // the value differently.
         Some(version) if version > MARKED_VERSION => Err(Problem::Ours(StorageError::OtherVersion(format!(
-            "the database has version {version}, but this application only reads versions up to \
-             {MARKED_VERSION}; use a later release of Atomix"
+            "the database uses format version {version}, but this application only reads versions up to \
+             {MARKED_VERSION}; use a newer release of Atomix"
         )))),
         Some(FORMAT_VERSION | MARKED_VERSION) if unseal(FORMAT.as_bytes(), found.value()).is_some() => Ok(()),
         _ => Err(Problem::Ours(StorageError::Corrupt("the version of the database is corrupt".into()))),

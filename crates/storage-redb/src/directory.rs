@@ -115,7 +115,9 @@ impl Directory {
             let is_kept = [SET_ASIDE, CORRUPT].iter().any(|ending| number_of(&name, ending).is_some());
             if !is_kept && ![LOCK, UNFINISHED, RESERVE].contains(&name.as_str()) {
                 return Err(StorageError::Foreign(format!(
-                    "the directory has no {DATABASE}, but contains {name}: if that is the data of a server with a different storage, start the server with that storage; otherwise choose an empty directory"
+                    "the directory has no {DATABASE}, but contains {name}. If this data was written by a \
+                     different storage backend, start the server with that backend. Otherwise, choose an \
+                     empty directory"
                 )));
             }
         }
@@ -230,8 +232,8 @@ impl DatabaseDirectory for Directory {
         if let Err(error) = copied {
             let _ = remove(&copy);
             return Err(StorageError::Failed(format!(
-                "{DATABASE} has lost entries, and the copy that must be made before repairing it failed; \
-                 check the free disk space: {error}"
+                "{DATABASE} is missing entries and must be copied before it can be repaired, but the copy \
+                 failed ({error}); check the free disk space"
             )));
         }
         self.keep(UNFINISHED, CORRUPT)

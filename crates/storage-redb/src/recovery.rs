@@ -132,7 +132,7 @@ fn examine_snapshots(
             list.published.insert(0, meta.clone());
             recovered.snapshot.get_or_insert(meta);
         } else {
-            recovered.damage.push(format!("the snapshot at index {index} does not verify"));
+            recovered.damage.push(format!("the snapshot at index {index} is corrupt"));
             lost = lost.max(Some(Index(index)));
             repair.snapshots.push((index, term));
         }
@@ -227,7 +227,10 @@ fn return_entries(
                 take(entry);
             }
             Some(entry) => {
-                return Ok(Some(format!("log entry {} has a lower term than {intact} before it", entry.id)));
+                return Ok(Some(format!(
+                    "log entry {} has a lower term than the preceding entry, {intact}",
+                    entry.id
+                )));
             }
             None => return Ok(Some(format!("log entry {next} is corrupt"))),
         }

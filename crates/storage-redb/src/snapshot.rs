@@ -57,7 +57,7 @@ pub(crate) fn publish(
     // older snapshot only if all newer ones are corrupt.
     if let Some(newest) = dropped.iter().rfind(|newer| !is_corrupt(shared, newer)) {
         return Err(StorageError::BadSnapshot(format!(
-            "the snapshot at {last} is older than the published one at {}",
+            "the snapshot at {last} is older than the published snapshot at {}",
             newest.last
         )));
     }
@@ -209,7 +209,7 @@ impl SnapshotWriter for RedbSnapshotWriter {
         let verifies = (self.size, self.crc) == (meta.size, meta.checksum);
         let Some((_, generation)) = begun.filter(|(last, _)| *last == meta.last && verifies) else {
             return Err(StorageError::BadSnapshot(format!(
-                "the bytes written do not match the description of {}",
+                "the data written for the snapshot at {} does not match the snapshot's metadata",
                 meta.last
             )));
         };

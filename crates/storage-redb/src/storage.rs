@@ -104,7 +104,11 @@ fn check(batch: &WriteBatch, mut last: EntryId) -> EntryId {
     last = batch.truncate_after.unwrap_or(last);
     for entry in &batch.entries {
         let continues = entry.id.index == last.index.next() && entry.id.term >= last.term;
-        assert!(continues, "a batch must continue the log, but {:?} follows {last:?}", entry.id);
+        assert!(
+            continues,
+            "a batch must start where the log ends and have no gaps, but {:?} follows {last:?}",
+            entry.id
+        );
         last = entry.id;
     }
     last
@@ -147,8 +151,9 @@ fn base(transaction: &WriteTransaction) -> Result<EntryId, Problem> {
     let meta = transaction.open_table(META)?;
     let Some(value) = meta.get(BASE)? else { return Ok(EntryId::ZERO) };
     let base = decode(BASE.as_bytes(), value.value());
-    Ok(base
-        .ok_or_else(|| StorageError::Corrupt("the field `base`, where the log starts, is corrupt".into()))?)
+    Ok(base.ok_or_else(|| {
+        StorageError::Corrupt("the `base` field, which records where the log starts, is corrupt".into())
+    })?)
 }
 
 fn id_at(log: &impl ReadableTable<u64, &'static [u8]>, index: Index) -> Result<Option<EntryId>, Problem> {

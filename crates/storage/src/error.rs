@@ -37,6 +37,6 @@ pub enum StorageError {
     OtherVersion(String),
     /// A snapshot's contents don't match its metadata, or no snapshot has the given metadata. Nothing was
     /// changed.
-    #[error("snapshot does not verify: {0}")]
+    #[error("snapshot is corrupt: {0}")]
     BadSnapshot(String),
 }

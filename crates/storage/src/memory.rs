@@ -114,7 +114,10 @@ impl Storage for MemoryStorage {
         for entry in &batch.entries {
             let last = image.entries.last().map_or(image.base, |e| e.id);
             let continues = entry.id.index == last.index.next() && entry.id.term >= last.term;
-            assert!(continues, "a batch must continue the log, but {entry:?} follows {last:?}");
+            assert!(
+                continues,
+                "a batch must start where the log ends and have no gaps, but {entry:?} follows {last:?}"
+            );
             image.entries.push(entry.clone());
         }
         Ok(())
@@ -130,7 +133,7 @@ impl Storage for MemoryStorage {
             image.published.as_ref().filter(|(newest, _)| newest.last.index > last.index)
         {
             return Err(StorageError::BadSnapshot(format!(
-                "the snapshot at {last} is older than the published one at {}",
+                "the snapshot at {last} is older than the published snapshot at {}",
                 newest.last
             )));
         }
@@ -190,7 +193,7 @@ impl SnapshotWriter for MemoryWriter {
         let verifies = data.len() as u64 == meta.size && crc32c::crc32c(&data) == meta.checksum;
         if begun != Some(meta.last) || !verifies {
             return Err(StorageError::BadSnapshot(format!(
-                "the bytes written do not match the description of {}",
+                "the data written for the snapshot at {} does not match the snapshot's metadata",
                 meta.last
             )));
         }

@@ -155,11 +155,13 @@ async fn damaged(directory: &Path) {
     let torn = copy();
     torn.lose("mark");
     torn.flip(&newest, end - 1);
-    torn.check("torn", 0, &["nothing is wrong", "a crash interrupted a batch", &newest]).await;
+    torn.check("torn", 0, &["nothing is wrong", "a crash interrupted a write", &newest]).await;
 
     let synced = copy();
     synced.flip(&newest, end - 1);
-    synced.check("a synced batch", 6, &[&newest, " at ", "the log was synced to", "has no vote until"]).await;
+    synced
+        .check("a synced batch", 6, &[&newest, " at ", "the log was synced up to", "can't vote until"])
+        .await;
 
     let missing = copy();
     missing.lose("mark");
@@ -168,11 +170,9 @@ async fn damaged(directory: &Path) {
 
     let older = copy();
     older.flip(&snapshots[0], 70);
-    older.check("clean", 6, &[&snapshots[0], "does not verify", "nothing is lost"]).await;
+    older.check("clean", 6, &[&snapshots[0], "is corrupt", "nothing is lost"]).await;
 
-    for (name, word) in
-        [("manifest-0", "does not verify"), ("manifest-1", "does not verify"), ("mark", "this slot")]
-    {
+    for (name, word) in [("manifest-0", "is corrupt"), ("manifest-1", "is corrupt"), ("mark", "this slot")] {
         let one = copy();
         one.flip(name, 20);
         one.check("clean", 6, &[name, word]).await;

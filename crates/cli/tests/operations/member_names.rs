@@ -22,7 +22,7 @@ async fn a_server_that_bootstrap_lists_twice_is_named() {
     let listed = format!("{address},{}", alias(&address));
     let shell = Shell::new();
     let mut server = shell.start(&format!("serve --listen {address} --bootstrap {listed} --data-dir d"));
-    server.says("which lead to the same server").await;
+    server.says("which refer to the same server").await;
 }
 
 #[tokio::test]

@@ -38,7 +38,9 @@ async fn keys_are_private_and_a_ca_is_never_overwritten() {
     }
     let settings =
         |own| format!("--listen 127.0.0.1:1 --bootstrap 127.0.0.1:1 --data-dir d {}", flags("ca", own));
-    for (own, cause) in [("ada", "not a server's"), ("server-127.0.0.1-2", "names neither")] {
+    for (own, cause) in
+        [("ada", "not for a server"), ("server-127.0.0.1-2", "doesn't include the advertised address")]
+    {
         shell
             .run(&format!("serve {}", settings(own)))
             .await

@@ -68,7 +68,7 @@ async fn the_waiting_job_runs_after_a_revocation_and_after_the_end_of_a_session(
     assert_eq!(status(&all, "/job").await, "free, 0 waiting");
 
     let log = fs::read_to_string(cluster.log(0)).expect("a log");
-    for words in ["an operator has revoked a grant", "an operator has ended a session"] {
+    for words in ["an operator revoked a lock", "an operator ended a session"] {
         assert!(log.lines().any(|line| line.contains(words) && names_both(line)), "{log}");
     }
     cluster.stop().await.expect("stopped");

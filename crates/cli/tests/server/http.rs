@@ -18,8 +18,8 @@ async fn wrong_settings_name_their_remedy() {
     let mut shell = Shell::new();
     shell.write("empty.pem", "");
     for (settings, words) in [
-        ("--http 127.0.0.1:1", "give `http` another port"),
-        ("--http 127.0.0.1:2 --admin 127.0.0.1:2", "give `http` another port"),
+        ("--http 127.0.0.1:1", "use a different port for `http`"),
+        ("--http 127.0.0.1:2 --admin 127.0.0.1:2", "use a different port for `http`"),
         ("--http-host a.example", "`http` is missing"),
         ("--http 127.0.0.1:2 --http-host *.example", "list each name"),
         ("--http 127.0.0.1:2 --http-cert empty.pem", "`http-key` is missing"),
@@ -37,7 +37,7 @@ async fn wrong_settings_name_their_remedy() {
     shell
         .run(&format!("config check {SERVER}"))
         .await
-        .check(2, &["ATOMIX_HTTP: `http`: it is a URL", "ATOMIX_URL"]);
+        .check(2, &["ATOMIX_HTTP: `http`: a URL isn't allowed here", "ATOMIX_URL"]);
 }
 
 #[cfg(feature = "etcd")]
@@ -46,11 +46,11 @@ async fn wrong_settings_of_the_etcd_address_name_their_remedy() {
     let shell = Shell::new();
     for (settings, code, words) in [
         ("--etcd-listen 127.0.0.1:2", 0, ""),
-        ("--etcd-listen 127.0.0.1:1", 2, "give `etcd-listen` another port"),
-        ("--etcd-listen 127.0.0.1:2 --admin 127.0.0.1:2", 2, "give `etcd-listen` another port"),
-        ("--etcd-listen 127.0.0.1:2 --http 127.0.0.1:2", 2, "give `etcd-listen` another port"),
-        ("--etcd-listen 127.0.0.1:2 --etcd-quota 0", 2, "it is zero"),
-        ("--etcd-listen 127.0.0.1:2 --etcd-retention 0s", 2, "it is zero"),
+        ("--etcd-listen 127.0.0.1:1", 2, "use a different port for `etcd-listen`"),
+        ("--etcd-listen 127.0.0.1:2 --admin 127.0.0.1:2", 2, "use a different port for `etcd-listen`"),
+        ("--etcd-listen 127.0.0.1:2 --http 127.0.0.1:2", 2, "use a different port for `etcd-listen`"),
+        ("--etcd-listen 127.0.0.1:2 --etcd-quota 0", 2, "zero isn't allowed"),
+        ("--etcd-listen 127.0.0.1:2 --etcd-retention 0s", 2, "zero isn't allowed"),
         ("--etcd-quota 1GiB", 2, "`etcd-listen` is missing"),
     ] {
         shell.run(&format!("config check {SERVER} {settings}")).await.check(code, &[words]);

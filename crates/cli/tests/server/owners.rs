@@ -55,7 +55,7 @@ async fn after_a_start_as_root_the_remedy_gives_the_directory_back() {
         as_service(line)
             .ended()
             .await
-            .check(code, &[&format!("{file} belongs to user root"), "run it as root"]);
+            .check(code, &[&format!("{file} belongs to user root"), "run the process as root"]);
     }
     let refused = as_service(&serve).ended().await;
     refused.check(6, &["/d/lock belongs to user root", "runs as user 54321"]);

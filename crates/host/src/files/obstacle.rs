@@ -45,7 +45,10 @@ impl Process {
             let bits = [(READ, 'r'), (WRITE, 'w'), (ENTER, 'x')].into_iter();
             let bits = String::from_iter(bits.filter(|(bit, _)| access.contains(*bit)).map(|(_, name)| name));
             let command = format!("chmod u+{bits} {}", word(path));
-            format!("{RUNS_AS} user {own}, the owner of {shown}, but its mode is {mode:04o}; run `{command}`")
+            format!(
+                "{RUNS_AS} user {own} and owns {shown}, but mode {mode:04o} denies the owner access; \
+                 run `{command}`"
+            )
         } else {
             let owner = user(found.uid());
             format!(
@@ -78,8 +81,9 @@ pub(super) fn find(path: &Path, need: Need, process: &Process) -> Found {
         (_, Ok(found)) if (process.is_denied)(&path, access) => {
             let command = format!("chown {own} {}", word(&path));
             let owner = user(found.uid());
-            let remedy =
-                format!("run it as {owner}, or, if the file is meant for {own}, run `{command}` as root");
+            let remedy = format!(
+                "run the process as {owner} or, if the file should belong to {own}, run `{command}` as root"
+            );
             process.report(&path, "", access, &remedy)
         }
         _ => None,
@@ -101,7 +105,11 @@ fn in_replacing(path: &Path, found: Option<Metadata>, process: &Process) -> Foun
     let directory = path.ancestors().skip(1).find(|directory| directory.exists())?;
     let around = fs::metadata(directory).ok()?;
     let remedy = |owner| {
-        format!("run it as {}, or choose a directory that {} can write", user(owner), user(process.user))
+        format!(
+            "run the process as {}, or choose a directory that {} can write to",
+            user(owner),
+            user(process.user)
+        )
     };
     if (process.is_denied)(directory, READ | WRITE) {
         return process.report(directory, "", READ | WRITE, &remedy(around.uid()));
@@ -136,12 +144,12 @@ fn in_directory(directory: &Path, need: Need, process: &Process) -> Found {
             word(&directory.canonicalize().ok()?)
         ),
         Need::WriteDirectory => {
-            "it contains files that don't belong to a server, so choose a directory for the server alone"
+            "the directory contains files that don't belong to a server, so choose a dedicated directory instead"
                 .into()
         }
         // Don't suggest `chown` to a process that only reads, because the directory's server could then no
         // longer use it.
-        _ => format!("run it as {owner}"),
+        _ => format!("run the process as {owner}"),
     };
     process.report(first, &more, access, &remedy)
 }

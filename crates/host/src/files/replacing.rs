@@ -32,7 +32,8 @@ pub(super) fn inherit(new: &File, path: &Path) -> io::Result<Option<String>> {
     let shown = path.display();
     if is_planted(path, &old) {
         return Ok(Some(format!(
-            "{shown} can't keep its owner {}, because its directory is world-writable: use another directory",
+            "can't preserve the owner of {shown} ({}), because its directory is world-writable: use another \
+             directory",
             user(old.uid())
         )));
     }
@@ -55,10 +56,16 @@ pub(super) fn inherit(new: &File, path: &Path) -> io::Result<Option<String>> {
     Ok(if !keeps_owner {
         let owner = user(old.uid());
         let others = if old.uid() == 0 { "" } else { ", or as root" };
-        Some(format!("user {} can't keep the owner {owner} of {shown}: write it as {owner}{others}", own()))
+        Some(format!(
+            "user {} can't preserve the owner of {shown} ({owner}): write the file as {owner}{others}",
+            own()
+        ))
     } else if group_loses_access {
         let group = group(old.gid());
-        Some(format!("user {} can't keep the group {group} of {shown}: add the user to that group", own()))
+        Some(format!(
+            "user {} can't preserve the group of {shown} ({group}): add the user to that group",
+            own()
+        ))
     } else {
         None
     })

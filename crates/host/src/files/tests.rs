@@ -45,13 +45,13 @@ fn the_obstacle_is_named_with_a_remedy_that_fits() {
         ("link", Need::WriteDirectory, "1 of the other files", "`chown -R 54321 /data`"),
         ("empty one", Need::WriteDirectory, "mode 0755", "`chown -R 54321 '/empty one'`"),
         ("new/1", Need::WriteDirectory, "mode 0755", "`install -d -o 54321 /new/1`"),
-        ("", Need::WriteDirectory, "mode 0755", "for the server alone"),
-        ("data", Need::ReadDirectory, "/data/lock belongs to user", "; run it as"),
+        ("", Need::WriteDirectory, "mode 0755", "choose a dedicated directory"),
+        ("data", Need::ReadDirectory, "/data/lock belongs to user", "; run the process as"),
         ("key", Need::Read, "/key belongs to user", "`chown 54321 /key`"),
         ("shared/backup", Need::Write, "mode 0644", "`chown 54321 /shared/backup`"),
         ("hidden", Need::Read, "/home belongs to user", "`chmod a+x /home`"),
         ("key", Need::Replace, "mode 0755", "choose a directory"),
-        ("shared/backup", Need::Replace, "/shared/backup belongs to user", "run it as"),
+        ("shared/backup", Need::Replace, "/shared/backup belongs to user", "run the process as"),
     ] {
         let text = as_stranger(root.path(), name, need);
         assert!(text.contains(cause) && text.contains(remedy) && is_explained(&text), "{name}: {text}");

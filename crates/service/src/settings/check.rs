@@ -89,7 +89,7 @@ impl Layers {
         let https = self.http(&settings)?;
         self.check_etcd(&settings)?;
         if settings.admin == settings.listen && !listen.ends_with(":0") {
-            let problem = "the addresses are the same: give `admin` another port";
+            let problem = "the addresses are the same: use a different port for `admin`";
             return Err(self.refuse(&["admin", "listen"], problem));
         }
         let token = sources::token(settings.token_file.as_deref())
@@ -134,8 +134,12 @@ impl Layers {
 
     fn missing(&self, name: &str, needed_by: &[&str]) -> ServiceError {
         let advice = match self.origin.line {
-            Some(_) => format!("pass --{name}, set {}, or add it to the --config file", variable(name)),
-            None => format!("set {}, or add it to the file in ATOMIX_CONFIG", variable(name)),
+            Some(_) => {
+                format!("pass --{name}, set {}, or add the setting to the --config file", variable(name))
+            }
+            None => {
+                format!("set {}, or add the setting to the file that ATOMIX_CONFIG points to", variable(name))
+            }
         };
         self.refuse(needed_by, &format!("`{name}` is missing: {advice}"))
     }
@@ -150,7 +154,7 @@ impl Layers {
         };
         for (name, other) in [("listen", &settings.listen), ("admin", &settings.admin)] {
             if other.as_ref() == Some(address) && !address.ends_with(":0") {
-                let problem = "the addresses are the same: give `http` another port";
+                let problem = "the addresses are the same: use a different port for `http`";
                 return Err(self.refuse(&["http", name], problem));
             }
         }
@@ -206,7 +210,7 @@ impl Layers {
             [("listen", &settings.listen), ("admin", &settings.admin), ("http", &settings.http)]
         {
             if other.as_ref() == Some(address) && !address.ends_with(":0") {
-                let problem = "the addresses are the same: give `etcd-listen` another port";
+                let problem = "the addresses are the same: use a different port for `etcd-listen`";
                 return Err(self.refuse(&["etcd-listen", name], problem));
             }
         }
@@ -219,7 +223,7 @@ impl Layers {
         match zeros.into_iter().find(|(_, is_zero)| *is_zero) {
             Some((name, _)) => Err(self.refuse(
                 &[name],
-                "it is zero, which isn't allowed: raise it, or remove the setting to use the default",
+                "zero isn't allowed: use a higher value, or remove the setting to use the default",
             )),
             None => Ok(()),
         }
@@ -240,8 +244,8 @@ impl Layers {
         let longest = settings.election_timeout.1;
         if settings.replace_after.is_some_and(|time| time < longest) {
             let problem = format!(
-                "the time is so short that an election could cause voters to be replaced: choose at \
-                    least {}ms",
+                "this duration is so short that an election could cause voters to be replaced: choose at \
+                 least {}ms",
                 longest.as_millis()
             );
             return Err(self.refuse(&["replace-after", "election-timeout"], &problem));
@@ -260,8 +264,8 @@ impl Layers {
                 return Err(self.missing("seeds", &[]));
             }
             _ if bootstrap.is_empty() && join.is_empty() => {
-                "no servers are listed: set --seeds. For fixed roles, instead set --bootstrap to form a new \
-                 cluster or --join to join an existing one"
+                "no servers are listed: set --seeds. To use fixed roles instead, set --bootstrap to form a \
+                 new cluster or --join to join an existing one"
                     .into()
             }
             _ if bootstrap.is_empty() && others > 0 => return Ok(()),
@@ -270,7 +274,8 @@ impl Layers {
                 .into(),
             Some(name) => {
                 let problem = format!(
-                    "`bootstrap` forms a new cluster, and `{name}` is for an existing one: remove one of them"
+                    "`bootstrap` forms a new cluster, but `{name}` only applies when joining an existing \
+                     cluster: remove one of them"
                 );
                 return Err(self.refuse(&["bootstrap", name], &problem));
             }
@@ -296,7 +301,7 @@ impl Layers {
         ] {
             if timeout.is_some_and(|timeout| timeout < SESSION_TIMEOUT_MIN) {
                 let problem = format!(
-                    "that is below the minimum session timeout: choose at least {SESSION_TIMEOUT_MIN:?}"
+                    "this value is below the minimum session timeout: choose at least {SESSION_TIMEOUT_MIN:?}"
                 );
                 return Err(self.refuse(&[name], &problem));
             }
@@ -309,7 +314,7 @@ impl Layers {
             Some(lease) if lease > shortest => ("lease", "at most", shortest),
             _ => return Ok(()),
         };
-        let advice = format!("choose at most {}ms, or a longer `election-timeout`", max.as_millis());
+        let advice = format!("choose at most {}ms, or increase `election-timeout`", max.as_millis());
         let problem = format!("the {name} must be {rule} the minimum election timeout: {advice}");
         Err(self.refuse(&[name, "election-timeout"], &problem))
     }
@@ -331,8 +336,8 @@ impl Layers {
             return Ok(Some(files));
         }
         let problem = match &*names.join(", ") {
-            "" => "a client's, not a server's".into(),
-            names => format!("for {names}, and names neither the advertised address nor a server id"),
+            "" => "for a client, not for a server".into(),
+            names => format!("valid for {names}, but doesn't include the advertised address or a server ID"),
         };
         let advice = format!("issue one with `atomix cert server {own}`");
         Err(self.refuse(&["tls-cert"], &format!("the certificate is {problem}: {advice}")))

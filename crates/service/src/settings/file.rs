@@ -17,7 +17,7 @@ pub(super) fn read(path: &Path) -> Result<Vec<LayerValue>> {
     };
     let table = DeTable::parse(&text).map_err(|error| {
         let place = place(error.span().map_or(0, |span| span.start));
-        let advice = "write each setting once, as name = \"value\", with plain spaces and quotes";
+        let advice = "specify each setting only once, in the form name = \"value\", using plain spaces and straight quotes";
         invalid!("{place}: {}; {advice}", error.message())
     })?;
     let mut entries = Vec::from_iter(table.get_ref());
@@ -28,7 +28,7 @@ pub(super) fn read(path: &Path) -> Result<Vec<LayerValue>> {
         let key = key.get_ref();
         let value = value.get_ref();
         if value.is_table() {
-            let advice = "write each setting at the top, such as tls-ca = \"ca.pem\"";
+            let advice = "put all settings at the top level, as in tls-ca = \"ca.pem\"";
             return Err(invalid!(
                 "{source}: `{key}` is a section, but this file doesn't support sections: {advice}"
             ));
@@ -36,7 +36,7 @@ pub(super) fn read(path: &Path) -> Result<Vec<LayerValue>> {
         let setting = find(key).map_err(|problem| invalid!("{source}: {problem}"))?;
         if let Some(earlier) = layer.iter().find(|given| given.setting.name() == setting.name()) {
             return Err(invalid!(
-                "{source}: `{key}` is set at {} already: remove one of them",
+                "{source}: `{key}` is already set at {}: remove one of them",
                 earlier.source
             ));
         }
@@ -62,7 +62,7 @@ fn find(key: &str) -> Result<Setting, String> {
         Some(nearest) if likeness(&nearest) > 0.7 => {
             Err(format!("there is no setting `{key}`: did you mean `{}`?", nearest.name()))
         }
-        _ => Err(format!("there is no setting `{key}`: `atomix serve --help` lists the settings")),
+        _ => Err(format!("there is no setting `{key}`: run `atomix serve --help` to list the settings")),
     }
 }
 
@@ -71,10 +71,10 @@ fn find(key: &str) -> Result<Setting, String> {
 fn as_text(setting: Setting, value: &DeValue<'_>, file: &Path) -> Result<OsString, String> {
     match (value, setting.unit()) {
         (DeValue::String(text), _) if text.contains('\u{fffd}') => {
-            Err("has an unreadable character: save the file as UTF-8".into())
+            Err("contains an invalid character: save the file as UTF-8".into())
         }
         (DeValue::String(text), _) if setting.is_path() && text.starts_with("~/") => {
-            Err("begins with `~`, which only a shell expands: write the full path".into())
+            Err("begins with `~`, which isn't expanded in this file: use the full path".into())
         }
         (DeValue::String(text), _) if setting.is_path() && !text.is_empty() => {
             Ok(file.parent().unwrap_or(file).join(&**text).into())
@@ -83,7 +83,7 @@ fn as_text(setting: Setting, value: &DeValue<'_>, file: &Path) -> Result<OsStrin
         (DeValue::Boolean(is_on), "BOOL") => Ok(is_on.to_string().into()),
         (DeValue::Integer(number), "NUMBER" | "BYTES") => Ok(number.to_string().into()),
         (DeValue::Integer(_) | DeValue::Float(_), "DURATION") => {
-            Err("needs a unit and quotes: write a duration such as \"50ms\" or \"5s\"".into())
+            Err("must be a quoted duration with a unit, such as \"50ms\" or \"5s\"".into())
         }
         (value, unit) => {
             let form = match unit {
@@ -92,7 +92,7 @@ fn as_text(setting: Setting, value: &DeValue<'_>, file: &Path) -> Result<OsStrin
                 "BYTES" => "a size such as \"16MiB\"".into(),
                 unit => format!("\"{unit}\", in quotes"),
             };
-            Err(format!("has the wrong type, {}: write {form}", value.type_str()))
+            Err(format!("has the wrong type ({}): use {form}", value.type_str()))
         }
     }
 }

@@ -18,11 +18,11 @@ pub fn read_text(path: &Path) -> Result<String, String> {
     let mut bytes = Vec::new();
     let read = File::open(path).and_then(|file| file.take(FILE_BYTES + 1).read_to_end(&mut bytes));
     read.map_err(|error| match files::explain(&error, path, Need::Read) {
-        Some(cause) => format!("can't read it: {error}: {cause}"),
-        None => format!("can't read it: {error}; check the path and its permissions"),
+        Some(cause) => format!("can't read the file: {error}: {cause}"),
+        None => format!("can't read the file: {error}; check the path and its permissions"),
     })?;
     if bytes.len() as u64 > FILE_BYTES {
-        return Err("it has more than 1 MiB; check that it is the right file".into());
+        return Err("the file is larger than 1 MiB; check that the path is correct".into());
     }
     let utf16 = |unit: fn([u8; 2]) -> u16| {
         String::from_utf16_lossy(&Vec::from_iter(bytes.as_chunks().0.iter().copied().map(unit)))

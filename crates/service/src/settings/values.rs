@@ -39,8 +39,10 @@ pub fn address(text: &str) -> Result<String, String> {
 /// mistake.
 pub fn http_address(text: &str) -> Result<String, String> {
     if text.contains("://") {
-        let remedy = "write the address to listen at, such as 127.0.0.1:8700";
-        return Err(format!("it is a URL: {remedy}; the variable for callers is ATOMIX_URL"));
+        let remedy = "specify an address to listen on, such as 127.0.0.1:8700";
+        return Err(format!(
+            "a URL isn't allowed here: {remedy}. To tell clients which URL to call, set ATOMIX_URL"
+        ));
     }
     address(text)
 }
@@ -82,7 +84,7 @@ pub fn size(text: &str) -> Result<u64, String> {
     let unit = units.into_iter().find(|(name, _)| name.eq_ignore_ascii_case(unit));
     let bytes = unit.and_then(|(_, bytes)| number.trim().parse::<u64>().ok()?.checked_mul(bytes));
     bytes.ok_or_else(|| {
-        format!("`{text}` is not a size: write a whole number of bytes, KiB, MiB or GiB, such as 16MiB")
+        format!("`{text}` is not a size: use a whole number of bytes, KiB, MiB or GiB, such as 16MiB")
     })
 }
 
@@ -90,15 +92,14 @@ pub fn size(text: &str) -> Result<u64, String> {
 pub fn limit(text: &str, is_size: bool) -> Result<u64, String> {
     let no_number = |_| format!("`{text}` is not a whole number such as 1000");
     let max = if is_size { size(text)? } else { text.parse().map_err(no_number)? };
-    if max == 0 { Err("a limit of zero would reject everything: raise it".into()) } else { Ok(max) }
+    if max == 0 { Err("a limit of zero would reject everything: set a higher limit".into()) } else { Ok(max) }
 }
 
 /// Parses an address for the etcd gateway. A URL is rejected with a hint, because etcd's own flags take URLs.
 pub fn etcd_address(text: &str) -> Result<String, String> {
     if text.contains("://") {
         return Err(
-            "it is a URL: write an address such as 127.0.0.1:2379; --tls-cert determines whether HTTPS is \
-             used"
+            "a URL isn't allowed here: specify an address such as 127.0.0.1:2379 (HTTPS is enabled by --tls-cert)"
                 .into(),
         );
     }

@@ -102,8 +102,11 @@ pub fn warning(reader: Reader, name: &str, value: &str, is_set: &dyn Fn(&str) ->
     let shown = shortened(name, MAX_SHOWN, 0);
     if name == variable(rest) && (is_setting || is_shared || OTHERS.contains(&rest)) {
         let is_ignored = reader == Reader::Dev && is_setting && !is_shared && rest != "LOG";
-        return is_ignored
-            .then(|| format!("{shown} has no effect on `atomix dev`: use its flags, or `atomix serve`"));
+        return is_ignored.then(|| {
+            format!(
+                "{shown} has no effect on `atomix dev`: use command-line flags, or run `atomix serve` instead"
+            )
+        });
     }
     let known =
         settings.iter().map(String::as_str).filter(|_| reader != Reader::Client).chain(CLIENT_VARIABLES);
@@ -133,14 +136,15 @@ pub fn void(layers: &Layers) -> Vec<String> {
     if let Some(bootstrap) = source("bootstrap").filter(|_| !is_set("ATOMIX_JOIN")) {
         for name in ["ATOMIX_AS", "ATOMIX_PRIORITY"].into_iter().filter(|name| is_set(name)) {
             warnings.push(format!(
-                "{name} has no effect together with {bootstrap}, because it is for servers that join: use \
-                 `atomix member` instead"
+                "{name} has no effect together with {bootstrap}, because it only applies to servers that \
+                 join an existing cluster: use `atomix member` instead"
             ));
         }
     }
     if let (Some(priority), Some(_)) = (source("priority"), source("seeds")) {
         warnings.push(format!(
-            "{priority}: `priority` has no effect on the servers that form a cluster: if this is one, use `atomix member add HOST:PORT --priority`"
+            "{priority}: `priority` has no effect on the servers that initially form a cluster. To set the \
+             priority of such a server, use `atomix member add HOST:PORT --priority`"
         ));
     }
     if is_set("ATOMIX_TOKEN") && source("token-file") == Some("ATOMIX_TOKEN_FILE") {

@@ -143,7 +143,7 @@ impl FolderDisk {
         let lock = match File::open(path.join(LOCK)) {
             Ok(lock) => Some(lock),
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-            Err(error) => return Err(unusable("can't open the lock of the data directory", error)),
+            Err(error) => return Err(unusable("can't open the lock file in the data directory", error)),
         };
         locked(path, lock.as_ref().map_or(Ok(()), File::try_lock_shared))?;
         // A running server also locks the directory itself, so we can detect it even if its lock file was
@@ -167,7 +167,9 @@ impl FolderDisk {
         let files = disk.list().map_err(failed("list", "the data directory"))?;
         let locked = files.iter().any(|(name, _)| name == LOCK);
         if !locked && Listing::of(files)? == Listing::default() {
-            return Err(StorageError::Foreign("it contains no Atomix server files; check the path".into()));
+            return Err(StorageError::Foreign(
+                "the directory contains no Atomix server files; check the path".into(),
+            ));
         }
         Ok(disk)
     }

@@ -80,8 +80,8 @@ pub(super) fn refuse_nested_restore(path: &Path) -> Result<(), StorageError> {
     }
     match items(path).find(|item| is_restored(&item.path())) {
         Some(nested) => Err(StorageError::Foreign(format!(
-            "it contains no data itself, but its subdirectory {} contains a restored backup: use that as \
-             the data directory",
+            "the directory contains no data itself, but its subdirectory {} contains a restored backup: use \
+             that subdirectory as the data directory",
             nested.path().display()
         ))),
         None => Ok(()),

@@ -16,7 +16,7 @@ pub(super) fn snapshots(survey: &Survey, snapshots: &[SnapshotFile]) -> Vec<Find
     let findings = older.filter_map(|snapshot| {
         let what = match snapshot.state {
             SnapshotState::Whole => return None,
-            SnapshotState::Damaged => "does not verify",
+            SnapshotState::Damaged => "is corrupt",
             SnapshotState::Foreign => FOREIGN,
         };
         let follows = format!("nothing is lost as long as the snapshot that ends at {newest} is intact");
@@ -32,7 +32,7 @@ pub(super) fn mark(disk: &mut dyn Disk, survey: &Survey) -> Result<Vec<Finding>,
         return Ok(findings);
     }
     let follows = match survey.mark {
-        Some(mark) => format!("the other slot is used instead, and it records batch {}", mark.batch),
+        Some(mark) => format!("the other slot, which records batch {}, will be used instead", mark.batch),
         None => {
             "corruption in the last batch would be mistaken for a write that a crash interrupted".to_owned()
         }
@@ -42,7 +42,7 @@ pub(super) fn mark(disk: &mut dyn Disk, survey: &Survey) -> Result<Vec<Finding>,
         let read = disk.read_at(names::MARK, slot, &mut bytes).map_err(failed("read", names::MARK))?;
         let written = bytes[..read].iter().any(|byte| *byte != 0);
         if written && format::Mark::newest(&bytes[..read]).is_none() {
-            findings.push(Finding::of(names::MARK, "this slot does not verify", &follows).at(slot));
+            findings.push(Finding::of(names::MARK, "this slot is corrupt", &follows).at(slot));
         }
     }
     Ok(findings)
@@ -52,10 +52,11 @@ pub(super) fn mark(disk: &mut dyn Disk, survey: &Survey) -> Result<Vec<Finding>,
 pub(super) fn pending_repair(survey: &Survey) -> Option<Finding> {
     let until = survey.manifest().repair_until.filter(|_| survey.verdict != Verdict::Abstain)?;
     let what = format!(
-        "corruption was found at an earlier start: the server has no vote until a leader has resent {}",
+        "corruption was found during a previous startup, so the server can't vote until a leader resends {}",
         up_to(until)
     );
-    let follows = "while the server runs, `atomix status` reports the progress".to_owned();
+    let follows =
+        "run `atomix status` while the server is running to see the progress of the repair".to_owned();
     Some(Finding { file: None, offset: None, what, follows })
 }
 
@@ -64,12 +65,12 @@ pub(super) fn seal(survey: &Survey) -> Option<Finding> {
     (survey.manifest().hard_state == SEAL).then(|| Finding {
         file: None,
         offset: None,
-        what: "sealed, because the leader was missing entries that this server had committed".into(),
+        what: "sealed because the leader was missing entries that this server had committed".into(),
         follows:
-            "don't delete this directory, which may be the last copy of those writes, and back up the other \
-             servers first; to keep the writes, run `atomix restore` from this directory, which drops any \
-             writes that only the other servers have; to give them up, move the directory aside and start \
-             with an empty one"
+            "don't delete this directory, because it may hold the last copy of those writes. Back up the \
+             other servers first. To keep the writes, run `atomix restore` from this directory, which \
+             drops any writes that only the other servers have. To discard the writes in this directory \
+             instead, move it aside and start the server with an empty one"
                 .into(),
     })
 }
@@ -97,7 +98,7 @@ pub(super) fn reason(survey: &Survey) -> String {
         Verdict::Truncate => {
             let place = torn(survey).map(|place| place.to_string()).unwrap_or_default();
             let batch = survey.scanned.tail.map_or(1, |tail| tail.next_batch);
-            format!("{place}: batch {batch} is incomplete, and nothing shows that it was ever synced")
+            format!("{place}: batch {batch} is incomplete, and there is no sign that it was ever synced")
         }
         Verdict::Foreign | Verdict::Lost | Verdict::Abstain => {
             survey.findings.get(survey.advisory_findings).map(Finding::found).unwrap_or_default()
@@ -110,15 +111,17 @@ pub(super) fn next_start(survey: &Survey) -> String {
     if let Some(seal) = seal(survey) {
         return format!("refused: {}", seal.what);
     }
-    let no_vote = |until| format!("has no vote until a leader has resent {}", up_to(until));
+    let no_vote = |until| format!("can't vote until a leader resends {}", up_to(until));
     let mut does = match survey.verdict {
         Verdict::Foreign => {
-            return "refused: this version can't read the directory, and changes nothing".into();
+            return "refused: this version can't read the directory and will leave it unchanged".into();
         }
         Verdict::Lost => {
             return format!("refused: {}", atomix_protocol::advice::REJOIN);
         }
-        Verdict::Fresh => return "starts as a new server: nothing was ever acknowledged here".into(),
+        Verdict::Fresh => {
+            return "starts as a new server, because no write to this directory was ever acknowledged".into();
+        }
         Verdict::Serve => vec!["serves everything that is here".to_owned()],
         Verdict::Truncate => {
             let place = torn(survey).map(|place| place.to_string()).unwrap_or_default();
@@ -129,7 +132,7 @@ pub(super) fn next_start(survey: &Survey) -> String {
     does.extend(survey.repair_until().map(no_vote));
     if survey.is_conflicting() {
         does.push(format!(
-            "empties the log, which continues after the snapshot that ends at {}",
+            "discards the log and starts a new one after the snapshot that ends at {}",
             survey.usable_snapshot()
         ));
     }
@@ -147,30 +150,38 @@ pub(super) fn notes(survey: &Survey, segments: &[SegmentFile]) -> Vec<String> {
     let mut notes = Vec::new();
     if let Some(torn) = torn(survey) {
         notes.push(format!(
-            "{torn}: a crash interrupted a batch; the next start removes the incomplete write"
+            "{torn}: a crash interrupted a write; the incomplete batch will be removed at the next startup"
         ));
     }
     if let [Copy::Whole(first, _), Copy::Whole(second, _)] = &survey.copies.0
         && first != second
     {
         notes.push(format!(
-            "manifest-0 has generation {first}, manifest-1 has {second}: the newer one applies"
+            "manifest-0 is at generation {first} and manifest-1 is at generation {second}; the newer one \
+             will be used"
         ));
     }
     if survey.listing.unpublished {
-        notes.push(format!("{}: an unpublished snapshot; the next start removes it", names::UNPUBLISHED));
+        notes.push(format!(
+            "{}: this snapshot was never published and will be removed at the next startup",
+            names::UNPUBLISHED
+        ));
     }
     let starts = matches!(survey.verdict, Verdict::Serve | Verdict::Truncate | Verdict::Abstain);
     if starts && survey.mark.is_none() && survey.scanned.tail.is_some() {
         notes.push(
-            "the file `mark`, which records how far the log was synced, is missing: a crash can cause this, and the next start writes it again"
+            "the file `mark`, which records how far the log was synced, is missing; this can happen after a \
+             crash, and the file will be recreated at the next startup"
                 .into(),
         );
     }
     if starts && survey.repair_until().is_none() {
         let abandoned = segments.iter().filter(|segment| segment.part == Part::GivenUp);
         notes.extend(abandoned.map(|segment| {
-            format!("{}: no longer part of the log; the next start removes it", segment.file)
+            format!(
+                "{}: this file is no longer part of the log and will be removed at the next startup",
+                segment.file
+            )
         }));
     }
     notes

@@ -68,7 +68,7 @@ pub(crate) fn ending(
     }
     // A log without segments has no batch that could be invalid.
     let fails = if scanned.tail.is_some() {
-        format!("batch {failing} does not verify")
+        format!("batch {failing} is corrupt")
     } else {
         "the log is missing".into()
     };
@@ -81,8 +81,9 @@ pub(crate) fn ending(
         let batch = mark.batch;
         let last = mark.last;
         let there = names::segment(there);
-        let text =
-            format!("{fails}, but the log was synced to {there} at {offset}: batch {batch}, entry {last}");
+        let text = format!(
+            "{fails}, but the log was synced up to {there} at {offset} (batch {batch}, entry {last})"
+        );
         (Evidence::Batch, search.behind(not_joined), text)
     } else if lost {
         let text =

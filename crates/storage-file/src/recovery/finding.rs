@@ -19,7 +19,7 @@ pub(super) const LOST: &str = "the server's identity, term and vote are lost (ne
     manifest-1 is intact), so it can no longer vote safely";
 /// Description of a valid file that this version can't read.
 pub(crate) const FOREIGN: &str =
-    "was written by another version of Atomix, in a format that this one can't read";
+    "was written by another version of Atomix, in a format that this version can't read";
 
 /// A problem in a data directory, with its location and its consequences.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -69,10 +69,10 @@ impl fmt::Display for Finding {
 /// Reports corrupt or missing manifest copies and snapshots.
 pub(super) fn of_files(copies: &Copies, listing: &Listing, snapshots: &Snapshots) -> Vec<Finding> {
     let mut findings = Vec::new();
-    let other = "the other copy is whole, and replaces it at the next start";
+    let other = "the other copy is intact and will replace this one at the next startup";
     for (copy, name) in copies.0.iter().zip(names::MANIFESTS).filter(|_| copies.newest().is_some()) {
         match copy {
-            Copy::Corrupt { .. } => findings.push(Finding::of(name, "does not verify", other)),
+            Copy::Corrupt { .. } => findings.push(Finding::of(name, "is corrupt", other)),
             Copy::Missing => findings.push(Finding::of(name, "is missing", other)),
             Copy::Foreign | Copy::Whole(..) => {}
         }
@@ -86,14 +86,17 @@ pub(super) fn of_files(copies: &Copies, listing: &Listing, snapshots: &Snapshots
     let lost = named.filter(|named| !listing.snapshots.iter().any(|(last, _)| last == named));
     findings.extend(lost.map(|last| Finding::of(names::snapshot(last), "is missing", instead.clone())));
     let corrupt = snapshots.corrupt.iter();
-    findings
-        .extend(corrupt.map(|last| Finding::of(names::snapshot(*last), "does not verify", instead.clone())));
+    findings.extend(corrupt.map(|last| Finding::of(names::snapshot(*last), "is corrupt", instead.clone())));
     findings
 }
 
 /// Describes a segment that lost its header.
 pub(super) fn of_headerless(segment: u64) -> Finding {
-    Finding::of(names::segment(segment), "has lost its header", "its content is no longer part of the log")
+    Finding::of(
+        names::segment(segment),
+        "has lost its header",
+        "the contents of this file are no longer part of the log",
+    )
 }
 
 /// Returns the numbers of the segments that lost their headers. Segments numbered above the newest one that
@@ -110,8 +113,8 @@ pub(super) fn headerless<'a>(
 
 /// Describes corruption in a part of the log that only older snapshots need.
 pub(super) fn of_covered(tail: Tail) -> Finding {
-    let what = format!("batch {} does not verify", tail.next_batch);
-    let follows = "a snapshot covers it, so nothing is lost; the next start removes it";
+    let what = format!("batch {} is corrupt", tail.next_batch);
+    let follows = "a snapshot covers this batch, so nothing is lost; the corrupt data will be removed at the next startup";
     Finding::of(names::segment(tail.segment), what, follows).at(tail.offset)
 }
 
@@ -147,7 +150,7 @@ pub(crate) fn up_to(until: Index) -> String {
 
 fn of_missing(survey: &Survey) -> Vec<Finding> {
     let until = up_to(survey.repair_until().unwrap_or(REACH_UNKNOWN));
-    let follows = format!("the server has no vote until a leader has resent {until}");
+    let follows = format!("the server can't vote until a leader resends {until}");
     let mut findings = Vec::new();
     let scanned = &survey.scanned;
     if !survey.ending.explanation.is_empty() {
@@ -169,7 +172,8 @@ fn of_missing(survey: &Survey) -> Vec<Finding> {
         }
         Fit::Gap if base.index > start.index => {
             format!(
-                "the log contains the entries after {base}, up to {last}: those between {start} and {base} are missing"
+                "the log starts after {base} and ends at {last}, so the entries between {start} and {base} \
+                 are missing"
             )
         }
         Fit::Gap => format!(

@@ -217,8 +217,8 @@ fn refuse_mixture(manifest: &Manifest, snapshots: &Snapshots) -> Result<(), Stor
     match (&manifest.configuration, &snapshots.newest) {
         (Some(ours), Some(snapshot)) if ours.cluster != snapshot.configuration.cluster => {
             Err(StorageError::Foreign(format!(
-                "it mixes files from two clusters (its manifest is from cluster {}, but {} is from cluster \
-                 {}): always copy a data directory into an empty one",
+                "the directory contains files from two clusters (the manifest is from cluster {}, but {} is \
+                 from cluster {}); when you copy a data directory, make sure that the destination is empty",
                 ours.cluster,
                 names::snapshot(snapshot.last),
                 snapshot.configuration.cluster

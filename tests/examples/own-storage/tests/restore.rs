@@ -40,7 +40,7 @@ async fn a_restored_instance_and_two_empty_ones_become_three_voters() {
     let found = check(File::open(&backup).unwrap(), |kinds| kinds);
     assert_eq!(found, Ok(Checked::UnknownKinds(vec!["theatre/hall".into()])));
     let (code, said) = restore(&backup, &old).await;
-    assert!(code == Some(6) && said.contains("a restore never overwrites data"), "{said}");
+    assert!(code == Some(6) && said.contains("a restore never overwrites"), "{said}");
 
     for source in [backup, old] {
         let seeds = free_addresses(3).unwrap();

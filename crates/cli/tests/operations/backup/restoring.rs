@@ -58,7 +58,7 @@ async fn no_server_starts_after_an_interrupted_restore() {
     assert_ne!(place.run("ulimit -c 0 -f 1; atomix restore good --data-dir writing").await.code, Some(0));
     for name in ["reading", "writing"] {
         place.run(&format!("atomix restore - --data-dir {name}")).await.check(6, &["it is empty"]);
-        place.run(&serve(name)).await.check(6, &["a restore into it was interrupted"]);
+        place.run(&serve(name)).await.check(6, &["a restore into this directory was interrupted"]);
         place.out(&format!("atomix restore good --data-dir {name}")).await;
         place.check_restored(name).await;
     }
