@@ -193,21 +193,29 @@ pub enum Denial {
     #[error("authentication is required: give a certificate or a token")]
     Anonymous,
     /// The access token is wrong, or was removed.
-    #[error("the cluster does not know this token: an operator creates one with `atomix permit token add`")]
+    #[error(
+        "the cluster doesn't recognize this token; ask an operator to create one with `atomix permit \
+        token add`"
+    )]
     UnknownToken,
     /// No ACL rule allows the request.
     #[error(
-        "no rule allows this client to do that: the server's log shows the missing permission, which an operator can add with `atomix permit add`"
+        "no rule allows this client to do that. The server's log shows the missing permission, which an \
+         operator can add with `atomix permit add`"
     )]
     Forbidden,
     /// The client reached the given limit.
-    #[error("the client has reached the servers' limit `{0}`: use less, or have an operator raise it")]
+    #[error(
+        "the client has reached the servers' `{0}` limit; reduce its usage, or ask an operator to \
+        raise the limit"
+    )]
     Limit(Limit),
     /// The client presented the certificate of a server that isn't a cluster member.
     ///
     /// Older clients receive [`Denial::Forbidden`] instead.
     #[error(
-        "the certificate belongs to a server that isn't a member of the cluster: use a client's certificate, or a member's"
+        "the certificate belongs to a server that isn't a member of the cluster; use a client certificate \
+         or the certificate of a current member"
     )]
     NotAMember,
 }

@@ -73,7 +73,7 @@ pub enum ChangeRefused {
     ///
     /// The leader must wait for such an entry, because otherwise its change could overlap with a change from
     /// a previous term.
-    #[error("the leader has committed nothing in its term yet; try again in a moment")]
+    #[error("the new leader hasn't committed an entry in its term yet; try again in a moment")]
     NotEstablished,
     /// Another membership change, at the given log index, is still in progress.
     #[error("the membership change at index {0} is still in progress")]
@@ -108,7 +108,7 @@ pub enum ChangeRefused {
     #[error("a server must be a learner before it becomes a voter")]
     NotALearner,
     /// The standby (learner) that should be promoted hasn't caught up with the log.
-    #[error("server {server} has not caught up: {behind} entries behind")]
+    #[error("server {server} has not caught up and is still {behind} entries behind")]
     NotCaughtUp {
         /// The ID of the standby.
         server: ServerId,
@@ -128,13 +128,13 @@ pub enum ChangeRefused {
     },
     /// The new configuration would have the given number of voters, which is either zero or more than
     /// [`limits::VOTERS`].
-    #[error("the cluster would have {0} voters; 1 to 7 are allowed")]
+    #[error("the cluster would have {0} voters, but it must have between 1 and 7")]
     Voters(u32),
     /// The new configuration would have the given number of members, which is more than [`limits::MEMBERS`].
-    #[error("the cluster would have {0} members; at most {max} are allowed", max = limits::MEMBERS)]
+    #[error("the cluster would have {0} members, but the maximum is {max}", max = limits::MEMBERS)]
     Members(u32),
     /// An address is longer than [`limits::ADDRESS_BYTES`]. Contains the length of the address in bytes.
-    #[error("an address has {0} bytes; at most {max} are allowed", max = limits::ADDRESS_BYTES)]
+    #[error("an address is {0} bytes long, but the maximum is {max}", max = limits::ADDRESS_BYTES)]
     AddressTooLong(u32),
 }
 
@@ -185,7 +185,7 @@ pub enum TransferRefused {
         leader: Option<Address>,
     },
     /// The chosen server isn't a voter, or is already the leader.
-    #[error("server {0} can't take over: it is not a voter, or is the leader already")]
+    #[error("server {0} can't take over, because it is either not a voter or already the leader")]
     NotATarget(ServerId),
     /// No server can take over. The chosen server (or every other voter, if none was chosen) is unresponsive
     /// or is repairing its log.

@@ -28,7 +28,7 @@ pub enum DecodeError {
     #[error("the input is truncated")]
     Truncated,
     /// This version of Atomix doesn't know the given type of frame, entry or request.
-    #[error("this version does not know kind {0}")]
+    #[error("this version does not support kind {0}")]
     UnknownKind(u8),
     /// A header couldn't be decoded, or there are leftover bytes.
     #[error("the input is malformed")]

@@ -103,14 +103,19 @@ impl fmt::Display for MissingRight {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let MissingRight { client, right, path, right_to_change } = self;
         let (name, prefix) = (shell_word(client), shell_word(path));
-        write!(f, "no rule allows this for client {client}, which lacks the right `{right}` at {path}: ")?;
+        write!(
+            f,
+            "no rule allows this request, because client {client} lacks the permission `{right}` at \
+            {path}: "
+        )?;
         match right_to_change {
             Some(more) => write!(
                 f,
-                "to let it create, change or hold the resource, an operator runs `atomix permit add {name} {more} \
-                 {prefix}`; to let it only read, `atomix permit add {name} {right} {prefix}`"
+                "to let the client create, change or hold the resource, ask an operator to run `atomix \
+                 permit add {name} {more} {prefix}`; for read-only access, use `atomix permit add {name} \
+                 {right} {prefix}`"
             ),
-            None => write!(f, "an operator adds it with `atomix permit add {name} {right} {prefix}`"),
+            None => write!(f, "ask an operator to run `atomix permit add {name} {right} {prefix}`"),
         }
     }
 }

@@ -29,7 +29,7 @@ impl Server {
             let entries = self.log.slice(self.handed.next(), self.commit_index, u64::MAX);
             assert!(
                 entries.len() as u64 == self.commit_index.since(self.handed),
-                "server {} term {}: memory lacks committed entries after index {}",
+                "server {} term {}: the committed entries after index {} are missing from memory",
                 self.id,
                 self.hard_state.term,
                 self.handed
@@ -115,7 +115,8 @@ impl Raft {
         let server = &mut self.server;
         assert!(
             index <= server.handed,
-            "server {} term {}: index {index} reported as applied, but entries were handed out only through {}",
+            "server {} term {}: index {index} was reported as applied, but the last entry delivered to \
+             the state machine is {}",
             server.id,
             server.hard_state.term,
             server.handed
@@ -151,7 +152,8 @@ impl Raft {
         let applied = server.snapshots.applied.index;
         assert!(
             last <= applied,
-            "server {} term {}: a snapshot through {last} was published, but entries are applied only through {applied}",
+            "server {} term {}: a snapshot was published at index {last}, but the last applied index is \
+             {applied}",
             server.id,
             server.hard_state.term,
         );

@@ -69,14 +69,17 @@ impl Default for Config {
 #[non_exhaustive]
 pub enum ConfigError {
     /// The heartbeat interval exceeds half of the minimum election timeout.
-    #[error("the heartbeat must be at most half of the minimum election timeout")]
+    #[error("the heartbeat interval must be at most half of the minimum election timeout")]
     HeartbeatTooSlow,
     /// The minimum election timeout is not below the maximum.
     #[error("the minimum election timeout must be below the maximum")]
     EmptyElectionRange,
     /// The promise is longer than the minimum election timeout, so a follower's election timer could expire
     /// during its promise.
-    #[error("the lease must be at most the minimum election timeout, after which followers may vote again")]
+    #[error(
+        "the lease must not be longer than the minimum election timeout, because followers may vote \
+        again after that timeout"
+    )]
     PromiseTooLong,
     /// The drift bound is 100% or more, which would allow a clock to stop.
     #[error("the bound on clock drift must be below 1,000,000 parts per million")]

@@ -43,7 +43,10 @@ impl Raft {
             ("committed <= last", server.commit_index <= last.index),
             ("durable <= last", server.durability.index() <= last.index),
             ("a leader's log only grows", !shrank),
-            ("no follower matches more than the leader's log", self.matches_within(last.index)),
+            (
+                "a follower's match index never exceeds the leader's last index",
+                self.matches_within(last.index),
+            ),
             ("one configuration change at a time", self.changes_one_at_a_time()),
             ("only a follower repairs its log", !server.is_repairing() || self.role() == Role::Follower),
         ];

@@ -177,7 +177,7 @@ impl Server {
         let known = [&configuration, &committed_configuration, log.configuration()];
         assert!(
             known.iter().any(|known| known.member(id).is_some()),
-            "server {id} is not a member of the configuration on its disk"
+            "server {id} is not listed in the cluster configuration stored on its disk"
         );
         Server {
             id,

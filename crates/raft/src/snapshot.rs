@@ -170,7 +170,7 @@ impl Server {
         };
         assert!(
             self.commit_index < last.index,
-            "server {} term {}: snapshot {last:?} replaced a state that was committed through {}",
+            "server {} term {}: installed snapshot {last:?}, which is not newer than the commit index {}",
             self.id,
             self.hard_state.term,
             self.commit_index

@@ -128,7 +128,7 @@ async fn a_majority_that_lacks_an_operation_refuses_it_and_goes_on() {
 async fn a_single_server_that_lacks_an_operation_or_a_kind_stops_with_the_remedy() {
     for (old, words) in [
         (Registry::with::<first::Tickets> as Release, "uses operation 2 of test/tickets"),
-        (|registry| registry, "uses test/tickets, but this binary lacks it"),
+        (|registry| registry, "uses test/tickets, but this binary doesn't support"),
     ] {
         let mut service = Service::start(old, Registry::with::<extended::Tickets>, true, None).await;
         service.deploy([0], false).await;

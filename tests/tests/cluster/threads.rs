@@ -147,7 +147,7 @@ async fn w2_a_hung_query_fails_and_its_server_hands_over_and_still_shuts_down() 
     let (hung, _) = leadership(&cluster).await?;
 
     let error = timeout(WAIT, gates.look("hung".into())).await?.unwrap_err();
-    assert!(error.to_string().contains("has not returned"), "{error}");
+    assert!(error.to_string().contains("did not return"), "{error}");
     open("free");
     assert_eq!(timeout(WAIT, gates.pass("free".into())).await??, 1);
     let found = finding(&cluster, Subject::HungResource).await?;

@@ -80,7 +80,7 @@ pub(crate) fn of_command(line: &ArgMatches, failure: Failure) -> Failure {
 /// Replaces `read` in a denial with the permission that the whole command needs. For example, `queue clear`
 /// first checks whether the queue exists, so the server only reports that `read` is missing.
 fn instead_of_read(right: Right, failure: Failure) -> Failure {
-    const REMEDY: &str = "an operator adds it with `atomix permit add ";
+    const REMEDY: &str = "ask an operator to run `atomix permit add ";
     let Some((cause, rule)) = failure.message.split_once(REMEDY) else { return failure };
     let Some((client, rest)) = rule.split_once(" read ").filter(|_| cause.contains("`read`")) else {
         return failure;

@@ -452,7 +452,7 @@ mod tests {
             ),
             (
                 DirectoryProblem::Corrupt,
-                &["`atomix log verify d/1`", "empty one and its seeds, or --join"],
+                &["`atomix log verify d/1`", "empty one, using its usual seeds"],
                 &[],
             ),
             (DirectoryProblem::Irreparable, &["`atomix log verify d/1`", "backup", "empty"], &["--join"]),

@@ -282,7 +282,7 @@ async fn leadership_goes_where_it_is_sent() {
     member(&cluster, &["transfer", "9"]).await.check(1, &["server 9"]);
     let leader = cluster.leader(WAIT).await.expect("a leader");
     let leads = id_of(&cluster, leader).await.to_string();
-    member(&cluster, &["transfer", &leads]).await.check(1, &["is the leader already"]);
+    member(&cluster, &["transfer", &leads]).await.check(1, &["already the leader"]);
     cluster.stop().await.expect("stopped");
 }
 

@@ -55,7 +55,7 @@ async fn denials_exit_with_1() {
     let remove_own = format!("permit token remove {}", listing["tokens"][0]["id"]);
     shell.run(&remove_own).await.check(1, &["--force"]);
     shell.out(&format!("{remove_own} --force")).await;
-    shell.run("status").await.check(1, &["does not know this token"]);
+    shell.run("status").await.check(1, &["doesn't recognize this token"]);
     shell.export("ATOMIX_TOKEN", "");
     for line in ["status", "member list", "member remove 1", "list"] {
         shell.run(&format!("{line} --timeout 1h")).await.check(1, &["give a certificate or a token"]);
@@ -72,8 +72,8 @@ async fn a_denial_names_path_and_right_and_its_remedy_works() {
     let (shell, _, mut server) = managed("").await;
     shell.out("permit add app write /jobs").await;
     let refused = shell.run("lock run /jobs/nightly --token-file app -- true").await;
-    refused.check(1, &["client app, which lacks the right `own` at /jobs/nightly"]);
-    server.says("lacks the right `own` at /jobs/nightly").await;
+    refused.check(1, &["client app lacks the permission `own` at /jobs/nightly"]);
+    server.says("lacks the permission `own` at /jobs/nightly").await;
     shell.run("backup b --token-file app").await.check(1, &[]);
     server.says("`atomix permit add app manage /`").await;
     shell.write("new", shell.out("permit token add new").await);
@@ -167,7 +167,7 @@ async fn running_commands_end_when_they_lose_their_rights() {
     }
     shell.out("permit remove app write,own /app").await;
     for (command, code) in running {
-        command.ended().await.check(code, &["the right to read"]);
+        command.ended().await.check(code, &["permission to read"]);
     }
 }
 
@@ -219,6 +219,6 @@ async fn an_open_server_warns_or_refuses() {
     server.says("without TLS").await;
     shell.export("ATOMIX_CLUSTER", &format!("127.0.0.1:{port}"));
     shell.out("map put /m k v").await;
-    assert!(shell.out("status").await.contains("warning: no TLS and no rules"));
+    assert!(shell.out("status").await.contains("warning: neither TLS nor access rules"));
     assert_eq!(shell.json("status --json").await["servers"][0]["ready"], true);
 }

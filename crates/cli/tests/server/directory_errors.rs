@@ -48,7 +48,7 @@ async fn of_a_data_directory_say_what_helps_and_say_it_once() {
         }
     });
     let words =
-        ["identity, term and vote are lost", "`atomix log verify /", "empty one and its seeds, or --join"];
+        ["identity, term and vote are lost", "`atomix log verify /", "empty one, using its usual seeds"];
     check(lost.await, &words, &["--bootstrap"]);
 
     let refused = start(&address, &directory, |data| {

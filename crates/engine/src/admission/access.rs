@@ -21,12 +21,12 @@ use crate::reports::audit;
 
 /// The warning for a server that other machines can reach with neither TLS nor ACL rules.
 // Other versions match on "warning: " and take the remedy from after the last ": ", so keep both.
-const OPEN: &str = "warning: no TLS and no rules are set up, so any process that can reach this server can \
-    read, change and delete all data: set up TLS, or listen only on loopback";
+const OPEN: &str = "warning: neither TLS nor access rules are configured, so any process that can reach \
+    this server can read, change and delete all data: set up TLS, or listen only on loopback";
 /// The warning for a server that has ACL rules, but that other machines can reach without TLS.
 // Other versions match on "warning: " and take the remedy from after the last ": ", so keep both.
-const UNENCRYPTED: &str = "warning: no TLS is set up, so tokens travel in the clear, and any process that \
-    can reach this server can pose as a cluster member: set up TLS";
+const UNENCRYPTED: &str = "warning: TLS is not configured, so tokens are sent unencrypted and any process \
+    that can reach this server can pose as a cluster member: set up TLS";
 
 /// Returns the action that must be authorized before the server handles a request. Commands, queries and
 /// `Attach` requests are checked a second time later, against the resources that they involve.
@@ -125,7 +125,8 @@ fn retirement(node: &Node, origin: &Origin) -> Option<String> {
         return None;
     }
     Some(format!(
-        "the certificate names {name}, which has left the cluster: add the server with `atomix member add`, or give it a manager's token"
+        "the certificate was issued to {name}, which has left the cluster. Add the server with `atomix \
+         member add`, or give it a manager's token"
     ))
 }
 
@@ -177,7 +178,7 @@ pub(crate) fn certificate_mismatch(
 ) -> Option<String> {
     let origin = &node.links.link(id)?.origin;
     if origin.cluster.zip(node.configuration()).is_some_and(|(named, ours)| named != ours.cluster) {
-        return Some("the certificate names the id of another cluster".into());
+        return Some("the certificate was issued for a different cluster".into());
     }
     // A restored server accepts the certificates of removed members. It can't lead until it has heard that
     // the listed servers are empty, and an operator can't add them back until it leads.
@@ -205,9 +206,11 @@ pub(crate) fn certificate_mismatch(
     }
     Some(match (&origin.transport_identity, server) {
         (TransportIdentity::Server(_), Some(server)) => format!(
-            "the certificate is not that of server {server}: it must name that id, or the address in the configuration; after a move, the new address too"
+            "the certificate isn't valid for server {server}. It must contain either that server ID or \
+             the server's recorded address. If the server has moved, the certificate also needs the new \
+             address"
         ),
-        _ => "a server needs the certificate of a server".into(),
+        _ => "a server must present a server certificate".into(),
     })
 }
 
@@ -230,7 +233,8 @@ pub(crate) fn admits_joiner(node: &mut Node, id: LinkId, joining: &NewMember) ->
     let certificate_fits =
         node.links.link(id).is_some_and(|link| link.origin.fits(Some(next), Some(address)));
     if !certificate_fits {
-        let detail = format!("the certificate names neither {address} nor the server id {next}");
+        let detail =
+            format!("the certificate contains neither the address {address} nor the server ID {next}");
         refuse_certificate(node, id, &detail);
         return false;
     }

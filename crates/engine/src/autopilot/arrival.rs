@@ -105,7 +105,7 @@ pub(crate) fn obstacle(node: &Node) -> Option<String> {
         return Some(format!(
             "the voter at {peer_address} is not responding, and the voters with persistent disks need its \
              vote to keep their majority. This new server will be ready once that voter is back or \
-             replaced. If it has stopped for good, run `atomix member remove {id}`"
+             replaced. If the voter is permanently gone, run `atomix member remove {id}`"
         ));
     }
 

@@ -79,8 +79,8 @@ impl CallWatch {
         let seconds = self.running.as_secs();
         self.hangs.then(|| {
             format!(
-                "{}: its code has not returned for {seconds} s, so this server can't serve clients. Run \
-                 `atomix doctor` to see which resource it is",
+                "{}: a call into the resource's code has been running for {seconds} s, so this server \
+                 can't serve clients. Run `atomix doctor` to see which resource it is",
                 Status::RESOURCE_HANGS
             )
         })

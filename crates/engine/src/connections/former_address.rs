@@ -114,7 +114,9 @@ pub(crate) fn on_answer(node: &mut Node, forming: &mut Forming, id: LinkId, byte
     match Frame::decode_first(bytes) {
         Ok(Frame::Refusal(refusal)) if refusal.detail.ends_with(identity::DUPLICATE_IDENTITY) => {
             return node.stop(StopReason::DuplicateIdentity(format!(
-                "this data directory is a copy of the server that runs at {address}; leave that server as it is. To run a second cluster from this copy, use `atomix restore` with a new directory, or set a different `cluster-name` on each side"
+                "this data directory is a copy of the server that is running at {address}. Leave that \
+                 server alone. To run a second cluster from this copy, use `atomix restore` with a new \
+                 directory, or set a different `cluster-name` on each side"
             )));
         }
         Ok(Frame::Refusal(refusal)) if refusal.detail == identity::THIS_SERVER => {

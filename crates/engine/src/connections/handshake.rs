@@ -24,8 +24,8 @@ use crate::node::links::{CONTEST, ClientLink, LinkStage, PROBE_EVERY, PeerLink};
 use crate::output::{Notice, StopReason};
 
 /// Appended to a rejection that would stop this server if there were more evidence.
-const UNCONFIRMED: &str = "this server keeps running until its own cluster's members confirm this, because \
-    the address may lead to a copy of its cluster";
+const UNCONFIRMED: &str = "this server will keep running until members of its own cluster confirm the \
+    rejection, because the address may point to a copy of the cluster";
 
 impl Connections {
     // Implements I5 of protocol/identity.md.
@@ -131,7 +131,7 @@ impl Connections {
                 refuse_remote(node, forming, id, &hello, reason, &detail);
             }
             Ok(Remote::Forming | Remote::Member(_)) if node.failed().is_some() => {
-                node.refuse(id, RefusalReason::Busy, "the disk of this server has failed");
+                node.refuse(id, RefusalReason::Busy, "this server's disk has failed");
             }
             Ok(_) if former_address::is_asking(node) => {
                 node.refuse(id, RefusalReason::Busy, former_address::ASKING);
@@ -385,7 +385,10 @@ pub(crate) fn on_kinds(node: &mut Node, id: LinkId, from: ServerId, kinds: Vec<(
     let is_full = node.levels.others.len() >= MEMBERS && node.record(from).is_none();
     let long = kinds.len() > KINDS || kinds.iter().any(|(kind, _)| kind.len() > PATH_BYTES);
     if is_full || long {
-        return node.reject(id, "too many resource type versions, or their names are too long".into());
+        return node.reject(
+            id,
+            "the handshake lists too many resource type versions, or their names are too long".into(),
+        );
     }
     // A server that started from seeds sends its profile before its feature versions. This one didn't, so it
     // has a fixed role, even if it had an automatic one before it restarted.

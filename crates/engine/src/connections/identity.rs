@@ -121,13 +121,14 @@ fn membership_of(node: &Node, hello: &Hello, dialed: Option<&Address>) -> Result
             Some(member) => refused(format!("the data directory {directory} is server {}", member.id)),
             // IDs are assigned in order and never reused, so this one belonged to a member that was removed.
             None if server.0 < next => refused(format!(
-                "server {server} is no member of configuration {index}: {WAS_REMOVED}{COME_BACK}; with TLS, also add it with `atomix member add`"
+                "server {server} is not a member of configuration {index}: {WAS_REMOVED}{COME_BACK}; with \
+                 TLS, also add it with `atomix member add`"
             )),
             None => Ok(Remote::Member(server)),
         };
     };
     if belongs_to_another(node, member, hello.incarnation) {
-        return refused(format!("the data directory {directory} is not that of server {server}"));
+        return refused(format!("the data directory {directory} does not belong to server {server}"));
     }
     // The record is for another data directory and may still be rolled back, so its address doesn't apply.
     if member.incarnation != hello.incarnation {
@@ -136,7 +137,7 @@ fn membership_of(node: &Node, hello: &Hello, dialed: Option<&Address>) -> Result
     let is_reached = node.peers.reaches(server);
     match dialed.filter(|address| node.peers.expects_member(address)) {
         Some(address) if *address != member.peer_address && is_reached => refused(format!(
-            "server {server} responds at {address}, but is expected at {}",
+            "server {server} responded at {address}, but its recorded address is {}",
             member.peer_address
         )),
         _ => Ok(Remote::Member(server)),

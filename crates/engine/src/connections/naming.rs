@@ -78,8 +78,8 @@ pub(super) fn on_nameplate(
         return None;
     };
     let problem = format!(
-        "{address} belongs to another cluster, named `{}` and not `{}`: correct the address or the \
-         `cluster-name` setting",
+        "{address} belongs to another cluster, which is named `{}` rather than `{}`. Correct the address \
+         or the `cluster-name` setting",
         theirs.name.as_deref().unwrap_or_default(),
         node.options.cluster_name.as_deref().unwrap_or_default()
     );
@@ -106,13 +106,14 @@ pub(super) fn refuse_unnamed(node: &mut Node, forming: &mut Forming, id: LinkId,
     }
     if let Some(address) = &link.dialed {
         let problem = format!(
-            "{address} has no cluster name: if it belongs to `{name}`, restart it with that `cluster-name` \
-             and its existing data directory, or let this server join without a name first"
+            "the server at {address} has no cluster name. If it belongs to `{name}`, restart it with that \
+             `cluster-name` and its existing data directory, or let this server join without a name first"
         );
         report(node, id, problem);
     }
     forming.note_caller(node, id, hello.cluster);
-    let detail = format!("its cluster is named `{name}`: set that as `cluster-name`, or correct the address");
+    let detail =
+        format!("its cluster is named `{name}`. Set `cluster-name` to that name, or correct the address");
     // Use `Version` because servers of all releases log that reason, and none treats it as a sign that its
     // own data directory is wrong.
     node.refuse(id, RefusalReason::Version, &detail);

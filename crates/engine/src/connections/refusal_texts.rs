@@ -10,9 +10,9 @@ const MAX_CHARS: usize = 256;
 
 /// The reason that a restored server gives while it waits for the listed servers to be empty. The receiver may be
 /// another restored server or a member of the healthy original cluster, so the advice has to suit both.
-pub(crate) const RESTORED_SEPARATELY: &str = "it was restored separately, and does not serve. If the other servers \
-    still work as a cluster, leave them alone and start the restored server with an empty directory. If you restored \
-    several servers, keep only one of the restored directories";
+pub(crate) const RESTORED_SEPARATELY: &str = "it was restored separately and isn't serving clients. If \
+    the other servers are still a working cluster, leave them alone and start the restored server with an \
+    empty directory. If you restored several servers, keep only one of the restored directories";
 const _: () = assert!(RESTORED_SEPARATELY.len() <= MAX_CHARS);
 
 /// The start of the same reason in versions up to 0.1.5.
@@ -28,7 +28,7 @@ pub(crate) fn for_operator(reason: &str) -> String {
         return RESTORED_SEPARATELY.into();
     }
     let reason: String = reason.chars().take(MAX_CHARS).collect();
-    let rejoin = format!(". If you want it back, {REJOIN}");
+    let rejoin = format!(". If you want the server to rejoin, {REJOIN}");
     reason.replacen(ADD_AGAIN, &rejoin, 1).replacen(COME_BACK, &rejoin, 1)
 }
 

@@ -57,7 +57,7 @@ impl Relays {
     pub(crate) fn on_request(&mut self, node: &mut Node, id: LinkId, to: &Destination, awaits_answer: bool) {
         if awaits_answer || node.links.client(id).is_none_or(|client| client.is_served() || client.reads > 0)
         {
-            return node.refuse_and_close(id, "a link that is in use can't be relayed");
+            return node.refuse_and_close(id, "a connection that is already in use can't be relayed");
         }
         // Relaying to a new server makes this server dial an arbitrary address. That requires `manage`, which
         // already allows the same by adding a member.
@@ -77,7 +77,7 @@ impl Relays {
             return send(node, id, &RelayFrame::Granted);
         }
         if earlier_relays(node, id) >= MOST_RELAYS {
-            return decline(node, id, "the connection has passed too many servers");
+            return decline(node, id, "the connection was relayed through too many servers");
         }
         let as_leader = *to == Destination::Leader && leader(node).map(RelayTarget::Member) == Some(server);
         node.links.set_stage(id, LinkStage::Relay(RelayStage::Waiting { server, as_leader, call: None }));
@@ -86,7 +86,7 @@ impl Relays {
                 if self.may_dial(server) {
                     self.call(node, id, server, address.clone());
                 } else {
-                    decline(node, id, "too many calls to new servers are in progress");
+                    decline(node, id, "too many connection attempts to new servers are in progress");
                 }
             }
             _ => {
@@ -150,7 +150,9 @@ impl Relays {
             RelayStage::Connecting { server, client } => self.on_answer(node, id, server, client, bytes),
             RelayStage::Checking { client, .. } => token_check::on_verdict(node, id, client, bytes),
             RelayStage::AwaitingIntroduction { by } => relayed::on_introduction(node, id, by, bytes),
-            RelayStage::Waiting { .. } => node.reject(id, "a frame before the relay was granted".into()),
+            RelayStage::Waiting { .. } => {
+                node.reject(id, "received a frame before the relay request was accepted".into())
+            }
         }
     }
 
@@ -174,10 +176,10 @@ impl Relays {
                 join(node, id, server, client);
                 return self.dial_for_waiting_clients(node, server);
             }
-            Ok(found) => format!("{found} answers at its address"),
+            Ok(found) => format!("{found} responded at its address instead"),
             Err(reason) => reason,
         };
-        decline(node, client, &format!("the call to {server} has failed: {reason}"));
+        decline(node, client, &format!("connecting to {server} failed: {reason}"));
         node.close(id);
     }
 
@@ -195,7 +197,7 @@ impl Relays {
                 self.calls.remove(&(server, id));
                 if matches!(node.links.relay(client), Some(RelayStage::Waiting { call, .. }) if call == Some(id))
                 {
-                    decline(node, client, &format!("{server} does not answer"));
+                    decline(node, client, &format!("{server} is not responding"));
                 }
                 self.dial_for_waiting_clients(node, server);
             }
@@ -212,7 +214,7 @@ pub(super) fn on_dialed(node: &mut Node, id: LinkId) {
 /// Closes a connection whose relay wasn't set up in time, or whose `LAST_FRAMES` period is over.
 pub(crate) fn on_deadline(node: &mut Node, id: LinkId, stage: RelayStage) {
     match stage {
-        RelayStage::Waiting { server, .. } => decline(node, id, &format!("{server} does not answer")),
+        RelayStage::Waiting { server, .. } => decline(node, id, &format!("{server} is not responding")),
         _ => node.close(id),
     }
 }
@@ -288,7 +290,7 @@ fn links_of(server: RelayTarget) -> RangeInclusive<(RelayTarget, LinkId)> {
 /// Resolves a client's requested destination to a server. `turn` selects the voter if this is a reserve
 /// member.
 fn choose(node: &Node, to: &Destination, turn: u64) -> Result<RelayTarget, String> {
-    let Some(raft) = &node.raft else { return Err("it takes no part in a cluster".into()) };
+    let Some(raft) = &node.raft else { return Err("it is not an active member of a cluster".into()) };
     let own = raft.configuration().member(raft.server());
     let member_at = |address: &Address| {
         let is_there = |member: &&Member| [&member.client_address, &member.peer_address].contains(&address);
@@ -298,7 +300,7 @@ fn choose(node: &Node, to: &Destination, turn: u64) -> Result<RelayTarget, Strin
         Destination::Member(address) => member_at(address).ok_or("no member has that address")?,
         Destination::Newcomer(address) => match member_at(address) {
             Some(member) if member == raft.server() || node.peers.reaches(member) => member,
-            _ if !node.is_current() => return Err("it may have old rules".into()),
+            _ if !node.is_current() => return Err("its access rules may be out of date".into()),
             _ if address.as_str().len() > ADDRESS_BYTES => return Err("the address is too long".into()),
             _ => return Ok(RelayTarget::Newcomer),
         },
@@ -306,11 +308,11 @@ fn choose(node: &Node, to: &Destination, turn: u64) -> Result<RelayTarget, Strin
             let voters = raft.configuration().voters().filter(|voter| address_of(node, *voter).is_ok());
             let voters: Vec<ServerId> = voters.collect();
             // Rotate through the voters, because any one of them may be cut off from the leader.
-            let place = turn.checked_rem(voters.len() as u64).ok_or("it reaches no voter")?;
+            let place = turn.checked_rem(voters.len() as u64).ok_or("it can't reach any voter")?;
             voters[place as usize]
         }
-        Destination::Leader => leader(node).ok_or("it knows no leader")?,
-        _ => return Err("it does not know that kind of destination".into()),
+        Destination::Leader => leader(node).ok_or("it doesn't know of a leader")?,
+        _ => return Err("this type of destination is not supported".into()),
     };
     Ok(RelayTarget::Member(member))
 }

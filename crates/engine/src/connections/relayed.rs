@@ -47,7 +47,7 @@ pub(super) fn is_newcomer(hello: &Hello) -> bool {
 /// the relay's own token.
 pub(super) fn on_introduction(node: &mut Node, id: LinkId, by: Option<ServerId>, bytes: &Bytes) {
     let Some(RelayFrame::Client(client)) = RelayFrame::decode(bytes) else {
-        return node.reject(id, "the relay has not introduced its client".into());
+        return node.reject(id, "the relay did not identify its client".into());
     };
     let Some(link) = node.links.link_mut(id) else { return };
     // Without TLS, any process can claim to be a member. Accepting a name from it would bypass the need for a
@@ -55,7 +55,7 @@ pub(super) fn on_introduction(node: &mut Node, id: LinkId, by: Option<ServerId>,
     let is_unproven = link.origin.transport_identity == TransportIdentity::Plain && client.peer.is_some();
     let length = client.remote.len() + client.peer.as_ref().map_or(0, String::len);
     if is_unproven || length > ORIGIN_BYTES || client.earlier_relays >= MOST_RELAYS {
-        return node.refuse(id, RefusalReason::WrongRole, "the relay can't introduce such a client");
+        return node.refuse(id, RefusalReason::WrongRole, "the relay is not allowed to forward this client");
     }
     link.relayed = Some(Relayed { by, relays: client.earlier_relays + 1 });
     link.stage = LinkStage::Greeting;
@@ -87,7 +87,7 @@ pub(super) fn member_at(node: &Node, id: LinkId, hello: &Hello) -> Result<Server
     let record = hello.server.and_then(|server| member(node, server));
     let Some(server) = record.filter(|record| is_of_cluster && record.incarnation == hello.incarnation)
     else {
-        return Err("the two servers are not members of one cluster".into());
+        return Err("the two servers are not members of the same cluster".into());
     };
     let server = server.id;
     if let Some(detail) = access::certificate_mismatch(node, id, Role::Peer, Some(server), hello.incarnation)

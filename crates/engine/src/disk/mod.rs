@@ -80,11 +80,13 @@ pub(crate) fn notice(node: &Node) -> Option<String> {
     if let Some(until) = raft.repair_until() {
         let through = raft.durable_index().min(until);
         let goal = match until {
-            REACH_UNKNOWN => ", and the repair must reach the end of the leader's log".to_owned(),
+            REACH_UNKNOWN => ", and the rest of the leader's log still has to be copied".to_owned(),
             until => format!(" of {until}"),
         };
         // The status describes the corruption itself in a separate field.
-        return Some(format!("no vote: part of the log was corrupted; repaired through {through}{goal}"));
+        return Some(format!(
+            "no vote: part of the log was corrupted and has been repaired through entry {through}{goal}"
+        ));
     }
     if !node.disk.full && node.leads() && raft.lacks_room(node.now) {
         return Some(
@@ -214,7 +216,8 @@ pub(crate) fn on_failed(node: &mut Node, mut status: Status, why: &str) {
     status.votes = false;
     status.leader = None;
     status.notice = format!(
-        "the disk failed: {why}; this server no longer takes part in the cluster: repair the disk, then start it again"
+        "the disk failed: {why}. This server is no longer participating in the cluster, so repair the \
+         disk and then restart the server"
     );
     node.notice(Notice::Failed { why: why.into(), told: next.as_ref().map(|next| next.id) });
     let leader = next.map(|next| next.client_address).or(known);

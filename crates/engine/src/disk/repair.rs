@@ -211,8 +211,8 @@ impl Repair {
         let progress = match self.stage {
             Stage::Idle => return None,
             _ if self.lacks_snapshot => {
-                "the snapshot that would replace them can't be written: free some space, but never by \
-                 deleting files in the data directory"
+                "the server can't write a snapshot to replace the corrupt files; free some space, but \
+                 don't delete any files in the data directory"
                     .into()
             }
             _ if self.in_a_row >= UNRELIABLE => {
@@ -222,7 +222,9 @@ impl Repair {
                 )
             }
             Stage::Uncovered { .. } => {
-                "the server will replace them with a snapshot once their entries are committed".into()
+                "the server will replace the corrupt files with a snapshot once their entries are \
+                 committed"
+                    .into()
             }
             _ => "the server is replacing them with a snapshot".into(),
         };

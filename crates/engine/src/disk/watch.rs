@@ -89,7 +89,7 @@ impl DiskWatch {
     pub(crate) fn notice(&self, now: LocalTime) -> Option<String> {
         if self.hangs {
             let seconds = self.waiting(now).as_secs();
-            let effect = "so this server can't store log entries or vote: check the device";
+            let effect = "so this server can't store log entries or vote. Check the storage device";
             return Some(format!("{}: a write has waited for {seconds} s, {effect}", Status::DISK_HANGS));
         }
         let millis = self.slow?.write.as_millis();

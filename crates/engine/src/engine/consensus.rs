@@ -25,9 +25,9 @@ impl Engine {
             let Some(raft) = &mut self.node.raft else { return };
             if let Some(index) = raft.unreadable_from() {
                 return self.node.stop(StopReason::Restore(format!(
-                    "the log became unreadable from entry {index} on while this server was running. Check \
-                     the disk and restart the server, which will then report the corruption and how to fix \
-                     it"
+                    "the log became unreadable, starting at entry {index}, while this server was running. \
+                     Check the disk and restart the server, which will then report the corruption and how \
+                     to fix it"
                 )));
             }
             let outputs = raft.drain(self.node.now);
@@ -56,7 +56,9 @@ impl Engine {
     #[must_use]
     pub fn contradiction(&self) -> Option<StopReason> {
         let index = self.node.raft.as_ref()?.contradicted_at()?;
-        Some(StopReason::Contradicted(format!("the leader lacks entry {index}, which is committed here")))
+        Some(StopReason::Contradicted(format!(
+            "the leader is missing entry {index}, which this server knows to be committed"
+        )))
     }
 
     /// Resumes the attachments, reads and snapshots that were waiting for entries to be applied.

@@ -131,7 +131,7 @@ impl Engine {
             (LinkStage::Forming(_), Frame::Bootstrap(message)) => {
                 self.forming.on_bootstrap(node, id, message)
             }
-            _ => node.reject(id, "a frame that does not belong on this link".into()),
+            _ => node.reject(id, "received a frame that is not allowed on this connection".into()),
         }
     }
 

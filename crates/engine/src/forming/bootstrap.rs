@@ -69,8 +69,8 @@ impl Forming {
                     _ => NonMember {
                         configuration,
                         notice: format!(
-                            "no vote: this data directory is not a member of the cluster configuration that \
-                             it contains; {REJOIN}"
+                            "no vote: this server is not on the member list that is stored in its data \
+                             directory; {REJOIN}"
                         ),
                         was_removed: false,
                     },

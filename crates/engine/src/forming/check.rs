@@ -99,7 +99,8 @@ impl Forming {
             return;
         };
         let ours = configuration.cluster;
-        let detail = format!("it belongs to cluster {ours}; the server at {address} belongs to another");
+        let detail =
+            format!("it belongs to cluster {ours}, but the server at {address} belongs to another cluster");
         node.stop(StopReason::ForeignCluster(detail));
     }
 }

@@ -167,22 +167,24 @@ pub(crate) fn why_waiting(node: &Node, forming: &Forming) -> String {
         Ok(_) => "this server is forming the cluster".into(),
         Err(Obstacle::NoSeeds) => "the seeds don't resolve to any address yet".into(),
         Err(Obstacle::ExpectsCluster(address)) => format!(
-            "{address} knows that the cluster exists, but none of its members responds at the seed \
-             addresses. This server won't form a new cluster, which would lack its data. Start the existing \
-             members, or correct the seeds"
+            "{address} reports that the cluster already exists, but no member is responding at the seed \
+             addresses. This server won't form a new cluster, because a new cluster wouldn't have the \
+             existing data. Start the existing members, or correct the seeds"
         ),
         Err(Obstacle::DialedByMember(cluster)) => format!(
-            "a member of cluster {cluster} contacted this server, so it won't form a new cluster, which \
-             would lack its data. Add a member of that cluster to the seeds. If that cluster is unrelated, \
-             give each cluster its own `cluster-name` and restart this server"
+            "a member of cluster {cluster} contacted this server, so this server won't form a new \
+             cluster, which wouldn't have the existing data. Add a member of that cluster to the seeds. \
+             If that cluster is unrelated, give each cluster its own `cluster-name` and restart this \
+             server"
         ),
         Err(Obstacle::Missing(missing)) => {
             let is_seed = |address: &&str| node.options.join.iter().any(|seed| seed.as_str() == *address);
             let remedy = if missing.iter().all(is_seed) {
-                "remove it from the seeds of every server"
+                "remove that server from every seed list"
             } else {
-                "remove it from the seeds of every server, and then restart all waiting servers in any \
-                 order. Until then they keep waiting for it, because it may have formed a cluster"
+                "remove that server from every seed list, and then restart all waiting servers in any \
+                 order. Until then, they will keep waiting for the missing server, because it may have \
+                 formed a cluster"
             };
             let (shown, others) = missing.split_at(missing.len().min(MAX_NAMED));
             let others =
@@ -190,12 +192,12 @@ pub(crate) fn why_waiting(node: &Node, forming: &Forming) -> String {
             format!(
                 "a new cluster can't form until every known server responds, because any of them may have \
                  data: missing {}{others}. If a missing server is running, check the network and the \
-                 certificates. If it is gone for good, {remedy}",
+                 certificates. If it is permanently gone, {remedy}",
                 shown.join(", ")
             )
         }
         Err(Obstacle::TooFew { found, voters }) => {
-            format!("a new cluster needs {voters} servers, and {found} have started")
+            format!("a new cluster needs {voters} servers, but only {found} have started")
         }
         Err(Obstacle::Founder(address)) => {
             format!("all known servers are empty, and {address} is forming the cluster")

@@ -80,17 +80,18 @@ impl Forming {
         }
         if let Some(shared) = node.options.shared_addresses.first() {
             return Some(format!(
-                "this restored server does not lead, because {shared} resolves to several servers, and any \
-                 of them may have been restored too; list each server by its own address. Don't list only \
-                 this server in --bootstrap unless the original cluster is permanently lost, because clients \
-                 would then have two clusters"
+                "this restored server won't become the leader, because {shared} resolves to several \
+                 servers, and any of them may have been restored too. List each server by its own \
+                 address. Don't list only this server in --bootstrap unless the original cluster is \
+                 permanently lost, because clients would then have two clusters"
             ));
         }
         let missing: Vec<&Address> = node.peers.not_connected(&node.options).collect();
         let refusal = node.peers.refusals().find(|(address, _)| missing.contains(address));
         if let Some((address, refused)) = refusal {
             return Some(format!(
-                "this restored server does not lead; {address} rejects it: {refused}. {AFTER_RESTORE}"
+                "this restored server won't become the leader, because {address} rejected it: {refused}. \
+                 {AFTER_RESTORE}"
             ));
         }
         if node.options.autopilot.is_some() {
@@ -105,9 +106,9 @@ impl Forming {
         }
         let missing: Vec<&str> = missing.into_iter().map(Address::as_str).collect();
         Some(format!(
-            "this restored server won't become the leader until all listed servers have confirmed that they \
-             are empty; missing: {}. {AFTER_RESTORE}. If it is lost, you can also list only this server in \
-             --bootstrap",
+            "this restored server won't become the leader until all listed servers have confirmed that \
+             they are empty; missing: {}. {AFTER_RESTORE}. If the original cluster is lost, you can also \
+             list only this server in --bootstrap",
             missing.join(", ")
         ))
     }
@@ -129,7 +130,8 @@ pub(super) fn stop_for_other_cluster(node: &mut Node, address: &Address, may_hav
         ""
     };
     let detail = format!(
-        "it was restored, and the listed server {address} belongs to another cluster. {caution}{AFTER_RESTORE}"
+        "it was restored from a backup, but the listed server {address} belongs to another cluster. \
+         {caution}{AFTER_RESTORE}"
     );
     node.stop(StopReason::ForeignCluster(detail));
 }

@@ -40,7 +40,7 @@ impl Leader {
         }
         if !disk::has_space_for_session(node) {
             node.stats.full_refused += 1;
-            return node.refuse_and_close(id, "the disks of the servers are full");
+            return node.refuse_and_close(id, "the servers' disks are full");
         }
         let principal = match limits::check_session(node, id, client) {
             Ok(principal) => principal,
@@ -75,8 +75,10 @@ impl Leader {
         let Some((id, key)) = self.opening.remove(&(client, attempt)) else { return };
         match session {
             Some(session) => self.finish_opening(node, id, attempt, session, key),
-            None => node
-                .refuse_and_close(id, "too many sessions, or a later session of this client took its place"),
+            None => node.refuse_and_close(
+                id,
+                "there are too many sessions, or a newer session of this client replaced this one",
+            ),
         }
     }
 

@@ -123,17 +123,18 @@ fn reason(DigestKey { index, part, .. }: DigestKey, is_upgrade: bool) -> String 
     };
     if is_upgrade {
         return format!(
-            "the resource has stopped: servers have different copies of it since an upgrade: its {what} \
-             differed at entry {index}. The new release has probably changed what an existing operation \
-             does, and each server has switched at another entry. Make the copies equal as `atomix doctor` \
-             says. Then put the change behind `cx.revision()`, raise `revision`, start all servers with that \
-             release, and run `atomix resume`"
+            "the resource has stopped: the servers have had different copies of the resource since an \
+             upgrade (its {what} differed at entry {index}). The new release probably changed what an \
+             existing operation does, and each server switched to the new behavior at a different entry. \
+             Run `atomix doctor` and follow its instructions to bring the copies back in sync. Then put \
+             the change behind `cx.revision()`, raise `revision`, start all servers with that release, \
+             and run `atomix resume`"
         );
     }
     format!(
-        "the resource has stopped: servers have different copies of it: its {what} differed at entry \
-         {index}. Its code must depend on nothing but its state and its arguments, not on the order of a \
-         HashMap, a clock or a random number. Before you resume it, make the copies equal as `atomix doctor` \
-         says"
+        "the resource has stopped: the servers have different copies of the resource (its {what} differed \
+         at entry {index}). A resource's code must depend only on its state and arguments, and never on \
+         HashMap iteration order, a clock or a random number. Before you resume the resource, run `atomix \
+         doctor` and follow its instructions to bring the copies back in sync"
     )
 }

@@ -133,8 +133,8 @@ impl Leader {
                     // Enable what all members support, but keep the hold for the release that only some of
                     // them run.
                     self.raise(node, &comparison)?;
-                    "begun: some members aren't running the new release or aren't responding, so the \
-                     upgrade is still held"
+                    "begun, but the upgrade is still on hold because some members aren't running the new \
+                     release or aren't responding"
                 };
                 audit::report(node, link, "upgrade-finish", comparison.pending.join(", "), result.into());
             }

@@ -59,13 +59,13 @@ fn requested_change(
         _ => (None, None),
     };
     if itself != Some(joining.incarnation) {
-        node.reject(id, "a join request for another data directory than the sender's".into());
+        node.reject(id, "the join request is for a data directory other than the sender's".into());
         return None;
     }
     // A very long address could make the configuration too large for a frame. The rejection doesn't quote the
     // address, so that it stays out of the server's log too.
     if joining.address_too_long().is_some() {
-        node.reject(id, "a join request with an address that is too long".into());
+        node.reject(id, "the address in the join request is too long".into());
         return None;
     }
     // A server with an ID was admitted when it got that ID.

@@ -162,10 +162,13 @@ fn explain(node: &Node, check: &AddressCheck, link: Option<LinkId>, objection: &
     let reach = if lacks_name { Some(Reach::WrongCertificate) } else { objection.reach };
     let reason = match reach {
         Some(Reach::WrongCertificate) => {
-            "its certificate isn't valid for the new address. Give it a certificate for both addresses".into()
+            "the server's certificate isn't valid for the new address. Issue a certificate that covers \
+             both addresses"
+                .into()
         }
         Some(Reach::OtherServer) => format!(
-            "{voter} finds a different server at the new address. Advertise an address that leads only to server {server}"
+            "{voter} reached a different server at the new address. Advertise an address that points only \
+             to server {server}"
         ),
         Some(Reach::Unreachable) => format!(
             "{voter} can't connect to the new address. Check `advertise`, DNS, firewalls and, with TLS, the names in the certificate"
@@ -180,7 +183,8 @@ fn explain(node: &Node, check: &AddressCheck, link: Option<LinkId>, objection: &
         ),
     };
     format!(
-        "server {server} advertises {new}, but the cluster keeps its old address {old}, because {reason}. Until the new address is recorded, keep the old one in DNS and in the certificate"
+        "server {server} advertises {new}, but the cluster is still using the old address {old} because \
+         {reason}. Until the new address is recorded, keep the old one in DNS and in the certificate"
     )
 }
 
@@ -206,7 +210,8 @@ fn own_notice(node: &Node) -> Option<String> {
     let outlook = if links.into_iter().any(|link| !checks_addresses(node, link)) {
         "The leader runs a version before 0.1.6, so it records the new address only if it can't reach this server at the old one. If the old address still works, keep it in DNS and in the certificate until you have upgraded all servers"
     } else {
-        "The leader records the new address once the other servers have reached this one there. If that takes more than a few seconds, the leader's status and `atomix doctor` say why"
+        "The leader will record the new address once the other servers have reached this one there. If \
+         that takes more than a few seconds, the leader's status and `atomix doctor` will explain why"
     };
     Some(format!("this server has moved from {old} to {new}. {outlook}"))
 }

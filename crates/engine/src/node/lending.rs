@@ -11,7 +11,7 @@ use atomix_session::{Access, Sizes, StandIn, StateMachine};
 
 use super::Node;
 
-const LENT: &str = "the engine has used the replicated state while a call has it";
+const LENT: &str = "the engine accessed the replicated state while a resource call was using it";
 
 /// A part of the replicated state that can be lent to a call. Using it while it is lent is a bug, and panics.
 pub(crate) struct Lendable<T: ?Sized>(Option<Box<T>>);

@@ -147,8 +147,8 @@ impl MemberLevels {
         };
         if let Some((name, _)) = lacking.into_iter().find(is_unknown) {
             return Err(format!(
-                "the cluster uses the feature {name} of a later version of Atomix, but this binary has version \
-                 {}; start this server with the later release",
+                "the cluster uses the {name} feature from a later version of Atomix, but this binary is \
+                 version {}; start this server with the later release",
                 env!("CARGO_PKG_VERSION")
             ));
         }
@@ -266,8 +266,8 @@ pub(crate) fn check_revision(kind: &str, used: u16, known: u16) -> Result<(), St
         return Ok(());
     }
     Err(format!(
-        "the cluster uses revision {used} of {kind}, but this binary has revision {known}; start this server \
-         with the later release"
+        "the cluster uses revision {used} of {kind}, but this binary has revision {known}; start this \
+         server with the later release"
     ))
 }
 
@@ -275,12 +275,12 @@ pub(crate) fn check_revision(kind: &str, used: u16, known: u16) -> Result<(), St
 pub(crate) fn check_operation(kind: &str, used: u16, known: u16) -> Result<(), String> {
     let problem = match known {
         _ if used <= known => return Ok(()),
-        0 => format!("the cluster uses {kind}, but this binary lacks it"),
+        0 => format!("the cluster uses {kind}, but this binary doesn't support that resource type"),
         _ => format!(
             "the cluster uses operation {used} of {kind}, but this binary has only {known} operations"
         ),
     };
-    Err(format!("{problem}; start this server with the release that has it"))
+    Err(format!("{problem}; start this server with a release that supports it"))
 }
 
 #[cfg(test)]

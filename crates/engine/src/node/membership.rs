@@ -66,7 +66,8 @@ impl NonMember {
     pub(crate) fn removed(configuration: Configuration) -> Self {
         let index = configuration.index;
         let notice = format!(
-            "removed from the cluster by configuration {index}: no vote. If you want it back, {REJOIN}; with TLS, also add it with `atomix member add`"
+            "removed from the cluster by configuration {index}: no vote. If you want this server to \
+             rejoin, {REJOIN}; with TLS, also add it with `atomix member add`"
         );
         NonMember { configuration, notice, was_removed: true }
     }

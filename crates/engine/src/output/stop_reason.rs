@@ -24,11 +24,12 @@ pub enum StopReason {
     /// A leader is missing entries that this server knows to be committed. The server's storage is sealed so
     /// that those entries are preserved.
     #[error(
-        "{0}; other servers have lost acknowledged writes, as after a rollback of their disks, and this may be the last \
-         copy. Don't delete this directory, and back up the other servers first, because either choice drops the writes \
-         of one side. To keep this server's writes, stop all servers, and form a new cluster from its data with `atomix \
-         restore`. To give them up, check that the others have a leader, move this directory aside, and start this \
-         server with an empty directory"
+        "{0}; other servers have lost acknowledged writes, possibly because their disks were rolled back, \
+         and this server may have the last copy. Don't delete this directory. Back up the other servers \
+         first, because you will have to discard either their writes or this server's. To keep this \
+         server's writes, stop all servers and use `atomix restore` to form a new cluster from this \
+         server's data. To discard them, check that the others have a leader, move this directory aside, \
+         and start this server with an empty directory"
     )]
     Contradicted(String),
     /// The cluster uses a feature, resource type, operation or code revision that this server doesn't

@@ -170,7 +170,7 @@ impl Query {
 
     /// Sends the client an error because its query is hung (W2).
     pub(crate) fn abandon(self, node: &mut Node) {
-        let reason = format!("its code has not returned within {:?}", node.options.resource_timeout);
+        let reason = format!("its code did not return within {:?}", node.options.resource_timeout);
         if let Some(body) = node.outline.stand_in.as_ref().map(|stand_in| stand_in.failed_answer(&reason)) {
             node.respond(self.read.link, ClientResponse::Answer(self.header, body));
         }

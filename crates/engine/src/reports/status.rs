@@ -149,15 +149,15 @@ fn notice_in_words(node: &Node, forming: &Forming) -> String {
     match (&node.membership, &node.raft) {
         _ if forming.leader_of_full_list(node).is_some() => format!(
             "the cluster already has the maximum of {} members. This server will join when a member is \
-             removed, and until then its application works as a client",
+             removed, and until then its application can use the cluster as a client",
             limits::MEMBERS
         ),
         (Membership::Empty { .. }, _) if let Some((address, refused)) = node.peers.refusals().next() => {
-            format!("no vote: {address} refuses this server: {refused}")
+            format!("no vote: {address} rejected this server: {refused}")
         }
         (Membership::Empty { outside_of: Some(cluster) }, _) if node.options.autopilot.is_some() => format!(
-            "{NO_VOTE_YET}: cluster {cluster} was asked to add this server. It can only do so while it has \
-             a leader, which requires a majority of its voters"
+            "{NO_VOTE_YET}: cluster {cluster} was asked to add this server. The cluster can only add \
+             members while it has a leader, which requires a majority of its voters"
         ),
         (Membership::Empty { outside_of: Some(cluster) }, _) if node.joins() => {
             format!("{NO_VOTE_YET}: cluster {cluster} was asked to add this server")
@@ -173,7 +173,8 @@ fn notice_in_words(node: &Node, forming: &Forming) -> String {
             )
         }
         (Membership::Empty { outside_of: Some(cluster) }, _) => format!(
-            "no vote: the listed servers belong to cluster {cluster}, which does not know this data directory; to join it as a new member, start this server with --join"
+            "no vote: the listed servers belong to cluster {cluster}, which has no record of this data \
+             directory; to join that cluster as a new member, start this server with --join"
         ),
         (Membership::Empty { outside_of: None }, _) => what_forming_waits_for(node),
         (Membership::Fresh, _) => "no vote: the data directory is being set up".into(),
@@ -252,11 +253,11 @@ pub(super) fn why_no_leader(node: &Node, reserve: bool) -> String {
             with the same identity is still running at its former address, {former}"
         )
     } else if let Some((address, refused)) = node.peers.refusals().next() {
-        format!("no leader is known; {address} refuses this server: {refused}")
+        format!("no leader is known; {address} rejected this server: {refused}")
     } else if !strangers.is_empty() {
         format!("no leader is known; these servers belong to another cluster: {}", strangers.join(", "))
     } else if reserve {
-        "no other member is reached".into()
+        "no other member is reachable".into()
     } else {
         why_not_elected(node)
     }
@@ -279,8 +280,8 @@ fn why_not_elected(node: &Node) -> String {
         "no leader is known yet, although a majority of the voters is reachable".into()
     } else {
         format!(
-            "no leader is known; no vote for this server from {refused}: the log there is either more up to \
-             date than this server's, or corrupted and has no vote until it is repaired"
+            "no leader is known; {refused} declined to vote for this server. A voter declines if its log \
+             is more up to date than this server's, or if its log is corrupt and hasn't been repaired yet"
         )
     }
 }
@@ -290,13 +291,14 @@ fn why_lower_role(node: &Node, forming: &Forming, own: &Member) -> String {
     if !forming.is_joining() && node.options.kind == MemberKind::Voter && readiness::replaces_voter(node) {
         return format!(
             "{NO_VOTE_YET}: the member list has another voter at this server's address, usually because a \
-             data directory was replaced. If that voter is gone for good, promote this server and remove \
-             that voter (see `atomix member list`)"
+             data directory was replaced. If that voter is permanently gone, promote this server and \
+             remove that voter (see `atomix member list`)"
         );
     }
     if !forming.is_joining() {
-        return "no vote: an operator may have demoted this server, so it does not ask to be promoted again. \
-            If it should have a higher role, run `atomix member promote`".into();
+        return "no vote: an operator may have demoted this server, so it won't ask to be promoted again. \
+            If this server should have a higher role, run `atomix member promote`"
+            .into();
     }
     // Don't count an older member at the same address, because this server will replace it.
     let others = node.configuration().into_iter().flat_map(|configuration| &configuration.members);
@@ -325,8 +327,8 @@ fn what_forming_waits_for(node: &Node) -> String {
         .collect();
     if missing.is_empty() {
         return format!(
-            "{NO_VOTE_YET}: all listed servers have answered, and the one with the lowest address will form \
-             the cluster"
+            "{NO_VOTE_YET}: all listed servers have responded, and the one with the lowest address will \
+             form the cluster"
         );
     }
     format!(

@@ -88,7 +88,10 @@ impl Snapshots {
         asked: BackupRequest,
     ) {
         if node.raft.is_none() {
-            return node.refuse_and_close(link, "this server has no copy of the data: use another member");
+            return node.refuse_and_close(
+                link,
+                "this server doesn't have a copy of the data; connect to another member",
+            );
         }
         // Start a backup only with current ACL rules. A server that is partitioned or has just started may be
         // missing the rule that forbids it (A2).

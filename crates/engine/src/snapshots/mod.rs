@@ -170,7 +170,7 @@ impl Snapshots {
         let meta = raft.snapshot_point();
         assert!(
             meta.last.index == node.table.applied().0,
-            "server {} term {} index {}: the snapshot would not be of the applied state",
+            "server {} term {} index {}: the snapshot's index doesn't match the last applied index",
             raft.server(),
             raft.term(),
             meta.last.index,

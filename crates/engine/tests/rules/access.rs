@@ -323,9 +323,9 @@ fn a2_a_client_with_a_token_outlasts_servers_that_have_not_applied_their_logs() 
 fn a_server_that_others_reach_without_tls_warns_in_its_status() {
     let (mut world, permissions) = World::without_rules(1, |options| options.exposed = true);
     let leader = world.leader().expect("a leader");
-    assert!(world.status(leader).notice.starts_with("warning: no TLS and no rules"));
+    assert!(world.status(leader).notice.starts_with("warning: neither TLS nor access rules"));
     world.permit(permissions, "operator", Right::Manage, "/");
-    assert!(world.status(leader).notice.contains("tokens travel in the clear"));
+    assert!(world.status(leader).notice.contains("tokens are sent unencrypted"));
 }
 
 #[test]

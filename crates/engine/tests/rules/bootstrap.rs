@@ -154,7 +154,7 @@ fn i2_a_wiped_server_stays_up_without_a_vote_and_says_so() {
         world.run(Duration::from_secs(5));
         let status = world.status(victim);
         assert_eq!((status.role.as_str(), status.votes, status.cluster), ("joiner", false, None));
-        assert!(status.notice.contains("does not know this data directory"), "{}", status.notice);
+        assert!(status.notice.contains("has no record of this data directory"), "{}", status.notice);
         assert!(status.notice.contains("--join"), "what helps: {}", status.notice);
         assert!(world.servers[victim].notices.contains(&Notice::Joiner { cluster, asks: false }));
         assert!(world.engine(victim).raft().is_none(), "it takes no part");

@@ -35,7 +35,7 @@ fn a3_only_the_certificate_of_a_server_passes_for_that_server() {
             assert_eq!(rig.engine.is_member_link(link), passes, "wrong verdict on {name}");
             if name == "atomix://test/server/3" {
                 let sent = format!("{:?}", rig.sent(link));
-                assert!(sent.contains("the certificate is not that of server 2"), "{sent}");
+                assert!(sent.contains("the certificate isn't valid for server 2"), "{sent}");
             }
         }
     }

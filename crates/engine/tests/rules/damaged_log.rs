@@ -41,7 +41,7 @@ fn d4_a_server_with_a_damaged_log_says_so_and_votes_when_it_is_whole_again() {
         );
         assert_eq!(status.damage, [DAMAGE]);
         let notice = format!(
-            "no vote: part of the log was corrupted; repaired through 2 of {until}; no leader is known"
+            "no vote: part of the log was corrupted and has been repaired through entry 2 of {until}; no leader is known"
         );
         assert!(status.notice.starts_with(&notice), "{}", status.notice);
         let told = Notice::Corrupt { damage: vec![DAMAGE.into()], repair_until: Some(until) };
@@ -128,7 +128,7 @@ fn d4_the_notice_describes_a_loss_of_unknown_length() {
     world.start(server);
     let status = world.status(server);
     assert_eq!(status.abstains_until, Some(REACH_UNKNOWN));
-    let notice = "no vote: part of the log was corrupted; repaired through 2, and the repair must reach the end of the leader's log";
+    let notice = "no vote: part of the log was corrupted and has been repaired through entry 2, and the rest of the leader's log still has to be copied";
     assert!(status.notice.starts_with(notice), "{}", status.notice);
     world.until("its vote", |world| world.status(server).votes);
     let through = world.servers[server].notices.iter().find_map(|notice| match notice {
@@ -154,9 +154,10 @@ fn d4_the_notice_names_the_servers_without_a_vote() {
     let second = address(&world, leader);
     world.until("refusals", |world| {
         let notice = world.status(third).notice;
-        notice.starts_with("no leader is known; no vote for this server from ")
+        notice.starts_with("no leader is known; ")
+            && notice.contains("declined to vote for this server")
             && [&first, &second].iter().all(|address| notice.contains(address.as_str()))
-            && notice.contains("corrupted and has no vote until it is repaired")
+            && notice.contains("corrupt and hasn't been repaired yet")
     });
     world.run(Duration::from_secs(5));
     assert_eq!(world.leader(), None, "{}", world.describe());

@@ -58,7 +58,7 @@ fn u1_a_seed_may_be_another_address_of_a_server() {
         world.step(server, Input::Seeds(aliases[..2].to_vec()));
     }
     world.run(LONG);
-    assert_waits(&world, 0, "needs 3 servers, and 2 have started");
+    assert_waits(&world, 0, "needs 3 servers, but only 2 have started");
     world.instance(&[]);
     world.servers[2].alias = Some(aliases[2].clone());
     world.start(2);
@@ -101,7 +101,7 @@ fn u1_new_servers_beside_the_last_survivor_wait_even_after_its_death() {
         world.step(server, Input::Seeds(vec![Address::new("first"), address(3), address(4)]));
     }
     world.run(LONG);
-    assert_waits(&world, last, "knows that the cluster exists");
+    assert_waits(&world, last, "reports that the cluster already exists");
     (0..2).for_each(|server| world.start(server));
     world.until_ready();
     assert_eq!(clusters(&world), 1);

@@ -77,7 +77,7 @@ fn d5_a_follower_whose_disk_fails_is_as_good_as_gone_and_comes_back_when_it_is_s
     assert_eq!((world.leader(), elections(&world)), (Some(leader), before), "nobody minds");
     assert_eq!((world.links_between(failed, leader), world.links_between(failed, other)), (0, 0));
     let refused = world.servers[leader].notices.iter().any(|notice| {
-        matches!(notice, Notice::Refused { detail, .. } if detail.contains("the disk of this server has failed"))
+        matches!(notice, Notice::Refused { detail, .. } if detail.contains("this server's disk has failed"))
     });
     assert!(refused, "whoever dials it learns why");
     world.crash(failed);

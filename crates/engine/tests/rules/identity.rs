@@ -45,11 +45,11 @@ fn i5_newer_members_are_let_in_and_removed_ones_are_not() {
     check(peer(4), Ok(()));
     check(peer(5), Ok(()));
     check(peer(50), Ok(()));
-    check(peer(3), Err("server 3 is no member of configuration 9: it was removed"));
+    check(peer(3), Err("server 3 is not a member of configuration 9: it was removed"));
     // A process with the directory of a member but another id, or the other way round.
     check(Hello { server: Some(ServerId(5)), ..peer(4) }, Err("is server 4"));
-    check(Hello { server: Some(ServerId(2)), ..peer(4) }, Err("is not that of server 2"));
-    check(Hello { incarnation: incarnation(9), ..peer(2) }, Err("is not that of server 2"));
+    check(Hello { server: Some(ServerId(2)), ..peer(4) }, Err("does not belong to server 2"));
+    check(Hello { incarnation: incarnation(9), ..peer(2) }, Err("does not belong to server 2"));
     check(Hello { incarnation: incarnation(9), ..peer(3) }, Err("it was removed"));
     check(Hello { server: None, ..peer(3) }, Err("is not a member's"));
 }

@@ -126,7 +126,7 @@ fn r7_a_server_does_not_ask_again_for_a_vote_that_an_operator_took() {
         }
         world.run(Duration::from_secs(5));
         assert_eq!(kind(&world, fourth, 4), Some(MemberKind::Learner), "after a restart: {restart}");
-        assert!(world.status(fourth).notice.contains("does not ask"), "{}", world.status(fourth).notice);
+        assert!(world.status(fourth).notice.contains("won't ask"), "{}", world.status(fourth).notice);
     }
 }
 
@@ -203,7 +203,7 @@ fn r7_a_reserve_says_that_all_is_well() {
     assert_eq!((world.status(fourth).leader, world.status(fourth).notice), (None, String::new()));
     world.isolate(fourth);
     world.run(Duration::from_secs(5));
-    assert_eq!(world.status(fourth).notice, "no other member is reached");
+    assert_eq!(world.status(fourth).notice, "no other member is reachable");
 }
 
 /// Its directory has an id, and gets no other one. If an operator added it again, the new member would never

@@ -146,7 +146,7 @@ fn i8_an_address_that_leads_to_another_server_is_not_recorded() {
     // The first server with an address gets its connections.
     world.servers[0].alias = Some(new(2));
     rename(&mut world, 2);
-    assert_kept(&mut world, 2, "finds a different server");
+    assert_kept(&mut world, 2, "reached a different server");
     // A few lucky attempts, as through a load balancer, aren't enough.
     world.servers[0].alias = None;
     world.run(Duration::from_secs(5));

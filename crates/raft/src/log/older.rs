@@ -76,7 +76,8 @@ impl Log {
     /// Removes the older entries after `index`. The caller must already have removed all entries in memory.
     pub(super) fn truncate_older(&mut self, index: Index) {
         while self.last.index > index {
-            self.start = self.evicted.pop_back().expect("only entries that are not applied can be removed");
+            self.start =
+                self.evicted.pop_back().expect("entries can't be removed after they have been applied");
             self.last.index = self.last.index.previous();
         }
         let older = &mut self.older;

@@ -59,7 +59,7 @@ pub enum NotDone {
     )]
     Malformed,
     /// The call uses a resource type or an operation that not all servers are known to support.
-    #[error("some servers don't support that resource type or operation: see `atomix upgrade status`")]
+    #[error("some servers don't support that resource type or operation; see `atomix upgrade status`")]
     UnknownKind,
     /// The session ended before the command was sent, and retrying won't help.
     ///

@@ -263,8 +263,8 @@ pub enum SessionEnd {
     ///
     /// The cluster keeps the session's locks until the session timeout passes.
     #[error(
-        "the client's token is no longer valid, or the client lost the right to read a resource that it \
-        had open"
+        "the client's token is no longer valid, or the client lost permission to read a resource that it \
+         had open"
     )]
     Denied,
     /// Most of the cluster's addresses now belong to a different cluster, because the servers lost their data
@@ -285,8 +285,8 @@ pub enum SessionEnd {
     ///
     /// The cluster keeps the session's locks until the session timeout passes.
     #[error(
-        "the cluster has ended the session, because the client didn't release a lock, permit, leadership or \
-         shard that an operator had revoked"
+        "the cluster terminated the session because the client didn't release a lock, permit, leadership \
+         or shard that an operator had revoked"
     )]
     RevocationIgnored,
 }

@@ -327,7 +327,7 @@ fn rule_m3_levels_only_rise_and_only_in_their_term() {
 }
 
 #[test]
-#[should_panic(expected = "applied once, in order: term 3 index 1")]
+#[should_panic(expected = "in order, but the entry at term 3 index 1")]
 fn an_entry_that_is_not_the_next_is_a_broken_invariant() {
     let mut replica = Replica::small();
     replica.apply(&SessionEntry::Time);

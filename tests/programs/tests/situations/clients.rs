@@ -260,7 +260,7 @@ async fn names_its_guard(atomix: Atomix) -> Result {
     let permit = downloads.acquire(1).await?;
     let line = line!() - 1;
     recovering(&atomix).await?;
-    let name = format!("\"/downloads\", taken at {}:{line}", file!());
+    let name = format!("\"/downloads\", acquired at {}:{line}", file!());
     let read = timeout(2 * SECOND, map.get(&0)).await?.expect_err("a guard is held");
     assert_eq!(read, not_done(NotDone::SessionEnded));
     assert!(read.to_string().contains(&name), "{read}");

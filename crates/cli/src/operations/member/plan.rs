@@ -93,6 +93,6 @@ mod tests {
         let value = as_json(&plan());
         assert_eq!(value["before"], json!({ "voters": 3, "quorum": 2, "failures": 1, "answering": 3 }));
         assert_eq!(value["during"], Value::Null);
-        assert!(value["refused"].as_str().is_some_and(|words| words.contains("nothing in its term")));
+        assert!(value["refused"].as_str().is_some_and(|words| words.contains("an entry in its term")));
     }
 }

@@ -76,12 +76,17 @@ impl fmt::Display for Reason {
         f.write_str(match self {
             Reason::Stops => "it stops",
             Reason::Leaves => "it leaves",
-            Reason::Superseded => "a server with a different data directory now responds at its address",
+            Reason::Superseded => {
+                "the member's address is now used by a server with a different data directory"
+            }
             Reason::Gone(time) => return write!(f, "it has not answered for {time:.0?}"),
-            Reason::BlocksLeave => "it is leaving, and the majority must not depend on an unresponsive voter",
+            Reason::BlocksLeave => {
+                "the member is leaving, and the remaining voters must be able to form \
+                a majority without an unresponsive voter"
+            }
             Reason::FullDisk => "its disk is full",
             Reason::CrashLoop => "it keeps crashing",
-            Reason::ListIsFull => "it is not responding, and the member list is full",
+            Reason::ListIsFull => "the member is not responding, and the member list is full",
             Reason::TooFewVoters => "the cluster has too few voters",
             Reason::TooManyVoters => "the cluster has too many voters",
             Reason::Zones => "this spreads the voters more evenly across zones",

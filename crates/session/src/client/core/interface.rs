@@ -59,7 +59,10 @@ pub enum Input {
 
 /// An instruction or notification from the core to its driver. The driver must handle outputs in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(clippy::large_enum_variant, reason = "a status is rare, and a box would be part of every match")]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "the large status variant is rare, and boxing it would complicate pattern matching"
+)]
 pub enum Output {
     /// The driver should open a connection to the address, and report the result as [`Input::Dialed`] or
     /// [`Input::Closed`].

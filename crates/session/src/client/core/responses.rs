@@ -181,9 +181,9 @@ impl Core {
                 self.throttled_since = None;
                 Ok(Outcome { index: header.index, body })
             }
-            ReplyOutcome::ReplyGone => {
-                Err(SessionError::Unknown("it was done, but the servers no longer have its reply".into()))
-            }
+            ReplyOutcome::ReplyGone => Err(SessionError::Unknown(
+                "the command was applied, but the servers no longer have its reply".into(),
+            )),
             ReplyOutcome::Skipped => Err(self.window.skipped(header.sequence)),
         };
         self.end_command(now, header.sequence, result, header.event_index);

@@ -46,8 +46,8 @@ impl fmt::Display for GuardOrigin {
         let file = self.location.file();
         let line = self.location.line();
         match &self.path {
-            Some(path) => write!(f, "the guard of {path:?}, taken at {file}:{line}"),
-            None => write!(f, "the guard taken at {file}:{line}"),
+            Some(path) => write!(f, "the guard for {path:?}, acquired at {file}:{line}"),
+            None => write!(f, "the guard acquired at {file}:{line}"),
         }
     }
 }

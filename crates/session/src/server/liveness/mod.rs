@@ -332,7 +332,8 @@ impl Liveness {
 
     /// Resumes counting a session's contacts, and treats this call as a contact. Does nothing if the contacts
     /// are already being counted.
-    #[deprecated(note = "use `await_events`, which keeps the keep-alives of a client that acknowledges")]
+    #[deprecated(note = "use `await_events` instead, which continues to count keep-alives while the \
+        client is acknowledging events")]
     pub fn count_again(&mut self, now: LocalTime, session: SessionId) {
         self.await_events(now, session, None, Index::ZERO);
     }

@@ -34,7 +34,8 @@ impl Table {
         assert_eq!(
             entry.id.index,
             self.state.index.next(),
-            "entries must be applied once, in order: term {} index {} is not the next one",
+            "entries must be applied exactly once and in order, but the entry at term {} index {} is out \
+             of sequence",
             entry.id.term,
             entry.id.index,
         );

@@ -169,7 +169,9 @@ impl Restored {
         // A marked version requires the mark feature, but not vice versa. An older release may have applied
         // the mark's entry and then written an unmarked snapshot.
         if first == MARKED_SESSIONS && state.levels.of(Feature::Mark.name()) == 0 {
-            return Err(malformed("the sessions have the version of the mark, but not its level"));
+            return Err(malformed(
+                "the session data uses a format version that requires a feature that isn't enabled",
+            ));
         }
         if let Some(bytes) = leaderships {
             state.leaderships = codec::from_bytes::<Vec<Leadership>>(&bytes)
@@ -314,7 +316,9 @@ impl State {
             state.read_session(take_value(&mut rest, "a session is malformed")?, &mut bodies)?;
         }
         if !rest.is_empty() || bodies.values().any(|(_, used)| !used) {
-            return Err(malformed("it has bytes or event bodies that belong to no session"));
+            return Err(malformed(
+                "the snapshot contains bytes or event bodies that don't belong to any session",
+            ));
         }
         state.read_lists(head.levels, head.cleaning)?;
         Ok(state)

@@ -45,7 +45,7 @@ pub(super) fn fault_of_step(before: &View, step: Step, after: &View) -> Option<&
 
     let one_leaves = voters(before, |voter| changes(voter) && voter.intent == Intent::Leave) > 0;
     if !one_leaves && voters(after, |_| true) < voters(before, |_| true).min(wanted) {
-        return Some("a step lowers the number of voters although none leaves");
+        return Some("a step reduced the number of voters even though no voter is leaving");
     }
 
     // U9 lets a stopped voter keep its place ahead of a working voter with an ephemeral disk.
@@ -63,7 +63,10 @@ pub(super) fn fault_of_step(before: &View, step: Step, after: &View) -> Option<&
         let are_too_few = count(before, |member| is_expected(member) && member.is_managed) * 2 <= wanted;
         let must_grow = step.demote.is_none() && are_too_few;
         if !(one_is_lost || must_grow) {
-            return Some("persistent disks lose their majority although none has failed or left");
+            return Some(
+                "the voters with persistent disks lost their majority even though none of them \
+                failed or left",
+            );
         }
     }
     None
@@ -90,7 +93,7 @@ pub(super) fn fault_at_rest(view: &View) -> Option<&'static str> {
     let awaits_voter =
         voters(view, |_| true) > view.goal.voters && voters(view, |voter| !voter.presence.is_up()) > 0;
     if count(view, waits) > 0 && !awaits_voter {
-        return Some("a stopping member waits for a step that never comes");
+        return Some("a member that is shutting down is stuck waiting for a role change");
     }
 
     let is_ordinary =
@@ -102,13 +105,13 @@ pub(super) fn fault_at_rest(view: &View) -> Option<&'static str> {
     // The leader doesn't add a voter that only makes the number even.
     let skips_even = all_voters + 1 == possible && possible.is_multiple_of(2) && possible < view.goal.voters;
     if all_voters != possible && !skips_even {
-        return Some("a healthy cluster settles with the wrong number of voters");
+        return Some("a healthy cluster ended up with the wrong number of voters");
     }
     let persistent = count(view, is_persistent);
     let votes = persistent.min(all_voters);
     let copies = count(view, |member| member.kind == Learner && is_persistent(member));
     if voters(view, is_persistent) != votes || copies < view.goal.standbys.min(persistent - votes) {
-        return Some("persistent disks don't get the votes and copies first");
+        return Some("members with persistent disks were not preferred as voters and standbys");
     }
     None
 }
