@@ -183,7 +183,8 @@ impl Service {
         let failure = timeout(Duration::ZERO, self.replica.failed()).await.ok();
         let longest = SHUTDOWN.saturating_add(self.replica.longest_hand_over());
         let ended = timeout(longest, end(self.replica)).await.unwrap_or_else(|_| {
-            warn!(target: LOG_TARGET, "the server did not stop within {} s, so it is exiting without handing off its responsibilities", longest.as_secs());
+            warn!(target: LOG_TARGET, "the server did not stop within {} s, so it is exiting without \
+                handing off its responsibilities", longest.as_secs());
             failure.map_or(Ok(()), Err)
         });
         Ok(ended?)

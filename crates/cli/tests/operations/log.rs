@@ -217,7 +217,7 @@ async fn a_damaged_server_is_repaired_by_its_leader() {
     .expect("repaired");
     let said = run(&["status", "--cluster", &cluster.addresses()[server]]).await.out;
     let line = said.lines().find(|line| line.contains(&newest)).unwrap_or_default().to_owned();
-    assert!(line.contains("repaired: ") && !line.contains("has no vote"), "{said}");
+    assert!(line.contains("repaired: ") && !line.contains("can't vote"), "{said}");
     assert_eq!(said.matches(&newest).count(), line.matches(&newest).count(), "said twice: {said}");
     cluster.kill(server).await.expect("killed");
     let verified = log("verify", &directory, &[]).await;

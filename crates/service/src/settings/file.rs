@@ -17,7 +17,8 @@ pub(super) fn read(path: &Path) -> Result<Vec<LayerValue>> {
     };
     let table = DeTable::parse(&text).map_err(|error| {
         let place = place(error.span().map_or(0, |span| span.start));
-        let advice = "specify each setting only once, in the form name = \"value\", using plain spaces and straight quotes";
+        let advice = "specify each setting only once, in the form name = \"value\", using plain spaces \
+            and straight quotes";
         invalid!("{place}: {}; {advice}", error.message())
     })?;
     let mut entries = Vec::from_iter(table.get_ref());

@@ -114,7 +114,8 @@ pub(super) fn headerless<'a>(
 /// Describes corruption in a part of the log that only older snapshots need.
 pub(super) fn of_covered(tail: Tail) -> Finding {
     let what = format!("batch {} is corrupt", tail.next_batch);
-    let follows = "a snapshot covers this batch, so nothing is lost; the corrupt data will be removed at the next startup";
+    let follows = "a snapshot covers this batch, so nothing is lost; the corrupt data will be removed at \
+        the next startup";
     Finding::of(names::segment(tail.segment), what, follows).at(tail.offset)
 }
 
