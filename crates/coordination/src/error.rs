@@ -18,7 +18,7 @@ pub enum LockError {
     #[error("not done: the resource was deleted")]
     Deleted,
     /// The request asked for more permits than the semaphore has in total.
-    #[error("not done: the semaphore has fewer permits in total than the request asks for")]
+    #[error("not done: the request asks for more permits than the semaphore has in total")]
     TooMany,
     /// The barrier's current round failed because another party left before all parties arrived.
     #[error("another party left the barrier, so all parties must arrive again")]

@@ -76,7 +76,7 @@ impl Definition {
             if !is_first {
                 problems.add(Error::new_spanned(
                     marker,
-                    "only one method can have this attribute, and another method already has it",
+                    "this attribute is already used on another method, and can only be used once",
                 ));
             }
         }

@@ -26,7 +26,10 @@ const HANDLE_METHODS: [&str; 7] =
     ["operations", "open", "path", "events", "with_consistency", "clone", "from_handle"];
 
 /// The role that a marker assigns to a method.
-#[expect(clippy::large_enum_variant, reason = "there are few, and each is moved once")]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "only a few of these values exist, and each is moved only once"
+)]
 pub(crate) enum Role {
     Operation(Operation),
     TimerFired(Ident),
@@ -97,7 +100,7 @@ impl Role {
         if !matches!(marker.meta, Meta::Path(_)) {
             return Err(Error::new_spanned(
                 marker,
-                "this attribute takes no argument; only operations have numbers",
+                "this attribute doesn't take an argument; only commands and queries are numbered",
             ));
         }
         let name = signature.ident.clone();
@@ -266,8 +269,8 @@ fn parse_flags(marker: &Attribute, is_command: bool) -> Result<Vec<Ident>> {
         Punctuated::<Ident, Token![,]>::parse_terminated.parse2(rest.clone()).map_err(|_| unknown(&rest))?;
     for flag in &flags {
         let reason = match flag.to_string().as_str() {
-            "for_readers" => "clients with read permission can always run a query",
-            "frees" => "a query is allowed even when the quota is full",
+            "for_readers" => "clients with read permission can always run queries",
+            "frees" => "queries are always allowed, even when the quota is reached",
             "repeatable" => "a transaction can always contain any number of queries",
             "checks_first" => "a query never changes the state",
             _ => return Err(unknown(flag)),

@@ -147,14 +147,18 @@ fn mistakes_in_the_other_roles() {
             "fn b(&mut self, _: &mut Context<'_>, s: SessionId)",
             "-> Slice",
         ),
-        ("#[timer_fired(2)] fn b(&mut self, cx: C, t: T) {}", "#[timer_fired(2)]", "takes no argument"),
+        (
+            "#[timer_fired(2)] fn b(&mut self, cx: C, t: T) {}",
+            "#[timer_fired(2)]",
+            "doesn't take an argument",
+        ),
         ("#[held_tokens] fn b(&mut self) -> V {}", "fn b(&mut self) -> V", "-> Vec<Index>"),
         ("#[create] fn b(&self) -> Self {}", "fn b(&self) -> Self", "fn new("),
         ("#[create] fn b() {}", "fn b()", "fn new("),
         (
             "#[create] fn b() -> Self {} #[create] fn c() -> Self {}",
             "#[create]",
-            "another method already has it",
+            "already used on another method",
         ),
     ] {
         refuses(&format!("{one} {methods}"), place, text);

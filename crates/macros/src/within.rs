@@ -35,7 +35,7 @@ impl Writer<'_> {
         quote! {
             #[doc = #docs]
             #[derive(Clone, Debug)]
-            #[allow(dead_code, unreachable_pub, reason = "a program need not use it")]
+            #[allow(dead_code, unreachable_pub, reason = "an application might not use it")]
             #visibility struct #scope<'a>(#atomix::transaction::Scope<'a, #state>);
 
             #[allow(dead_code, unreachable_pub, reason = "a program need not use all of it")]
@@ -78,7 +78,7 @@ impl Writer<'_> {
                 (
                     value,
                     quote!(try_effect(#label, &__command, #explain)),
-                    " If it returns an `Err`, the whole transaction is rejected.",
+                    " If the command returns an `Err`, the whole transaction is rejected.",
                 )
             }
             None => {

@@ -225,7 +225,7 @@ pub use crate::error::shortage;
 #[doc(hidden)]
 pub use crate::error::shortage::is_shortage;
 pub use crate::legacy::kinds::CurrentOrLegacy;
-#[expect(deprecated, reason = "programs of earlier releases use these names")]
+#[expect(deprecated, reason = "applications written for older releases use these names")]
 pub use crate::legacy::names::{Following, News, Renewed, Replaced};
 pub use crate::server::registry::Registry;
 pub use crate::server::registry::local::SharedState;

@@ -127,10 +127,8 @@ fn a_binary_that_lacks_a_committed_query_refuses_it() {
 
 // Rule: M2
 #[test]
-#[should_panic(
-    expected = "log entry 2 uses operation 4 of a test/desk, for which the cluster has enabled 5 \
-                operations, but this binary supports only 3"
-)]
+#[should_panic(expected = "log entry 2 uses operation 4 of a test/desk. The cluster has enabled 5 \
+                operations for that type, but this binary supports only 3")]
 fn a_binary_that_lacks_a_committed_operation_stops() {
     let mut replica = Replica::new(3, 5);
     replica.open();

@@ -23,7 +23,7 @@ async fn shards_without_a_member_or_with_failing_handlers_are_named() -> Test {
     let atomix = servers.client("shop").await;
     let shards = atomix.shards::<()>("/orders", 2).await?;
     let report = report_of(&atomix.doctor(), &[(Advice, IdleShards)]).await;
-    says(&report.findings[0], "/orders has 2 shards and no running member", "start it again");
+    says(&report.findings[0], "/orders has 2 shards and no running member", "restart the service");
     tokio::spawn(shards.member("a", &()).run(async |_| Err("wrong password".into())));
     sleep(15 * SECOND).await;
     let report = report_of(&atomix.doctor(), &[(Warning, IdleShards)]).await;
@@ -44,7 +44,7 @@ async fn a_long_absence_and_a_crash_loop_are_named_but_a_restart_is_not() -> Tes
     report_of(&atomix.doctor(), &[]).await;
     sleep(60 * SECOND).await;
     let report = report_of(&atomix.doctor(), &[(Warning, IdleShards)]).await;
-    let problem = "at /orders, no owner works on 2 of 4 shards, because a member stays absent: 2, 3";
+    let problem = "at /orders, no owner is working on 2 of 4 shards, because a member is still absent: 2, 3";
     says(&report.findings[0], problem, "`atomix shards remove /orders NAME`");
 
     shards.remove("b").await?;

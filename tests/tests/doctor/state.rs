@@ -119,7 +119,7 @@ async fn a_shard_that_fails_at_two_members_is_named() -> Test {
         end = first => panic!("{end:?}"),
         end = second => panic!("{end:?}"),
     };
-    says(&found, "at /orders, shard 0 has failed at two members: bad record", "`atomix holders /orders`");
+    says(&found, "at /orders, shard 0 failed on two members: bad record", "`atomix holders /orders`");
     Ok(())
 }
 

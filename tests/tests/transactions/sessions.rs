@@ -107,7 +107,7 @@ async fn handles_of_two_clients_are_refused() -> Test {
     let read =
         Transaction::run(async |txn| Ok(ours.within(&txn).get().await? + theirs.within(&txn).get().await?));
     for refused in [txn.commit().await.expect_err("two clients"), read.await.expect_err("two clients")] {
-        assert!(refused.is_not_done() && refused.to_string().contains("another client"), "{refused}");
+        assert!(refused.is_not_done() && refused.to_string().contains("the same client"), "{refused}");
         assert_eq!(refused.part().and_then(|part| part.path()), Some("/bob"));
     }
     assert_eq!((ours.get().await?, theirs.get().await?), (0, 0));

@@ -205,7 +205,7 @@ pub(crate) async fn larger_than_the_limits() -> Vec<Row> {
     }
     let long = format!("/{}", "a".repeat(512));
     let ended = run(&["map", "put", &long, "key", "value", "--cluster", &servers[0]]).await;
-    ended.check(1, &["it is 513 bytes long, and the limit is 512"]);
+    ended.check(1, &["the path is 513 bytes long, but the limit is 512"]);
     map.put("key", "value").await.expect("the session goes on");
     cluster.stop().await.expect("stopped");
     rows

@@ -70,7 +70,7 @@ async fn as_many_commands_run_as_there_are_permits() {
     end(one).await;
     run(&semaphore(&["--permits", "3", "--no-wait"], &["true"])).await.check(0, &[]);
     run(&semaphore(&["--permits", "4"], &["true"])).await.check(1, &["created with the configuration 3"]);
-    run(&semaphore(&["--permits", "3", "--take", "4"], &["true"])).await.check(1, &["fewer permits"]);
+    run(&semaphore(&["--permits", "3", "--take", "4"], &["true"])).await.check(1, &["more permits"]);
     end(two).await;
     cluster.stop().await.expect("stopped");
 }
@@ -97,7 +97,7 @@ async fn the_number_of_permits_changes_while_commands_run() {
     run(&job(&["--no-wait"], &["true"])).await.check(1, &["is held by another"]);
     end(second).await;
     set("/downloads", "0").await.check(0, &[]);
-    run(&job(&[], &["true"])).await.check(1, &["fewer permits"]);
+    run(&job(&[], &["true"])).await.check(1, &["more permits"]);
 
     assert_eq!(set("/new", "4").await.out, "4\n");
     assert_eq!(status("/new").await, "4 of 4 permits free, 0 waiting\n");

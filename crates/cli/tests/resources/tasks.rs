@@ -133,7 +133,7 @@ async fn a_list_shows_unreadable_tasks_and_no_control_characters() {
 #[tokio::test]
 async fn a_schedule_adds_tasks_until_a_signal_and_can_be_forgotten() {
     let (_cluster, shell) = served().await;
-    shell.run("tasks schedule /t n v --cron @daily --time-zone Mars").await.check(2, &["no time zone"]);
+    shell.run("tasks schedule /t n v --cron @daily --time-zone Mars").await.check(2, &["unknown time zone"]);
     let mut schedule = shell.start("tasks schedule /t feeds poll --every 50ms --key k");
     schedule.says("next tick: 2").await;
     shell.write("job", "echo $ATOMIX_TASK $ATOMIX_TASK_KEY $ATOMIX_TASK_TICK");

@@ -68,7 +68,7 @@ async fn a_slow_reader_is_told_that_changes_are_missing() {
         map.put(&number.to_string(), &value).await.expect("put");
     }
     let ended = watch.ended().await;
-    ended.check(1, &["changes are missing", "--current"]);
+    ended.check(1, &["changes were dropped", "--current"]);
     let seen = ended.out.lines().count();
     assert!(seen > 0 && seen < 75, "{seen} lines");
     for (number, line) in ended.out.lines().enumerate() {

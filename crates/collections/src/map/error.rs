@@ -58,7 +58,11 @@ pub enum MapError {
 /// The error message truncates long keys and values. Use [`key`](Self::key) and [`value`](Self::value) to get
 /// them in full.
 #[derive(Clone, PartialEq, Eq, Error)]
-#[error("the entry {} (version {version}) can't be read: {reason}; it holds {}", brief(key), brief(value))]
+#[error(
+    "the entry {} (version {version}) can't be read: {reason}; the stored value is {}",
+    brief(key),
+    brief(value)
+)]
 pub struct Unreadable {
     key: String,
     value: String,
@@ -198,7 +202,7 @@ pub enum WatchEnd {
     /// The stream closed because your application fell too far behind in reading changes.
     ///
     /// To catch up, start a new watch and call [`current_first`](super::MapStream::current_first) on it.
-    #[error("changes are missing because the watch wasn't read fast enough")]
+    #[error("some changes were dropped because the watch wasn't read fast enough")]
     Lagged,
     /// The stream closed because the client's session ended.
     #[error("the session has ended")]

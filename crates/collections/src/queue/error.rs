@@ -47,7 +47,7 @@ impl fmt::Display for QueueError {
             Self::Full => write!(f, "not done: the queue is full"),
             Self::TooManyWait => write!(f, "not done: too many clients are already waiting for items"),
             Self::Unreadable { value, reason } => {
-                write!(f, "an item can't be read: {reason}; it holds {}", brief(value))
+                write!(f, "an item can't be read: {reason}; the stored value is {}", brief(value))
             }
             Self::Ended(error) => fmt::Display::fmt(error, f),
             Self::Resource(error) => fmt::Display::fmt(error, f),

@@ -290,7 +290,7 @@ pub enum SetChange<T> {
 /// A stream of the changes to a set or multimap, in log order. To stop watching, drop the stream.
 ///
 /// This type also implements [`Stream`], in which case the last item is the error that closed the stream.
-#[must_use = "dropping the stream ends the watch"]
+#[must_use = "dropping the stream cancels the watch"]
 pub struct SetStream<T>(pub(crate) MapStream<T, ()>);
 
 impl<T: DeserializeOwned> SetStream<T> {

@@ -37,7 +37,7 @@ use crate::token::Token;
 ///
 /// If an operator [revokes](atomix_resource::revocation) the lock, the guard is also lost as soon as the
 /// client is notified. If you then keep the guard beyond a grace period, the cluster ends your session.
-#[must_use = "dropping it gives the lock back"]
+#[must_use = "dropping this guard releases the lock"]
 pub struct LockGuard(pub(crate) GuardInner);
 
 impl LockGuard {
@@ -80,7 +80,7 @@ assert_eq!(lock.holder().await?, None);
 /// after this guard is dropped or its session ends. Asking for the [next](crate::Elections::next) leadership
 /// after the loss has the same effect as dropping the guard, unless another task was the last to use the
 /// guard.
-#[must_use = "dropping it resigns"]
+#[must_use = "dropping this guard gives up the leadership"]
 pub struct Leadership(pub(crate) GuardInner);
 
 impl Leadership {
@@ -111,7 +111,7 @@ impl Leadership {
 ///
 /// A read guard has no fencing token. Several readers can hold the lock at the same time, and a fence would
 /// reject all but the most recent one.
-#[must_use = "dropping it gives the share back"]
+#[must_use = "dropping this guard releases the shared lock"]
 pub struct ReadGuard(pub(crate) GuardInner);
 
 impl ReadGuard {
@@ -131,7 +131,7 @@ impl ReadGuard {
 ///
 /// Like a [`ReadGuard`], a permit has no fencing token. Several clients can hold permits at the same time,
 /// and a fence would reject all but the most recent one.
-#[must_use = "dropping it gives the permits back"]
+#[must_use = "dropping this guard releases the permits"]
 pub struct Permit(pub(crate) GuardInner);
 
 impl Permit {

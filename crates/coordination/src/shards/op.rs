@@ -96,7 +96,7 @@ pub enum Departure {
 #[non_exhaustive]
 pub enum ShardsRefusal {
     /// The number of shards is zero or greater than [`MOST_SHARDS`].
-    #[error("the number of shards must be from 1 to {MOST_SHARDS}")]
+    #[error("the number of shards must be between 1 and {MOST_SHARDS}")]
     BadCount,
     /// The layout has more than [`MOST_SHARDS`] names, or their combined length exceeds [`LAYOUT_BYTES`].
     #[error(
@@ -111,7 +111,10 @@ pub enum ShardsRefusal {
     #[error("a member's data can be at most {DATA_BYTES} bytes")]
     DataTooLarge,
     /// There are already [`MOST_MEMBERS`] members, or twice that many processes.
-    #[error("the shards already have the maximum of {MOST_MEMBERS} members, or twice that many processes")]
+    #[error(
+        "this resource has reached its limit of {MOST_MEMBERS} members or its process limit, which is \
+        twice that number"
+    )]
     TooManyMembers,
     /// The shards are being deleted.
     #[error("the resource was deleted")]

@@ -22,7 +22,7 @@ pub enum BusError {
     NoConsumer(String),
     /// None of the clients that have a consumer with this name could be reached in time. The request wasn't
     /// handled.
-    #[error("not done: no consumer with the name {0:?} could be reached")]
+    #[error("not done: no consumer named {0:?} could be reached")]
     Unreachable(String),
     /// The request wasn't handled because too many requests were waiting.
     ///

@@ -220,7 +220,7 @@ impl HasEffect for MessageError {
 /// unsubscribe, drop it.
 ///
 /// This type also implements [`Stream`], in which case the last item is the error that closed the stream.
-#[must_use = "dropping the stream ends the subscription"]
+#[must_use = "dropping the stream cancels the subscription"]
 pub struct Messages<T> {
     messages: ValueWatch<Bytes>,
     /// Whether the [`Stream`] already yielded its last item.

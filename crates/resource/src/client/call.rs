@@ -38,7 +38,7 @@ pub(crate) fn deleted() -> Outcome {
 ///
 /// The future resolves to a log index and the reply. For a command, the index is that of the command's log
 /// entry. For a query, it is that of the last entry applied to the state that the query read.
-#[must_use = "the operation was submitted, but only awaiting this returns its outcome"]
+#[must_use = "the operation was already submitted, but you must await this future to get its result"]
 pub struct Call<T> {
     pub(crate) untyped: UntypedCall,
     /// Decodes the reply, using the resource type's encoding.
@@ -115,7 +115,7 @@ impl<T: DeserializeOwned> Future for Call<T> {
             kept = Some((index, decode(reply)?));
             Ok(())
         }))?;
-        Poll::Ready(Ok(kept.expect("a call that succeeds has a reply")))
+        Poll::Ready(Ok(kept.expect("a successful call should have a reply")))
     }
 }
 

@@ -8,29 +8,32 @@
 #[macro_export]
 macro_rules! errors_doc {
     (read) => {
-        "The call fails if the cluster can't answer it, for example because the session has ended or the resource \
-         was deleted. A read changes nothing, so it is safe to retry the call, or to drop its future."
+        "Returns an error if the cluster can't serve the read, for example because the session ended or the \
+         resource was deleted. Reads have no side effects, so you can safely retry the call or drop its \
+         future."
     };
     // For a write whose method documents its own cancel safety.
     (effect) => {
-        "If the error's `is_not_done()` is true, nothing changed, and a retry is safe. If `is_unknown()` is true, \
-         for example because the session ended before the reply, the write may have been applied. If neither is \
-         true, the write was applied, and only its result is missing."
+        "If the error's `is_not_done()` is true, nothing changed and you can safely retry. If \
+         `is_unknown()` is true, for example because the session ended before the reply, the write may have \
+         been applied. If neither is true, the write was applied, but its result is unavailable."
     };
     (write) => {
         concat!(
             $crate::errors_doc!(effect),
-            "\n\n# Cancel safety\n\
-             The call submits the write, even if the future is never polled. Dropping the future, as a timeout \
-             does, loses the reply but does not cancel the write."
+            "\n\n# Cancel safety\nCalling this method submits the write, even if you never poll the future. \
+             If the future is dropped, for example by a timeout, the reply is discarded but the write is \
+             not canceled."
         )
     };
     (watch) => {
-        "The call fails if the cluster can't register the watch, for example because the session has ended or the \
-         resource was deleted. Nothing is watched then, so a retry is safe. Dropping the future ends the watch too."
+        "Returns an error if the cluster can't register the watch, for example because the session ended or \
+         the resource was deleted. In that case, no watch is active and you can safely retry. Dropping the \
+         future cancels the watch."
     };
     (open) => {
-        "The call fails with `ResourceError::WrongKind` if the path holds a different type of resource. Opening a \
-         resource twice does no harm, so a retry is safe, even if the error's `is_unknown()` is true."
+        "The call fails with `ResourceError::WrongKind` if the path holds a different type of resource. \
+         Opening a resource twice is harmless, so you can safely retry even if the error's `is_unknown()` \
+         is true."
     };
 }

@@ -73,9 +73,9 @@ impl Rewrite {
         tracing::warn!(
             path = &*handle.path,
             ?fields,
-            "a write erased stored fields that this handle's type doesn't have. If a newer release of your \
-             application added them, see \"Changing a stored type\" in the guide to maps and watches. This \
-             handle won't warn again"
+            "a write erased stored fields because they are missing from this handle's type. If a newer \
+             version of your application added those fields, see \"Changing a stored type\" in the guide to \
+             maps and watches. This handle won't warn again"
         );
     }
 }

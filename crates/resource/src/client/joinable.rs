@@ -23,7 +23,7 @@ pin_project! {
     ///
     /// assert_eq!(answer().join(), 42);
     /// ```
-    #[must_use = "it does nothing until it is awaited or joined"]
+    #[must_use = "this future does nothing unless you await it or call `join`"]
     pub struct Joinable<F> {
         #[pin]
         future: F,

@@ -35,7 +35,7 @@ type PendingHandle = Pin<Box<dyn Future<Output = Result<UntypedHandle, ResourceE
 ///
 /// The request to open the resource has already been submitted. If you drop the future, the client closes the
 /// new instance in the background.
-#[must_use = "the resource is being opened, but only awaiting this returns the handle"]
+#[must_use = "the resource is already being opened, but you must await this future to get the handle"]
 pub struct Opening<R> {
     untyped: UntypedOpening,
     state: PhantomData<fn() -> R>,
@@ -139,7 +139,10 @@ impl UntypedOpening {
     }
 
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<UntypedHandle, ResourceError>> {
-        let handle = self.handle.as_mut().expect("an opening is not polled after its end");
+        let handle = self
+            .handle
+            .as_mut()
+            .expect("the future that opens a resource should not be polled after it completes");
         let opened = ready!(handle.as_mut().poll(cx));
         self.handle = None;
         self.session = None;

@@ -162,7 +162,7 @@ impl Attempt {
     /// that the client has open.
     pub(crate) fn submit(&self, session: &dyn Session, path: &str, command: Bytes) -> Completion {
         if !self.is_allowed {
-            let reason = "a key covers one write, and this request has made another one";
+            let reason = "an idempotency key covers only one write, but this request made more than one";
             return Completion::ready(Err(SessionError::Unknown(reason.into())));
         }
         let Shared { key, fingerprint, .. } = *self.request.0;

@@ -236,7 +236,7 @@ pub fn revoke(
             OrderReply::SeveralHolders => Ok(Revoked::SeveralHolders),
             OrderReply::NotRevocable(kind) => Err(ResourceError::Declined(format!(
                 "{} is a resource of type `{}`, which has no lock, permit or leadership to revoke; to \
-                 release anything else that a client holds, end that client's session",
+                 release anything else that a client holds, terminate that client's session",
                 brief(path),
                 brief(kind)
             ))),
@@ -302,8 +302,9 @@ fn submit(
     let completion = operator.submit(order.encode(path), &mut |_| ());
     async move {
         let too_old = || {
-            let reason = "a server is too old to revoke grants and end sessions, or has not reported its version, or an upgrade is held";
-            ResourceError::Declined(format!("{reason}: see `atomix upgrade status`"))
+            let reason = "the cluster can't revoke grants or terminate sessions yet, because a server is \
+                too old, a server hasn't reported its version, or an upgrade is on hold";
+            ResourceError::Declined(format!("{reason}; see `atomix upgrade status`"))
         };
         match completion.await {
             Err(SessionError::NotDone(NotDone::UnknownKind)) => Err(too_old()),

@@ -17,7 +17,7 @@ use crate::wire::unwritten::Note;
 /// Converts `open` into a request that reopens the unwritten `resource` in a new session.
 pub(crate) fn reopening(open: &Bytes, resource: ResourceId) -> Bytes {
     let Ok(Envelope::Open(open)) = Envelope::decode(open) else {
-        unreachable!("a handle keeps the opening that it has encoded")
+        unreachable!("a handle should be able to decode its own open request")
     };
     marked_opening(OpenResource { configuration: codec::to_bytes(&resource), ..open })
 }
@@ -44,7 +44,7 @@ pub(crate) fn read_reply(session: &dyn Session, path: &str, reply: &Bytes) -> Op
 /// configuration. See [`Hooks::opened_unused`](crate::Hooks::opened_unused).
 pub(crate) fn reopening_as_is(open: &Bytes) -> Bytes {
     let Ok(Envelope::Open(open)) = Envelope::decode(open) else {
-        unreachable!("a handle keeps the opening that it has encoded")
+        unreachable!("a handle should be able to decode its own open request")
     };
     marked_opening(open)
 }

@@ -34,7 +34,7 @@ pub enum WatchEvent<T> {
 /// A stream of the successive values of a watched resource. Dropping the stream cancels the watch.
 ///
 /// This type implements [`Stream`], and yields the error that ended the watch as its last item.
-#[must_use = "dropping it ends the watch"]
+#[must_use = "dropping this value cancels the watch"]
 pub struct ValueWatch<T> {
     values: Values<T>,
     /// Whether the [`Stream`] implementation has yielded its last item.

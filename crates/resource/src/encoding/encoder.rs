@@ -74,7 +74,7 @@ impl Encoder {
             && (again.len() > bytes.len() || has_more(&decode_value(&again)?, &decode_value(&bytes)?))
         {
             return Err(EncodingError::new(
-                "the value would change when it is decoded again; check that its `Serialize` and \
+                "the value changes when it is encoded and then decoded; check that its `Serialize` and \
                  `Deserialize` implementations match",
             ));
         }
@@ -109,7 +109,7 @@ impl Encoder {
         let read: T = decode_key(&bytes).map_err(EncodingError::on_reading_back)?;
         if Self::UNLIMITED.key(&read)? != bytes {
             return Err(EncodingError::new(
-                "the key would be encoded differently after it is decoded again; use a key type that always \
+                "the key's encoding changes when it is decoded and re-encoded; use a key type that always \
                  serializes the same way",
             ));
         }

@@ -81,7 +81,9 @@ impl Write for Key {
                 }
                 out.push(END);
             }
-            Token::List(_) | Token::Map(_) => unreachable!("a list or map has a beginning and an end"),
+            Token::List(_) | Token::Map(_) => {
+                unreachable!("a list or map should be opened before it is closed")
+            }
         }
         Ok(())
     }
@@ -114,7 +116,7 @@ impl Read for Key {
         Ok(match code {
             code::NULL => Token::Null(0),
             code::NULL_INSIDE_SOME => match input.byte()? {
-                0 => return Err(EncodingError::new("`None` inside no `Some`")),
+                0 => return Err(EncodingError::new("a nested `None` has a depth of zero")),
                 somes => Token::Null(somes),
             },
             code::FALSE => Token::Bool(false),
@@ -148,7 +150,7 @@ fn unescaped<'d>(input: &mut Input<'d>) -> Result<Cow<'d, [u8]>, EncodingError> 
     let mut text = Cow::Borrowed(&[][..]);
     loop {
         let length = input.0.iter().position(|byte| *byte == END);
-        let length = length.ok_or_else(|| EncodingError::new("text has no end"))?;
+        let length = length.ok_or_else(|| EncodingError::new("a string is missing its terminator"))?;
         let part = input.take(length)?;
         if text.is_empty() {
             text = Cow::Borrowed(part);

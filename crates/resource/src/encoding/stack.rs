@@ -90,7 +90,8 @@ fn repeat_until_it_fits(max: usize, attempt: &mut dyn FnMut(&StackBudget)) {
     let mut is_done = false;
     while !is_done {
         bytes = bytes.saturating_mul(4).min(max);
-        let mut stack = Stack::new(bytes + RESERVE).expect("no memory for the stack that a deep value needs");
+        let mut stack =
+            Stack::new(bytes + RESERVE).expect("failed to allocate stack space for a deeply nested value");
         run(&mut stack, &mut || {
             let budget = StackBudget::below_here(bytes, bytes >= max);
             attempt(&budget);
@@ -105,7 +106,7 @@ pub(crate) fn on_large_stack<T>(call: impl FnOnce() -> T) -> T {
     let mut call = Some(call);
     let mut result = None;
     call_on_large_stack(&mut || result = call.take().map(|call| call()));
-    result.expect("the code has run")
+    result.expect("the closure should have run")
 }
 
 /// The body of [`on_large_stack`]. It isn't generic, so that it is compiled only once.

@@ -82,7 +82,9 @@ impl Write for Value {
                 long_head(out, code::BYTES, bytes.len())?;
                 out.extend_from_slice(&bytes);
             }
-            Token::List(_) | Token::Map(_) => unreachable!("a list or map has a beginning and an end"),
+            Token::List(_) | Token::Map(_) => {
+                unreachable!("a list or map should be opened before it is closed")
+            }
         }
         Ok(())
     }
@@ -231,7 +233,8 @@ fn text_of<'d>(input: &mut Input<'d>, length: usize) -> Result<Token<'d>, Encodi
 }
 
 fn length(input: &mut Input<'_>, bytes: usize) -> Result<usize, EncodingError> {
-    usize::try_from(input.number(bytes)?).map_err(|_| EncodingError::new("a length is beyond all memory"))
+    usize::try_from(input.number(bytes)?)
+        .map_err(|_| EncodingError::new("a length is too large for this platform"))
 }
 
 fn array<const N: usize>(input: &mut Input<'_>) -> Result<[u8; N], EncodingError> {

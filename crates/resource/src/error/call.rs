@@ -87,7 +87,10 @@ static CAUSES: [Cause; 3] = [Cause(Effect::NotDone), Cause(Effect::Unknown), Cau
 #[doc(hidden)]
 #[must_use]
 pub fn effect_of_call_error(error: &dyn std::error::Error) -> Option<Effect> {
-    #[expect(deprecated, reason = "reports print `source`, and no other stable method can carry the effect")]
+    #[expect(
+        deprecated,
+        reason = "error reporters print `source`, so this is the only stable method that can expose the effect"
+    )]
     let found = error.cause()?;
     CAUSES.iter().find(|cause| std::ptr::addr_eq(*cause, found)).map(|cause| cause.0)
 }

@@ -149,11 +149,12 @@ impl Display for ResourceError {
             Self::Undecodable => write!(f, "done, but the reply can't be decoded as the expected type"),
             Self::ReplyTooLarge { bytes, most } => write!(
                 f,
-                "done, but the reply is too large: it has {bytes} bytes, and the limit is {most}; ask for less at once"
+                "done, but the reply is too large ({bytes} bytes, and the limit is {most}); request less \
+                 data at a time"
             ),
             Self::Refused(reason) => write!(f, "not done: {reason}"),
             Self::Lagged => {
-                write!(f, "events are missing because they arrived faster than this client read them")
+                write!(f, "some events were dropped because they arrived faster than this client read them")
             }
             Self::WrongKind { path, wanted, found } => {
                 write!(f, "{path} is {}, not {}", one(found), one(wanted))
@@ -182,8 +183,8 @@ impl Display for ResourceError {
             Self::NotUnderstood { kind, operation } => {
                 write!(
                     f,
-                    "the cluster does not understand operation {operation} of a {kind}, because a server \
-                     runs a different version than this client or an upgrade is on hold; see `atomix \
+                    "the cluster does not understand operation {operation} of a {kind}, because a server is \
+                     running a different version than this client or an upgrade is on hold; see `atomix \
                      upgrade status`"
                 )
             }

@@ -3,7 +3,10 @@
 
 /// A flag that can follow an operation in [`operations!`](crate::operations). Each variant is spelled exactly
 /// as it is in the macro.
-#[expect(non_camel_case_types, reason = "the compiler names a misspelt flag as its author wrote it")]
+#[expect(
+    non_camel_case_types,
+    reason = "the variants match the macro's syntax so that compiler errors show flags as the user typed them"
+)]
 #[derive(Clone, Copy, Debug)]
 pub enum Flag {
     /// The command requires only read permission. See
@@ -28,7 +31,7 @@ pub enum Flag {
 }
 
 /// For each [`Flag`], the numbers of the operations that have it.
-#[expect(missing_docs, reason = "each field has the name of its flag")]
+#[expect(missing_docs, reason = "each field is named after its flag")]
 #[derive(Clone, Copy, Debug)]
 pub struct Flagged {
     pub for_readers: &'static [u16],

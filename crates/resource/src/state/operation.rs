@@ -342,7 +342,7 @@ macro_rules! operations {
             /// A description of all operations, with each one's number, name and response type on a separate
             /// line.
             #[doc(hidden)]
-            #[allow(dead_code, unreachable_pub, reason = "a resource need not compare its list with the released one")]
+            #[allow(dead_code, unreachable_pub, reason = "not every resource tests its operation list")]
             pub const LIST: &'static str = concat!(
                 $(stringify!($command_number), " ", stringify!($command), " -> ", stringify!($command_reply), "\n",)*
                 $(stringify!($query_number), " ", stringify!($query), " -> ", stringify!($query_reply), "\n",)*
@@ -460,7 +460,7 @@ macro_rules! operation_type {
     ($visibility:vis $name:ident ($($field:ident : $type:ty),* $(,)?) $(#[$meta:meta])*) => {
         $(#[$meta])*
         #[derive(Clone, Debug, PartialEq, Eq, ::serde::Serialize, ::serde::Deserialize)]
-        #[allow(missing_docs, reason = "the text of the operation explains its fields")]
+        #[allow(missing_docs, reason = "the fields are described in the operation's documentation")]
         $visibility struct $name {
             $($visibility $field: $type,)*
         }

@@ -255,7 +255,7 @@ pub trait Resource: Clone + Serialize + DeserializeOwned + Send + Sync + 'static
     fn restore(version: u16, state: &Bytes) -> Result<Self, RestoreError> {
         if version != Self::VERSION {
             return Err(RestoreError(format!(
-                "{} has version {version}, but this binary reads version {}",
+                "{} uses format version {version}, but this binary supports version {}",
                 Self::KIND,
                 Self::VERSION
             )));

@@ -16,8 +16,8 @@ use super::resource::{CodecOf, Resource};
 use crate::encoding::compact::{self, Bounds};
 use crate::encoding::{self, EncodingError, stack};
 
-pub(super) const UNDECODABLE: &str = "does not decode";
-pub(super) const NOT_AS_WRITTEN: &str = "does not have the form in which it is written";
+pub(super) const UNDECODABLE: &str = "can't be decoded";
+pub(super) const NOT_AS_WRITTEN: &str = "is not in its canonical encoding";
 
 /// Writes a part: its length, its name and version, and its body. `body` is called twice, and must write the
 /// same bytes both times.
@@ -121,7 +121,7 @@ impl Flavor for &mut Sink<'_> {
     fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
         // Every level of a recursive value writes at least one byte, so this checks the stack at each level.
         let written = if stack::is_nearly_full() {
-            Err(io::Error::other("it is nested too deep for the stack"))
+            Err(io::Error::other("the value is nested too deeply to fit on the stack"))
         } else {
             self.out.write_all(bytes)
         };

@@ -114,12 +114,12 @@ fn a_snapshot_of_an_unknown_kind_or_version_is_refused() {
     let error = fewer.restore(snapshot).unwrap_err();
     assert_eq!(
         error.0,
-        "/nothing is a nothing, which this binary does not know; start this server with a binary that \
+        "/nothing is a nothing, which this binary doesn't support; start this server with a binary that \
          registers this resource type"
     );
     assert!(Nothing::restore(7, &Bytes::new()).is_ok());
     assert_eq!(
         Nothing::restore(8, &Bytes::new()).unwrap_err().0,
-        "nothing has version 8, but this binary reads version 7"
+        "nothing uses format version 8, but this binary supports version 7"
     );
 }

@@ -85,7 +85,7 @@ pub(crate) fn token_in(encoding: Encoding, body: &Bytes) -> Option<FencingToken>
 /// Wraps an encoded operation in a `WRAPPER` operation that carries `token`.
 pub(crate) fn wrap(token: FencingToken, command: &Bytes) -> Bytes {
     let Ok(Envelope::Operation(inner, body)) = Envelope::decode(command) else {
-        unreachable!("a handle wraps only operations that it has encoded")
+        unreachable!("a handle should only wrap operations that it encoded itself")
     };
     let head = Envelope::Operation(
         envelope::Operation { number: WRAPPER, ..inner },

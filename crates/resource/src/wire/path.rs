@@ -38,10 +38,12 @@ pub(crate) fn why_invalid(path: &str) -> String {
     let limit = limits::PATH_BYTES;
     let problem = match path.len() {
         length if length > KEPT_PATH_BYTES => {
-            return format!("it is more than {KEPT_PATH_BYTES} bytes long, and the limit is {limit}");
+            return format!("the path is more than {KEPT_PATH_BYTES} bytes long, but the limit is {limit}");
         }
-        length if length > limit => return format!("it is {length} bytes long, and the limit is {limit}"),
-        _ if path.is_empty() || path == "/" => "has no name, but a path needs at least one, as in \"/jobs\"",
+        length if length > limit => {
+            return format!("the path is {length} bytes long, but the limit is {limit}");
+        }
+        _ if path.is_empty() || path == "/" => "has no name; a path needs at least one, as in \"/jobs\"",
         _ if path.contains("//") => "contains \"//\", but the name between two slashes can't be empty",
         _ if path.ends_with('/') => "ends with \"/\", but a path must end with a name",
         _ if !path.starts_with('/') => "doesn't start with \"/\", but every path must",

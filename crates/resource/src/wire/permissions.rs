@@ -96,22 +96,16 @@ pub enum PermissionRefusal {
     /// The change would leave no client with the `manage` permission at `/`, so nobody could change the rules
     /// afterward.
     #[error(
-        "no client could change the rules anymore after this change; first give a client the `manage` \
+        "this change would leave no client able to change the rules; first grant a client the `manage` \
          permission at `/`"
     )]
     NoManager,
     /// The change would exceed the limit on the number of ACL rules or access tokens.
-    #[error(
-        "a cluster can have at most 4,096 rules and 4,096 tokens; remove the ones that no client needs \
-         anymore"
-    )]
+    #[error("a cluster can have at most 4,096 rules and 4,096 tokens; remove any that are no longer needed")]
     TooMany,
     /// The access token can't be added. It is too short or too long, already belongs to another client, or
     /// was meant for the anonymous client.
-    #[error(
-        "a token must be 16 to 256 bytes long, and can belong to only one client, which can't be \
-         `anonymous`"
-    )]
+    #[error("a token must be 16 to 256 bytes long and belong to exactly one client other than `anonymous`")]
     BadToken,
 }
 

@@ -243,6 +243,6 @@ async fn a_spawned_handler_fails_by_a_panic_and_ends_with_its_time_limit() -> Re
     };
     tasks.worker().concurrency(2).run_spawned_until(stop, handler).await?;
     let dead = tasks.list(TaskState::Dead, None).await?;
-    assert_eq!((dead.len(), &dead[0].errors[0].text[..]), (2, "the handler has panicked: on purpose"));
+    assert_eq!((dead.len(), &dead[0].errors[0].text[..]), (2, "the handler panicked: on purpose"));
     Ok(())
 }

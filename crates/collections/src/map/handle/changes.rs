@@ -81,7 +81,7 @@ pub enum MapChange<K, V> {
 /// client recovers.
 ///
 /// This type also implements [`Stream`], in which case the last item is the error that closed the stream.
-#[must_use = "dropping the stream ends the watch"]
+#[must_use = "dropping the stream cancels the watch"]
 pub struct MapStream<K, V> {
     encoding: Encoding,
     subscriber: Subscriber,

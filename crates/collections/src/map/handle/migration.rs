@@ -82,7 +82,7 @@ assert_eq!(map.entries().await?, [("b".to_owned(), 2)]);
 ///
 /// Further changes to the old map are only copied when you call [`catch_up`](Self::catch_up) or
 /// [`finish`](Self::finish).
-#[must_use = "later changes of the old map are copied only by `catch_up` and `finish`"]
+#[must_use = "later changes to the old map aren't copied unless you call `catch_up` or `finish`"]
 pub struct Copying<K, V> {
     old: MapBackend,
     view: MapView<K, V>,

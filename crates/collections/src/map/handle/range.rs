@@ -87,7 +87,7 @@ pub(crate) type Read<T> = fn(Encoding, &Bytes, &Entry) -> Result<T, MapError>;
 /// Each page is fetched with the handle's consistency level once you have consumed the previous page, so the
 /// entries are not a point-in-time snapshot. An entry that doesn't change while you read is returned exactly
 /// once.
-#[must_use = "nothing is read before the first entry is awaited"]
+#[must_use = "nothing is read until you await the first entry"]
 pub struct Entries<T> {
     backend: MapBackend,
     consistency: Consistency,
@@ -140,7 +140,7 @@ impl<T> Entries<T> {
     /// Any other error, such as [`MapError::EarlierMap`] or the loss of the session, closes the stream.
     #[expect(
         clippy::should_implement_trait,
-        reason = "it returns a future, as the `next` of other streams does"
+        reason = "this method returns a future, like `next` on other streams"
     )]
     pub fn next(&mut self) -> Joinable<impl Future<Output = Option<Result<T, MapError>>> + Send> {
         Joinable::new(poll_fn(|cx| Pin::new(&mut *self).poll_next(cx)))

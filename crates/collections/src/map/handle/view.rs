@@ -62,7 +62,7 @@ assert_eq!(view.get("a")?, Some(1)); // The view includes this client's complete
 ///
 /// Clones share the same copy, but each clone separately tracks which changes [`MapView::changed`] has
 /// reported. You should therefore give each task its own clone.
-#[must_use = "dropping it ends the view"]
+#[must_use = "dropping the view stops its updates"]
 pub struct MapView<K, V> {
     /// Whether reads return the last known entries, instead of failing, after the view stops updating.
     allows_old: bool,

@@ -27,7 +27,10 @@ fn a_map_of_the_first_release_tells_harmful_writes_from_harmless_ones() {
     assert_eq!(run(&|| nested("other")), Ok(()));
     for key in ["read", "new"] {
         let refused = run(&|| nested(key)).unwrap_err();
-        assert!(refused.is_not_done() && refused.to_string().contains("nested in a closure"), "{refused}");
+        assert!(
+            refused.is_not_done() && refused.to_string().contains("this nested transaction"),
+            "{refused}"
+        );
     }
     assert_eq!(ready(old.entries()), Ok(vec![("read".into(), 0), ("other".into(), 9)]));
 

@@ -18,7 +18,7 @@ use crate::queue::state::Queue;
 /// The servers keep the item until you call [`Taken::done`]. If you drop the `Taken` instead, that counts as
 /// an attempt, and the item returns to its position in the queue. An item that has no
 /// [attempts](crate::queue::QueueSettings::attempts) left becomes dead.
-#[must_use = "dropping it returns the item to the queue"]
+#[must_use = "dropping this value returns the item to the queue"]
 pub struct Taken<T> {
     pub(super) value: T,
     pub(super) lease: Lease,

@@ -37,7 +37,7 @@ fn decode<T: DeserializeOwned>(change: QueueChange<Bytes>) -> Result<QueueChange
 ///
 /// When you use it as a [`Stream`] and the watch ends, it yields [`QueueError::Ended`] once and then
 /// finishes.
-#[must_use = "dropping it ends the watch"]
+#[must_use = "dropping this value cancels the watch"]
 pub struct QueueStream<T> {
     changes: ValueWatch<QueueChange<Bytes>>,
     types: PhantomData<fn() -> T>,

@@ -161,7 +161,7 @@ impl<T: Serialize + DeserializeOwned> TaskQueueWithin<'_, T> {
     /// transaction.
     #[doc(hidden)]
     pub fn done_for_caller(&self, token: Index) {
-        const LOST: &str = "no session of the HTTP API has a task with this token";
+        const LOST: &str = "no HTTP API session holds a task with this token";
         self.0.scope.act_for_delegated(token);
         drop(self.0.scope.sure_effect("done", &Done { request: REQUEST }, LOST));
     }
@@ -197,7 +197,7 @@ impl TakenWithin<'_> {
     ///
     /// Once the transaction has committed, the task is complete even if the handler then returns an error.
     pub fn done(&self) {
-        const LOST: &str = "this client does not have the task any more";
+        const LOST: &str = "this client no longer holds the task";
         let done = match &self.queue {
             Ok(queue) => {
                 let scope = queue.within(self.transaction);

@@ -63,8 +63,7 @@ pub enum Rejected {
     NameTooLong,
     /// The queue already has the maximum number of schedules, which is [`SCHEDULES`].
     #[error(
-        "not done: the queue already has the maximum of {SCHEDULES} schedules; remove any that no \
-         application uses anymore"
+        "not done: the queue already has the maximum of {SCHEDULES} schedules; remove any that are no longer used"
     )]
     TooManySchedules,
     /// A task's headers are larger than [`HEADER_BYTES`].

@@ -37,7 +37,8 @@ impl Queue {
                 continue;
             }
             let detail = format!(
-                "{FAILING}since its last success, it has failed {} tasks that other workers have then done",
+                "{FAILING}since its last success, this worker has failed {} tasks that other workers then \
+                 completed",
                 streak.proofs
             );
             list.waiter(*worker).detail(detail).since_entry(streak.since);

@@ -175,7 +175,7 @@ fn only_the_expiry_of_a_workers_session_uses_up_an_attempt() {
         end.inspect(|end| end(&loopback, session.id()));
     }
     let task = only(&tasks, TaskState::Waiting);
-    assert_eq!((task.attempts, &task.errors[0].text[..]), (1, "the session of the worker has ended"));
+    assert_eq!((task.attempts, &task.errors[0].text[..]), (1, "the worker's session ended"));
 }
 
 #[test]
@@ -380,8 +380,8 @@ fn many_tasks_take_several_commands_and_tell_how_far_they_came() {
     let error = ready(tasks.submit_all(vec![7; 2_000])).unwrap_err();
     assert_eq!(
         error.to_string(),
-        "partly done: the first 1000 of 2000 tasks were submitted, and some of the rest may have been: \
-         not done: the queue is full"
+        "partly done: the first 1000 of 2000 tasks were submitted, and some of the others may also have been \
+         submitted: not done: the queue is full"
     );
     assert_eq!(ready(tasks.submit_all(vec![7; 501])), Err(QueueError::Full));
     assert!(

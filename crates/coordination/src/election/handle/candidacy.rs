@@ -27,7 +27,7 @@ use crate::guard::inner::Usage;
 /// Dropping this value withdraws the candidacy, but doesn't end a leadership that you already hold.
 ///
 /// This type also implements [`Stream`]. If the stream fails, the error is its last item.
-#[must_use = "dropping it ends the candidacy"]
+#[must_use = "dropping this value withdraws the candidate"]
 pub struct Elections {
     election: Arc<Contender<Election>>,
     /// The command to register with if the candidate has data. Otherwise, it registers with `Stand`.
@@ -131,7 +131,10 @@ assert!(leadership.epoch() > first);
     ///
     /// After other temporary failures, such as a full queue of candidates, the call pauses and registers
     /// again.
-    #[expect(clippy::should_implement_trait, reason = "it returns a future, as the `next` of all streams")]
+    #[expect(
+        clippy::should_implement_trait,
+        reason = "this method returns a future, like `next` on other streams"
+    )]
     #[track_caller]
     pub fn next(&mut self) -> impl Future<Output = Result<Leadership, LockError>> + Send {
         self.location = Location::caller();
@@ -157,8 +160,7 @@ assert!(leadership.epoch() > first);
             tracing::info!(
                 path = self.election.handle().path(),
                 asked_at = %self.location,
-                "the application still holds its previous `Leadership`, and can't lead again until it drops \
-                 that guard"
+                "the application can't become the leader again until it drops its previous `Leadership`"
             );
         }
     }

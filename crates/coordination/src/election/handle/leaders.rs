@@ -80,7 +80,7 @@ type Reading = Pin<Box<dyn Future<Output = Result<Option<LeaderWithData>, Stream
 /// skips leaders that have already been replaced. Dropping this value cancels the watch.
 ///
 /// This type also implements [`Stream`]. If the stream fails, the error is its last item.
-#[must_use = "dropping it ends the watch"]
+#[must_use = "dropping this value cancels the watch"]
 pub struct LeaderWatch {
     handle: Handle<Election>,
     changes: Resubscribing<Option<Leader>, StreamEnd>,

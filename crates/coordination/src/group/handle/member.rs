@@ -19,7 +19,8 @@ use crate::group::state::Group;
 /// A member of a group. You can use this value to read the member's data or to send tasks to the member.
 ///
 /// This value is a snapshot. Its status and data don't change when the member does.
-#[must_use = "a client leaves the group when it has dropped the handle that has joined, and all members from it"]
+#[must_use = "the client leaves the group once you drop the handle that it joined with and every member \
+    obtained from that handle"]
 pub struct GroupMember<M = ()> {
     group: Arc<GroupInner>,
     id: String,

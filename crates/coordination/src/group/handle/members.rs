@@ -87,7 +87,7 @@ impl SharedView {
 ///
 /// While your application holds this view, another client's `join` doesn't complete until this client has
 /// learned about the new member.
-#[must_use = "dropping it ends the updates"]
+#[must_use = "dropping this value stops the updates"]
 pub struct Members<M> {
     group: Arc<GroupInner>,
     shared: Arc<View<Group>>,
@@ -214,7 +214,7 @@ pub enum MemberChange<M = ()> {
 /// between the old and new member lists.
 ///
 /// This type also implements [`Stream`]. If the stream fails, the error is its last item.
-#[must_use = "dropping it ends the stream"]
+#[must_use = "dropping this value closes the stream"]
 pub struct MemberStream<M, T = GroupMember<M>> {
     changes: ViewChanges<Group>,
     selection: Selection<M, T>,

@@ -37,7 +37,7 @@ pub type HandlerResult = Result<(), Box<dyn Error + Send + Sync>>;
 ///
 /// You get this builder from [`DistributedShards::member`](crate::DistributedShards::member). Adjust its
 /// settings, and then call a method such as [`ShardMember::run_spawned_until`].
-#[must_use = "a member joins only when it runs"]
+#[must_use = "a member doesn't join until you run it"]
 pub struct ShardMember {
     handle: Handle<Shards>,
     name: String,
@@ -224,8 +224,8 @@ impl ShardMember {
                     tracing::warn!(
                         path = self.handle.path(),
                         member = self.name,
-                        "another process is using this member name; waiting until it leaves or its session \
-                         ends"
+                        "another process is using this member name; waiting for that process to leave or \
+                         lose its session"
                     );
                 }
                 self.work(&mut membership, stop, handler).await?

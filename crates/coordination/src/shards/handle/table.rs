@@ -24,7 +24,7 @@ match table.owner_of("order-4711") {
     None => println!("retry after `table.changed()`"),
 }
 "#)]
-#[must_use = "dropping its last clone ends the updates"]
+#[must_use = "dropping the last clone stops the updates"]
 pub struct ShardTable<M> {
     view: View<Shards>,
     data: PhantomData<fn() -> M>,

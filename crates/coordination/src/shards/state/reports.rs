@@ -83,7 +83,7 @@ impl Shards {
             let Some(process) = holder.or_else(|| self.processes.keys().next().copied()) else { continue };
             let error = case.error.as_deref().unwrap_or(CRASH);
             // Other versions match on "shard ", so never reword it.
-            let detail = format!("{FAILING}shard {shard} has failed at two members: {error}");
+            let detail = format!("{FAILING}shard {shard} failed on two members: {error}");
             list.waiter(process.session).detail(detail).since_time(case.since);
         }
     }
@@ -101,7 +101,7 @@ impl Shards {
         } else if self.newcomers().has_crashed(member) {
             Some(("new members keep ending early", None))
         } else {
-            (!health.ends.contains_key(&member)).then_some(("a member stays absent", None))
+            (!health.ends.contains_key(&member)).then_some(("a member is still absent", None))
         }
     }
 
@@ -127,7 +127,7 @@ impl Shards {
             let part = format!("{} of {} shards", shards.len(), self.slots.len());
             let entry = list.waiter(process.session);
             // Other versions match on "no owner", so never reword it.
-            entry.detail(format!("{FAILING}no owner works on {part}, because {cause}: {named}{more}"));
+            entry.detail(format!("{FAILING}no owner is working on {part}, because {cause}: {named}{more}"));
             if let Some(last) = last {
                 entry.since_time(last);
             }

@@ -184,7 +184,7 @@ impl DistributedMessageBus {
         }
         let Shared { handle, transport, host, .. } = &*self.0;
         let identity = host.random().map_err(|error| {
-            BusError::CannotListen(format!("the operating system provides no random numbers: {error}"))
+            BusError::CannotListen(format!("couldn't get random numbers from the operating system: {error}"))
         })?;
         let listener = transport.listen(listen).await;
         let listener = listener.map_err(|error| BusError::CannotListen(error.to_string()))?;

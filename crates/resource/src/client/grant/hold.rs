@@ -33,7 +33,7 @@ use crate::wire::fencing::FencingToken;
 /// stop its work, a resource built on [`Grants`](crate::grant::Grants) waits until the grant is released or
 /// the session ends before it grants the same thing to another client. If an operator revoked the grant, that
 /// time is limited, as described in [`revocation`](crate::revocation).
-#[must_use = "dropping it gives the grant back"]
+#[must_use = "dropping this value releases the grant"]
 pub struct Hold {
     grant: Arc<Grant>,
     /// Whether the servers may still consider the grant held, in which case dropping the hold must release

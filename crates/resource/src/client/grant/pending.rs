@@ -18,7 +18,7 @@ use super::waiters::Decision;
 /// A future that resolves when a request for a lock, permit or other grant is granted or denied.
 ///
 /// Dropping the future cancels the request. If the request was already granted, the grant is released.
-#[must_use = "the request was submitted, but only awaiting this returns the grant"]
+#[must_use = "the request was already submitted, but you must await this future to get the grant"]
 pub struct Pending<G>(pub(super) Pin<Box<dyn Future<Output = GrantResult<G>> + Send>>);
 
 /// The result of a request: the hold on the grant, and the data that the resource returned with it.
@@ -45,7 +45,7 @@ pub(super) type Reply<G> = Option<Decision<G>>;
 /// A request for a grant that the resource has accepted into its queue.
 ///
 /// Dropping this value cancels the request. If the request was already granted, the grant is released.
-#[must_use = "dropping it ends the request"]
+#[must_use = "dropping this value cancels the request"]
 pub struct Queued<G> {
     pub(super) request: Request<G>,
     pub(super) reply: Reply<G>,

@@ -113,7 +113,8 @@ impl<S: Granting> InSession<S> {
             // The missing event may have been a custom resource's verdict that was too large for a frame.
             // Fail all waiting requests, because one of them might otherwise wait forever.
             Err(ResourceError::Lagged) if is_user_defined(S::KIND) => {
-                let reason = "an event is missing, which may have been a large grant";
+                let reason =
+                    "an event was lost, possibly because it contained a grant that was too large to send";
                 told.fail(&ResourceError::Unknown(reason.into()).into());
             }
             // For built-in resources, the servers drop only optional events, which never include verdicts.

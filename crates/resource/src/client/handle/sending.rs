@@ -192,7 +192,7 @@ pub(crate) async fn delivered(
             Ok(outcome) if outcome.body == Delivered::answer() => return Ok(()),
             Ok(_) => {
                 return Err(ResourceError::Unconfirmed(
-                    "a server runs an older version of Atomix that can't confirm delivery".into(),
+                    "a server is running an older version of Atomix that can't confirm delivery".into(),
                 ));
             }
             // Waiting for an unresponsive client can take longer than the query timeout, so ask again.

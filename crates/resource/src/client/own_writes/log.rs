@@ -273,7 +273,7 @@ impl ClosureLog {
                 let is_rival = may_play_rival && write.place.has_other_client(&read.place);
                 match write.influence_on(read) {
                     Influence::None => {}
-                    Influence::Certain if !is_rival => return Err(own_conflict(read, "has")),
+                    Influence::Certain if !is_rival => return Err(own_conflict(read, "changed")),
                     Influence::Certain => entries.has_staged_conflict = true,
                     _ if !is_named => {}
                     _ if is_rival => entries.has_staged_conflict = true,
@@ -282,18 +282,18 @@ impl ClosureLog {
                 }
             }
         }
-        suspect.map_or(Ok(()), |read| Err(own_conflict(read, "may have")))
+        suspect.map_or(Ok(()), |read| Err(own_conflict(read, "may have changed")))
     }
 }
 
-fn own_conflict(read: &SeenRead, has: &str) -> ResourceError {
+fn own_conflict(read: &SeenRead, verb: &str) -> ResourceError {
     let (whole, remedy) = match read.part {
         Some(_) => ("transaction", "add the write to the transaction with `within`"),
         None => ("update", "return the new value from the closure"),
     };
     ResourceError::PartlyDone(format!(
-        "the closure made a write outside its {whole} that {has} changed {read}. That write was kept, but \
-         the {whole} wrote nothing and won't be retried. To fix this, {remedy}, or move the write out of \
-         the closure"
+        "the closure made a write outside the {whole}, and that write {verb} {read}. The write was \
+         kept, but the {whole} wrote nothing and won't be retried. To fix this, {remedy}, or move the write \
+         out of the closure"
     ))
 }

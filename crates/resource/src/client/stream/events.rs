@@ -22,7 +22,7 @@ use crate::state::resource::{CodecOf, Resource};
 ///
 /// This type implements [`Stream`], and yields the error that ended the stream as its last item.
 #[derive(Debug)]
-#[must_use = "dropping it ends the stream"]
+#[must_use = "dropping this value closes the stream"]
 pub struct Events<E> {
     events: EventStream<E>,
     _subscription: Subscription,

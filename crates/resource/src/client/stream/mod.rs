@@ -31,7 +31,7 @@ use crate::error::ResourceError;
 pub enum StreamEnd {
     /// The stream's queue overflowed, so events are missing from this point on. The stream returns all the
     /// events that were already queued before it returns this error.
-    #[error("events are missing because the stream wasn't read fast enough")]
+    #[error("some events were dropped because the stream wasn't read fast enough")]
     Lagged,
     /// There will be no more events, because the session ended, the resource was deleted, or the client lost
     /// permission to read it.

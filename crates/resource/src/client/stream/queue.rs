@@ -18,11 +18,11 @@ const IDLE_CAPACITY: usize = 64;
 /// The sending half of an event stream, created by [`stream`].
 ///
 /// If you drop the feed, the stream ends after it has returned the events that are already queued.
-#[must_use = "dropping it ends the stream"]
+#[must_use = "dropping this value closes the stream"]
 pub struct Feed<T>(Arc<Mutex<Queue<T>>>);
 
 /// The receiving half of an event stream, created by [`stream`].
-#[must_use = "dropping it ends the stream"]
+#[must_use = "dropping this value closes the stream"]
 pub struct EventStream<T> {
     queue: Arc<Mutex<Queue<T>>>,
     /// Whether the [`Stream`] implementation has yielded its last item.

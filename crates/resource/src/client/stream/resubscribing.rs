@@ -58,7 +58,7 @@ pub enum Interruption {
 /// subscription.
 ///
 /// This type implements [`Stream`], and yields the error that ended the stream as its last item.
-#[must_use = "dropping the stream ends the subscription"]
+#[must_use = "dropping the stream cancels the subscription"]
 pub struct Resubscribing<T, E> {
     /// The mutex is never locked, and exists only to make the stream `Sync`.
     source: Mutex<Source<T, E>>,

@@ -44,7 +44,8 @@ impl Draft {
             return Ok(None);
         }
         if self.targets.session().is_none() {
-            let reason = "not done: a transaction needs a resource beside its guards";
+            let reason = "not done: a transaction can't contain only guards; add at least one operation on \
+                a resource";
             return Err(ResourceError::Declined(reason.into()).into());
         }
         let reads = self.reads.seen().map(|(read, same)| Condition::Query(read.call.clone(), same.clone()));

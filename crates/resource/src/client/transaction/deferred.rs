@@ -46,7 +46,7 @@ impl<T> Deferred<T> {
     /// Returns an error if no successful commit has provided the result, or if the result can't be decoded.
     pub fn get(&self) -> Result<T, TransactionError> {
         let Some(reply) = self.slot.get() else {
-            let reason = "an effect has its result only after the commit of its transaction has succeeded";
+            let reason = "this result isn't available until the transaction commits successfully";
             return Err(ResourceError::Declined(reason.into()).into());
         };
         let unreadable =

@@ -142,7 +142,7 @@ impl Draft {
     ) -> Result<EncodedOperation, TransactionError> {
         let body = body.map_err(|error| TransactionError::Failed(part.clone(), error.of_operation()))?;
         let Some(instance) = self.targets.add(target) else {
-            let reason = "its handle belongs to another client than those of the earlier parts";
+            let reason = "all handles in a transaction must belong to the same client";
             return Err(TransactionError::declined(part.clone(), reason));
         };
         Ok(EncodedOperation { operation: Operation { instance, number }, body })

@@ -43,7 +43,7 @@ impl fmt::Display for TransactionError {
             Self::Unmet(part) => write!(f, "not done: {part} does not hold"),
             Self::Refused(part, cause) => write!(f, "not done: {part} was refused: {cause}"),
             Self::Conflict(part) => {
-                write!(f, "not done: the result of {part} has changed since the transaction has read it")
+                write!(f, "not done: the result of {part} changed after the transaction read it")
             }
             Self::Failed(part, cause) => {
                 write!(f, "not done: {part}: {reason}", reason = without_effect(cause))

@@ -83,7 +83,10 @@ pub(super) fn error_of_cause(part: Option<&Part>, cause: &Cause) -> TransactionE
             READ_BYTES >> 20
         ),
         Cause::ResultsTooLarge => {
-            format!("one request can return at most {} MiB; ask for less at once", RESULT_BYTES >> 20)
+            format!(
+                "a single request can return at most {} MiB; request less data at a time",
+                RESULT_BYTES >> 20
+            )
         }
         Cause::EventsTooLarge => {
             "the transaction would produce more events than a client can receive at once; split it into \

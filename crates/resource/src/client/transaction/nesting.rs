@@ -102,11 +102,11 @@ fn reads_at_risk(
 /// done* only if that closure hasn't already written anything.
 fn refusal(effect: &Part, read: &str, has_written: bool) -> TransactionError {
     let reason = format!(
-        "this transaction is nested in a closure, and would make that closure conflict by changing {read}; \
-         add its operations to the closure's transaction with `within`, or commit it outside the closure"
+        "this nested transaction would change {read}, causing a conflict in the enclosing closure; use \
+         `within` to add its operations to the outer transaction, or commit it outside the closure"
     );
     if has_written {
-        let text = format!("the closure's earlier writes were kept, but {effect} was refused: {reason}");
+        let text = format!("the closure's earlier writes were kept, but {effect} was rejected: {reason}");
         ResourceError::PartlyDone(text).into()
     } else {
         TransactionError::declined(effect.clone(), reason)

@@ -103,7 +103,7 @@ impl<'a> Attempts<'a> {
     }
 
     fn running(&self) -> &SharedDraft {
-        self.shared.as_ref().expect("an attempt has begun")
+        self.shared.as_ref().expect("an attempt should have started")
     }
 
     fn wake_at_conflict(&self, waker: &Waker) {

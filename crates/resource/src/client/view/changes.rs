@@ -25,7 +25,7 @@ type Change<R> = ViewChange<<R as Content>::Key, <R as Content>::Value>;
 /// all of the removals when the resource is cleared.
 ///
 /// This type implements [`Stream`], and yields the error that ended the stream as its last item.
-#[must_use = "dropping it ends the stream"]
+#[must_use = "dropping this value closes the stream"]
 pub struct ViewChanges<R: Content> {
     view: View<R>,
     /// Identifies this stream's feed in the view's copy.

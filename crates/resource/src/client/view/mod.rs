@@ -94,7 +94,7 @@ pub struct ViewChange<K, V> {
 ///
 /// Clones of a view share the same copy, but each clone separately tracks which changes [`View::changed`] has
 /// reported.
-#[must_use = "dropping it ends the view"]
+#[must_use = "dropping the view stops its updates"]
 pub struct View<R: Content> {
     updater: Arc<Updater<R>>,
     /// The background task, which is canceled when the last clone is dropped.

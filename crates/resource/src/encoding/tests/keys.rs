@@ -58,8 +58,8 @@ impl Serialize for Unsteady {
 
 #[test]
 fn a_key_that_would_not_be_found_again_is_refused() {
-    let refusal = "the key would be encoded differently after it is decoded again; use a key type that \
-                   always serializes the same way";
+    let refusal = "the key's encoding changes when it is decoded and re-encoded; use a key type that always \
+        serializes the same way";
     assert_eq!(encode_readable_key::<Unsteady, _>(&Unsteady).unwrap_err().to_string(), refusal);
 }
 

@@ -104,7 +104,10 @@ impl State {
         own: Option<&OwnCall<'_>>,
         change: impl FnOnce(&mut dyn Machine, Context<'_>) -> T,
     ) -> Returned<T> {
-        let slot = self.resources.get_mut(&resource).expect("the caller has found the resource");
+        let slot = self
+            .resources
+            .get_mut(&resource)
+            .expect("the caller should have checked that the resource exists");
         let mut is_finished = false;
         let mut has_granted = false;
         let mut overdue = Vec::new();
@@ -145,7 +148,8 @@ impl State {
     ) -> Result<Returned<T>, String> {
         let index = entry.index();
         let time = entry.time();
-        let slot = self.resources.get(&resource).expect("the caller has found the resource");
+        let slot =
+            self.resources.get(&resource).expect("the caller should have checked that the resource exists");
         let is_digested = has_digests(entry, slot.kind);
         let revision = self.releases.note(entry, slot);
         let state_bytes =

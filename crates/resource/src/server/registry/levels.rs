@@ -124,9 +124,9 @@ impl Registry {
         let known = found.map_or(0, |kind| kind.level);
         assert!(
             number <= known,
-            "log entry {index} uses operation {number} of a {kind}, for which the cluster has enabled \
-             {level} operations, but this binary supports only {known}; start this server with a newer \
-             release"
+            "log entry {index} uses operation {number} of a {kind}. The cluster has enabled {level} \
+             operations for that type, but this binary supports only {known}; start this server with a \
+             newer release"
         );
         found
     }

@@ -248,7 +248,7 @@ pub(crate) fn unshared(machine: &mut AnyMachine) -> &mut dyn Machine {
     if machine.0.as_mut().and_then(Arc::get_mut).is_none() {
         *machine = machine.copied();
     }
-    machine.0.as_mut().and_then(Arc::get_mut).expect("a copy that was just made is not shared")
+    machine.0.as_mut().and_then(Arc::get_mut).expect("a newly created copy should not be shared")
 }
 
 type RestoreInPieces = fn(u16, &mut dyn Read, u64) -> Option<Result<AnyMachine, RestoreError>>;

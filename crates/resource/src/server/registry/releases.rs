@@ -118,7 +118,7 @@ impl State {
             if !own.includes(*agreed) {
                 return Err(RestoreError(format!(
                     "the cluster uses revision {} of {} with {} operations, but this binary has revision {} \
-                     with {}; start this server with the later release",
+                     with {} operations; start this server with a newer release",
                     agreed.revision, kind.name, agreed.level, own.revision, own.level
                 )));
             }

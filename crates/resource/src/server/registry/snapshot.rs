@@ -150,13 +150,14 @@ impl State {
         }
         if parts.peek()? == Some(RECEIPT_OWNERS) {
             let owned = state.receipts.with_owners(read_one(RECEIPT_OWNERS, parts)?);
-            state.receipts = owned.ok_or_else(|| RestoreError("not each receipt has one owner".into()))?;
+            state.receipts =
+                owned.ok_or_else(|| RestoreError("every receipt must have exactly one owner".into()))?;
         }
         if parts.peek()? == Some(DELEGATIONS) {
             state.delegations = read_one(DELEGATIONS, parts)?;
         }
         if parts.peek()?.is_some() {
-            return Err(RestoreError("bytes are left over after the last part".into()));
+            return Err(RestoreError("there are unexpected bytes after the last part".into()));
         }
         for (found, bytes) in own {
             let machine = state.read_machine(found.kind, &origins, found.version, &bytes)?;
@@ -166,7 +167,9 @@ impl State {
             let is_second_shared = instance.sharing == Sharing::Shared
                 && state.shared.contains_key(&(instance.session, instance.resource));
             if is_second_shared {
-                return Err(RestoreError(format!("instance {id} is a second shared one of its session")));
+                return Err(RestoreError(format!(
+                    "instance {id} duplicates another shared instance in the same session"
+                )));
             }
             state.add_instance(*id, *instance);
         }
@@ -185,7 +188,7 @@ impl State {
             let Some(slot) = self.resources.get_mut(id) else { continue };
             guarded(|| unshared(&mut slot.machine).cluster_restored(first, skipped)).map_err(|message| {
                 RestoreError(format!(
-                    "the code of {} panicked at the notice of the restore: {message}",
+                    "the resource at {} panicked while being notified of the restore: {message}",
                     slot.path
                 ))
             })?;
@@ -211,7 +214,7 @@ impl State {
             let ResourceHeader { id, path, kind } = body.take_header("a resource")?;
             let Some(kind) = kinds.get(kind.as_str()) else {
                 return Err(RestoreError(format!(
-                    "{path} is a {kind}, which this binary does not know; start this server with a binary \
+                    "{path} is a {kind}, which this binary doesn't support; start this server with a binary \
                      that registers this resource type"
                 )));
             };
@@ -254,7 +257,10 @@ struct Found<'k> {
 
 impl Found<'_> {
     fn misplaced(&self) -> RestoreError {
-        RestoreError(format!("resource {:?} is out of order, or can't be at {:?}", self.id, self.path))
+        RestoreError(format!(
+            "resource {:?} is out of order or has an invalid path ({:?})",
+            self.id, self.path
+        ))
     }
 }
 
@@ -335,7 +341,7 @@ fn read_one<T: Serialize + DeserializeOwned>(name: &str, parts: &mut Parts<'_>) 
     let (version, body) = parts.take(name)?;
     if version != VERSION {
         return Err(RestoreError(format!(
-            "part {name} has version {version}, but this binary reads version {VERSION}"
+            "part {name} uses format version {version}, but this binary supports version {VERSION}"
         )));
     }
     read_exact(&body.into_bytes()?).map_err(|reason| RestoreError(format!("part {name}: {reason}")))

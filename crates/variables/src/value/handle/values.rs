@@ -18,7 +18,7 @@ use crate::value::error::ValueError;
 /// watching, drop it.
 ///
 /// This type also implements [`Stream`], in which case the last item is the error that closed the stream.
-#[must_use = "dropping it ends the watch"]
+#[must_use = "dropping this value cancels the watch"]
 pub struct Values<T> {
     values: ValueWatch<Option<Bytes>>,
     types: PhantomData<fn() -> T>,

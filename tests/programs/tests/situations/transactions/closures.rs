@@ -158,7 +158,7 @@ async fn endless_conflicts_end_as_not_done_and_name_the_read() -> Result {
     });
     assert_eq!(
         refusal(rival.beside(run, async || other.put("hot", &1).await).await),
-        "not done: the result of part 1 (`get` of \"hot\" at /map) has changed since the transaction has read it"
+        "not done: the result of part 1 (`get` of \"hot\" at /map) changed after the transaction read it"
     );
     assert!(!own.contains_key("written").await?);
     Ok(())
@@ -202,7 +202,7 @@ async fn a_read_of_a_queue_after_its_effect_is_refused() -> Result {
         queue.within(&txn).pop();
         queue.within(&txn).peek().await
     });
-    assert!(refusal(run.await).ends_with("read first, and then write"));
+    assert!(refusal(run.await).ends_with("move the read before the writes"));
     let popped = Transaction::run(async |txn| Ok([(); 2].map(|()| queue.within(&txn).pop()))).await?;
     assert_eq!([popped[0].get()?, popped[1].get()?], [Some(1), None]);
     Ok(())

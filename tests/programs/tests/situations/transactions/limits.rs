@@ -101,6 +101,6 @@ async fn an_empty_transaction_passes_and_a_guard_alone_does_not() -> Result {
     let guard = atomix_sim::atomix().await.lock("/lock").await?.lock().await?;
     let txn = Transaction::new();
     txn.require_held(&guard);
-    assert!(refusal(txn.commit().await).contains("needs a resource"));
+    assert!(refusal(txn.commit().await).contains("only guards"));
     Ok(())
 }

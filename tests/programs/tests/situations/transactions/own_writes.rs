@@ -57,7 +57,7 @@ fn assert_own_conflict<T: Debug>((result, runs): (Outcome<T>, u32)) {
 #[track_caller]
 fn assert_refused((result, runs): (Outcome, u32)) {
     let error = result.expect_err("the nested transaction is refused");
-    assert!(error.is_not_done() && error.to_string().contains("nested in a closure"), "{error}");
+    assert!(error.is_not_done() && error.to_string().contains("this nested transaction"), "{error}");
     assert_eq!(runs, 1);
 }
 
@@ -71,9 +71,9 @@ async fn m8_a_nested_transaction_that_would_cause_a_conflict_is_refused() -> Res
     });
     assert_eq!(
         refusal(outer.await),
-        "not done: part 2 (`put` of \"a\" at /map): this transaction is nested in a closure, and would make \
-         that closure conflict by changing the result of part 1 (`get` of \"a\" at /map); add its \
-         operations to the closure's transaction with `within`, or commit it outside the closure"
+        "not done: part 2 (`put` of \"a\" at /map): this nested transaction would change the result of \
+         part 1 (`get` of \"a\" at /map), causing a conflict in the enclosing closure; use `within` to \
+         add its operations to the outer transaction, or commit it outside the closure"
     );
     let by_hand = async || {
         let txn = Transaction::new();
@@ -113,8 +113,8 @@ async fn m8_a_closure_does_not_run_again_for_its_own_write() -> Result {
     let (result, runs) = after_read(&own, async || Ok(own.put("a", &1).await.map(drop)?)).await;
     assert_eq!(
         result.as_ref().expect_err("a conflict").to_string(),
-        "partly done: the closure made a write outside its transaction that has changed the result of \
-         part 1 (`get` of \"a\" at /map). That write was kept, but the transaction wrote nothing and won't \
+        "partly done: the closure made a write outside the transaction, and that write changed the result of \
+         part 1 (`get` of \"a\" at /map). The write was kept, but the transaction wrote nothing and won't \
          be retried. To fix this, add the write to the transaction with `within`, or move the write out \
          of the closure"
     );

@@ -31,7 +31,7 @@ async fn only_the_worker_that_has_the_task_records_its_result() -> Result {
     late.within(&txn).done();
     assert_eq!(
         refusal(txn.commit().await),
-        "not done: part 1 (`done` at /tasks) was refused: this client does not have the task any more"
+        "not done: part 1 (`done` at /tasks) was refused: this client no longer holds the task"
     );
     assert_eq!((next.done().await?, late.done().await?, count.get().await?), (true, false, 1));
     Ok(())

@@ -17,7 +17,7 @@ const HOUR_MS: i64 = 3_600_000;
 pub enum ScheduleError {
     /// The cron expression is malformed, or no date matches it.
     #[error(
-        "{:?} is not a valid cron expression: {}; write the minute, hour, day, month and weekday, such as \
+        "{:?} is not a valid cron expression: {}; specify the minute, hour, day, month and weekday, as in \
          \"30 2 * * MON-FRI\"",
         brief(expression),
         brief(reason)
@@ -29,7 +29,7 @@ pub enum ScheduleError {
         reason: String,
     },
     /// The time zone database has no zone with this name.
-    #[error("there is no time zone {:?}; write a name such as \"Europe/Berlin\" or \"UTC\"", brief(.0))]
+    #[error("unknown time zone {:?}; use a name such as \"Europe/Berlin\" or \"UTC\"", brief(.0))]
     TimeZone(String),
 }
 
@@ -206,7 +206,7 @@ mod tests {
         for expression in ["", "* * *", "61 * * * *", "0 0 30 2 *", "*/0 * * * *", "@reboot", "é é é é é"]
         {
             let error = Cron::parse(expression, "UTC").unwrap_err().to_string();
-            assert!(error.contains("write the minute, hour"), "{error}");
+            assert!(error.contains("specify the minute, hour"), "{error}");
         }
         for zone in ["", "Berlin", "Etc/Unknown", "../etc/passwd"] {
             assert_eq!(Cron::parse("@daily", zone).unwrap_err(), ScheduleError::TimeZone(zone.into()));

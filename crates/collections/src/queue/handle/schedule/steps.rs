@@ -140,8 +140,8 @@ impl<'a> Step<'a> {
             values => format!("{name}s {}", values.join(", ")),
         };
         Some(format!(
-            "the cron step `{}` doesn't mean every {size} {units}: it starts over every {cycle}, so it matches \
-             {matches}. For a fixed interval, use {interval_option}",
+            "the cron step `{}` doesn't mean every {size} {units}. The count starts over every {cycle}, so \
+             the step matches {matches}. For a fixed interval, use {interval_option}",
             brief(self.text)
         ))
     }
@@ -160,7 +160,10 @@ mod tests {
     #[test]
     fn a_misleading_step_gets_one_warning_that_says_what_it_matches() {
         for (expression, words) in [
-            ("*/90 * * * *", "90 minutes: it starts over every hour, so it matches only minute 0. For a"),
+            (
+                "*/90 * * * *",
+                "90 minutes. The count starts over every hour, so the step matches only minute 0. For a",
+            ),
             ("0/120 * * * *", "only minute 0"),
             ("/45 * * * *", "minutes 0, 45."),
             ("0-59/45 * * * *", "minutes 0, 45."),

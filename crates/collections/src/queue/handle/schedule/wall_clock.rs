@@ -4,7 +4,7 @@
 #![expect(
     clippy::disallowed_methods,
     clippy::disallowed_types,
-    reason = "a client's wall clock decides when a tick is due"
+    reason = "schedules use the client's wall clock to decide when a task is due"
 )]
 
 use std::time::{Duration, SystemTime};

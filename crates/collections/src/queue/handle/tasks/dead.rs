@@ -130,7 +130,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
                 let later = handle.command(&command(next));
                 let (_, progress) = later.await.map_err(|error| {
                     ResourceError::PartlyDone(format!(
-                        "{tasks} dead tasks were handled, and more may have been: {error}"
+                        "at least {tasks} dead tasks were handled before an error occurred: {error}"
                     ))
                 })?;
                 tasks += progress.tasks;

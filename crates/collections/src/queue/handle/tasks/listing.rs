@@ -86,11 +86,11 @@ impl AttemptError {
     fn new((age_ms, AttemptEnd { attempt, reason, text }): (u64, AttemptEnd)) -> Self {
         let text = match reason {
             Returned::TooSlow => {
-                "the attempt took longer than the patience or the time limit of the queue".into()
+                "the attempt exceeded the queue's visibility timeout (patience) or time limit".into()
             }
-            Returned::SessionEnded => "the session of the worker has ended".into(),
+            Returned::SessionEnded => "the worker's session ended".into(),
             Returned::GivenBack if text.is_empty() => {
-                "the worker was dropped or closed once more while it had the task".into()
+                "a worker was again dropped or closed while it was running the task".into()
             }
             _ => text,
         };

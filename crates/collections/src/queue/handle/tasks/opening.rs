@@ -36,7 +36,9 @@ async fn agree(handle: &Handle<Queue>, wanted: Option<QueueSettings>) -> Result<
     let path = handle.path().to_owned();
     let wanted = match own {
         Some(_) => brief(wanted),
-        None => "the default one, which has no capacity (`atomix.get(path)` accepts any)".into(),
+        None => "the default one, which has no capacity limit (use `atomix.get(path)` to accept any \
+            configuration)"
+            .into(),
     };
     let found = brief(found);
     if !status(handle).await?.overview.is_configured {
@@ -48,8 +50,7 @@ async fn agree(handle: &Handle<Queue>, wanted: Option<QueueSettings>) -> Result<
         queue = path,
         wanted,
         found,
-        "the queue keeps the settings that were set with `configure`, and ignores the ones that this client \
-         asked for"
+        "ignoring the settings that this client requested, because the queue's settings were set with `configure`"
     );
     Ok(())
 }

@@ -281,7 +281,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
                 Ok((_, Given::Item(_))) => Err(ResourceError::Undecodable.into()),
                 // The queue sends this rejection only after it added the task, so the effect is unknown.
                 Err(Denied::Refused(Refusal::Deleted)) => {
-                    let reason = "the queue was deleted, and a worker may have had the task";
+                    let reason = "the queue was deleted, but a worker may have already received the task";
                     Err(ResourceError::Unknown(reason.into()).into())
                 }
                 Err(denied) => Err(noted(denied)),
@@ -420,7 +420,10 @@ async fn results(commands: Vec<(usize, EnqueueCall)>) -> Result<Vec<Submitted>, 
     let Some((first, error)) = failed else { return Ok(submitted) };
     let is_whole_story = submitted.is_empty() && error.is_not_done() != is_any_unknown;
     let progress = (!is_whole_story).then(|| {
-        format!("the first {first} of {position} tasks were submitted, and some of the rest may have been")
+        format!(
+            "the first {first} of {position} tasks were submitted, and some of the others may also have \
+            been submitted"
+        )
     });
     Err(Interruption { error, progress })
 }

@@ -30,7 +30,7 @@ pin_project! {
 // borrows. For `call_mut`, that borrow is exclusive, so it is `Send` whenever `&mut H` is. For `call_shared`,
 // `W` also holds a `&H`, so the handler must be `Sync`. On stable Rust, only closures, functions and pointers
 // to them implement the `AsyncFn` traits, so a handler can't have different bodies for the different traits.
-#[expect(unsafe_code, reason = "no bound can name the future of an async closure")]
+#[expect(unsafe_code, reason = "a trait bound can't refer to the future that an async closure returns")]
 unsafe impl<F, W: Send> Send for HandlerFuture<F, W> {}
 
 impl<F: Future, W> Future for HandlerFuture<F, W> {
@@ -91,5 +91,5 @@ pub(super) async fn unless_panic<F: Future>(future: F) -> Result<F::Output, Fail
 fn failure_of(panic: &(dyn Any + Send)) -> Failure {
     let message =
         panic.downcast_ref::<&str>().copied().or_else(|| panic.downcast_ref::<String>().map(String::as_str));
-    Failure::new(format_args!("the handler has panicked: {}", message.unwrap_or("no message")))
+    Failure::new(format_args!("the handler panicked: {}", message.unwrap_or("no message")))
 }

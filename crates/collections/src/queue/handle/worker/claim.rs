@@ -170,15 +170,14 @@ impl TaskClaim {
                 queue,
                 task,
                 attempt = self.attempt.number(),
-                "the worker no longer holds this task, so it canceled the task's handler"
+                "canceled the task's handler because the worker no longer holds the task"
             );
             return None;
         };
         Some(match result {
             Some(result) => self.report(result),
-            None if self.is_single_attempt() => {
-                self.report(Err(Failure::new("the worker has stopped, and has cancelled the only attempt")))
-            }
+            None if self.is_single_attempt() => self
+                .report(Err(Failure::new("the task's only attempt was canceled because the worker stopped"))),
             None => self.give_back(),
         })
     }

@@ -122,7 +122,7 @@ impl Failure {
     /// `E` must not contain any lifetime, not even `'static`. Types are compared without their lifetimes, so
     /// an `E<'a>` would be treated as an `E<'static>`, whose methods could hold on to the borrowed data.
     #[doc(hidden)]
-    #[expect(unsafe_code, reason = "no bound can say that a type has no lifetime")]
+    #[expect(unsafe_code, reason = "a trait bound can't express that a type has no lifetime parameters")]
     pub unsafe fn recognize<E: Error + 'static>() {
         fn cast<K: Error + 'static>(error: *const ()) -> *const (dyn Error + 'static) {
             error.cast::<K>()
@@ -185,7 +185,7 @@ impl Failure {
     pub(super) fn of_any<E>(error: &E) -> Self {
         Failure::of_known(error).unwrap_or_else(|| {
             Failure::new(format_args!(
-                "an error of the type `{}`; return a `Failure` to keep its text",
+                "an error of type `{}`; return a `Failure` to preserve the error message",
                 type_name::<E>()
             ))
         })
@@ -193,7 +193,7 @@ impl Failure {
 
     #[expect(
         unsafe_code,
-        reason = "`Any` needs a `'static` type, and a further bound would break released programs"
+        reason = "`Any` requires a `'static` type, and adding that bound would break existing applications"
     )]
     fn of_known<E>(error: &E) -> Option<Self> {
         /// Calls `convert` if `E` and `K` are the same type, ignoring lifetimes.

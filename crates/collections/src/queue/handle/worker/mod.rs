@@ -109,7 +109,7 @@ pub(super) async fn work<T: Serialize + DeserializeOwned, E>(
 /// progress during two crashes in a row, the queue suspects it of causing them. A worker that receives a
 /// suspect task takes no new tasks until its running handlers have finished, or for at most 30 seconds. This
 /// makes it less likely that the suspect task uses up all the attempts of the tasks that ran alongside it.
-#[must_use = "a worker does nothing until it runs"]
+#[must_use = "a worker does nothing until you run it"]
 pub struct Worker<T> {
     tasks: DistributedTaskQueue<T>,
     location: &'static Location<'static>,
@@ -206,7 +206,7 @@ impl<T: Serialize + DeserializeOwned> Worker<T> {
         handler: impl AsyncFn(T, Attempt) -> Result<(), Failure>,
     ) -> Result<Infallible, QueueError> {
         self.run_until(pending::<Infallible>(), handler).await?;
-        unreachable!("only an error ends a worker that is never stopped")
+        unreachable!("a worker without a stop signal should only exit with an error")
     }
 }
 

@@ -100,7 +100,7 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Worker<T> {
         F: Future<Output = Result<(), Failure>> + Send + 'static,
     {
         self.run_spawned_until(pending::<Infallible>(), handler).await?;
-        unreachable!("only an error ends a worker that is never stopped")
+        unreachable!("a worker without a stop signal should only exit with an error")
     }
 }
 

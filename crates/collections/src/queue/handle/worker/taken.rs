@@ -25,7 +25,7 @@ use crate::queue::settings::milliseconds;
 /// You should report the result by calling [`TakenTask::done`], [`TakenTask::fail`] or
 /// [`TakenTask::give_back`]. Dropping a `TakenTask`, for example through `?` or a panic, counts as a failed
 /// attempt.
-#[must_use = "dropping it is a failed attempt"]
+#[must_use = "dropping the task counts as a failed attempt"]
 pub struct TakenTask<T> {
     task: T,
     claim: ClaimGuard,
@@ -52,7 +52,8 @@ impl Drop for ClaimGuard {
             claimed.hold.ended();
         } else {
             claimed.note_if_lost();
-            let fail = claimed.failing(Failure::new("the program has dropped the task without a result"));
+            let fail =
+                claimed.failing(Failure::new("the application dropped the task without reporting a result"));
             claimed.attempt.0.queue.command_detached(&fail);
         }
     }

@@ -164,5 +164,5 @@ impl Position {
 }
 
 fn offset(bytes: usize) -> u32 {
-    u32::try_from(bytes).expect("the limit of keys keeps a leaf far below 4 GiB")
+    u32::try_from(bytes).expect("the key size limit should keep a leaf well under 4 GiB")
 }
