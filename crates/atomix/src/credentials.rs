@@ -38,7 +38,10 @@ pub struct Credentials {
 
 /// Handles to a transport's TLS and token layers, through which a running server can replace its credentials.
 #[derive(Debug, Default)]
-#[cfg_attr(not(unix), allow(dead_code, reason = "only servers renew, and they run on Unix"))]
+#[cfg_attr(
+    not(unix),
+    allow(dead_code, reason = "only servers renew credentials, and servers run only on Unix")
+)]
 pub(crate) struct Renewal {
     #[cfg(feature = "tls")]
     pub(crate) tls: Option<TlsTransport>,
@@ -56,7 +59,7 @@ impl std::fmt::Debug for CustomTransport {
 }
 
 impl Credentials {
-    #[cfg_attr(not(unix), allow(dead_code, reason = "only servers ask, and they run on Unix"))]
+    #[cfg_attr(not(unix), allow(dead_code, reason = "only servers call this, and servers run only on Unix"))]
     pub(crate) fn has_custom_transport(&self) -> bool {
         self.inner.is_some()
     }

@@ -22,7 +22,7 @@ pub(crate) fn families() -> Registry {
 /// Registers the error types that `atomix-collections` can't refer to itself, so that task queue workers can
 /// inspect them when a handler fails.
 #[cfg(feature = "collections")]
-#[expect(unsafe_code, reason = "no bound can say that a type has no lifetime")]
+#[expect(unsafe_code, reason = "there is no trait bound for a type that has no lifetime parameters")]
 pub(crate) fn register_errors() {
     use atomix_collections::queue::Failure;
     // SAFETY: None of these types contains a lifetime.

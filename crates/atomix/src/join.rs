@@ -58,7 +58,8 @@ where
 {
     fn join(self) -> Result<T, E> {
         if is_async_code() {
-            let remedy = "`join` was called in async code; use `.await` there, or `spawn_blocking`";
+            let remedy = "`join` was called from async code; use `.await` instead, or call it inside \
+                 `spawn_blocking`";
             return Err(ResourceError::Unknown(remedy.into()).into());
         }
         match RUNTIMES.get_or_init(|| start().map_err(|error| error.to_string())) {

@@ -17,7 +17,7 @@ use crate::connector::Connector;
 
 /// The error message used when we skipped the nameplate request because the server seemed too old for it, but
 /// the handshake shows that the server does support it.
-pub(crate) const NAME_NOT_REPORTED: &str = "the server has not told its cluster's name";
+pub(crate) const NAME_NOT_REPORTED: &str = "the server didn't report its cluster name";
 
 /// The cluster name that a client requires of the servers that it connects to.
 #[derive(Clone, Debug)]
@@ -62,15 +62,15 @@ impl Connector for WithName {
             Some(None) if *accepts_unnamed => return Ok(connection),
             Some(None) => {
                 format!(
-                    "its cluster has no name: correct the address, or first set the servers' cluster name \
-                     to `{name}`"
+                    "the server's cluster has no name; correct the address, or first set the servers' \
+                     cluster name to `{name}`"
                 )
             }
             None if *accepts_unnamed => return connect_to_earlier_release(&*self.inner, address).await,
             None => match (received?, answer.first().map(Frame::decode)) {
                 (_, Some(Ok(Frame::Refusal(refusal)))) => brief(refusal.detail),
-                _ => "it didn't report its cluster's name, which requires Atomix 0.1.4 or later on the \
-                     server"
+                _ => "the server didn't report its cluster name; checking the name requires Atomix 0.1.4 \
+                     or later on the server"
                     .into(),
             },
         };

@@ -34,7 +34,7 @@ pub enum ClientError {
     Denied(Denial),
     /// A leader received the request but didn't respond in time, so the request may have taken effect. The
     /// string describes the last problem that the client encountered.
-    #[error("the leader has not answered, so the request may or may not have taken effect: {}", brief(.0))]
+    #[error("the leader didn't respond, so the request may or may not have taken effect: {}", brief(.0))]
     Unanswered(String),
 }
 
@@ -67,7 +67,7 @@ pub(crate) fn no_leader_reason(redirect: &(Address, Option<Address>), last_error
              running and can reach each other"
         ),
         (server, Some(leader)) => {
-            format!("{server} responded, but the client couldn't use the leader that it named, {leader}")
+            format!("{server} responded, but the client couldn't use the leader that it reported ({leader})")
         }
     };
     match last_error {
@@ -109,8 +109,8 @@ impl fmt::Display for DifferentClusters {
         let clusters = clusters.collect::<Vec<_>>().join("; ");
         write!(
             f,
-            "the listed servers belong to different clusters ({clusters}): list the servers of one cluster \
-             only"
+            "the listed servers belong to different clusters ({clusters}); list servers from only one \
+             cluster"
         )
     }
 }

@@ -120,11 +120,11 @@ impl OutageLog {
         let time = outage.since.elapsed();
         if is_connected {
             if !outage.has_ended.swap(true, Ordering::Relaxed) {
-                info!("the client has a leader again, after {time:.0?}");
+                info!("the client has a leader again after {time:.0?}");
             }
         } else if Arc::into_inner(outage).is_some_and(|outage| !outage.has_ended.into_inner()) {
             let end = self.shared.core().with(|core| core.end()).map(tracing::field::display);
-            info!(end, "the client has ended, after {time:.0?} without a leader");
+            info!(end, "the client stopped after {time:.0?} without a leader");
         }
     }
 }

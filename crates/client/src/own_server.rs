@@ -102,7 +102,7 @@ impl ClientOptions {
             }
             let time_left = self.connect_timeout.saturating_sub(begun.elapsed());
             if time_left.is_zero() {
-                let reason = format!("this replica belongs to no cluster: {}", read_status().notice);
+                let reason = format!("this replica doesn't belong to a cluster: {}", read_status().notice);
                 return Err(ClientError::Unreachable { tried: self.servers.clone(), reason });
             }
             // A bootstrap server that lost its data directory never rejoins automatically. Use the cluster

@@ -113,16 +113,16 @@ where
 /// Connects to `server`, and fails unless it can act as a relay.
 async fn enter(transport: &dyn Transport, server: &Address) -> Result<RpcConnection, Failure> {
     let opened = timeout(HANDSHAKE, RpcConnection::open_once(transport, server)).await;
-    let (rpc, hello) = opened.map_err(|_| format!("{server} does not answer"))??;
+    let (rpc, hello) = opened.map_err(|_| format!("{server} is not responding"))??;
     if rpc.offers_relay() {
         return Ok(rpc);
     }
     let reason = if hello.feature_level < OPERATORS {
-        "it is too old: upgrade it"
+        "that server is too old and must be upgraded"
     } else {
         "it is not a member of the cluster"
     };
-    Err(Failure::Refused(format!("the server at {server} can't relay this client: {reason}")))
+    Err(Failure::Refused(format!("the server at {server} can't relay this client's connection: {reason}")))
 }
 
 struct WithRelays {
@@ -146,7 +146,7 @@ impl WithRelays {
             async move {
                 let mut rpc = enter(&*transport, &server).await?;
                 let granted = timeout(limits::HANDSHAKE_TIMEOUT, rpc.relay(member)).await;
-                granted.map_err(|_| format!("{server} does not answer"))??;
+                granted.map_err(|_| format!("{server} is not responding"))??;
                 Ok(rpc.into_connection())
             }
         })

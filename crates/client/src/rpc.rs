@@ -258,7 +258,9 @@ impl RpcConnection {
         if self.handshake_done {
             format!("the server's message can't be decoded: {why}")
         } else {
-            format!("no atomix server answers there: the message can't be decoded: {why}")
+            format!(
+                "this doesn't appear to be an Atomix server, because its response can't be decoded: {why}"
+            )
         }
     }
 

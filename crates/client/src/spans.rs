@@ -41,7 +41,7 @@ impl Spans {
             numbered(sequence);
         });
         if !accepted {
-            trace!(target: TARGET, parent: &span, error = "not done: the client did not send it", "failed");
+            trace!(target: TARGET, parent: &span, error = "not done: the client rejected the command without sending it to a server", "failed");
         }
         completion
     }

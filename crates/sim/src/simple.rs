@@ -24,8 +24,9 @@ use tokio::time::Instant;
 /// # Panics
 /// Panics on a multi-threaded runtime, because tokio can't pause that runtime's clock.
 pub async fn atomix() -> Atomix {
-    let cluster = cluster(1).await.expect("a server in memory starts");
-    let atomix = cluster.client().await.expect("a client reaches a server in memory");
+    let cluster = cluster(1).await.expect("the in-memory server should start");
+    let atomix =
+        cluster.client().await.expect("the client should be able to connect to the in-memory server");
     tokio::spawn(async move {
         let _running = cluster;
         std::future::pending::<()>().await;

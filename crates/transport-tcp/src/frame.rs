@@ -19,7 +19,7 @@ const MAGIC: u32 = u32::from_le_bytes(*b"AtxF");
 /// Returns the frame header for `payload`. The caller must already have checked the payload's length against
 /// the limit.
 pub(crate) fn header(payload: &[u8]) -> [u8; HEADER_BYTES] {
-    let length = u32::try_from(payload.len()).expect("the limit of a frame fits in its length field");
+    let length = u32::try_from(payload.len()).expect("the maximum frame size must fit in the length field");
     let mut header = [0; HEADER_BYTES];
     header[..4].copy_from_slice(&MAGIC.to_le_bytes());
     header[4..8].copy_from_slice(&length.to_le_bytes());
@@ -52,14 +52,14 @@ pub(crate) fn take(buffer: &mut BytesMut, limit: usize) -> Result<Parsed, Transp
     let length = word(4) as usize;
     if length > limit {
         return Err(TransportError::BadFrame(format!(
-            "its length of {length} bytes is above the limit of {limit}"
+            "the frame length of {length} bytes exceeds the limit of {limit}"
         )));
     }
     let Some(payload) = rest.get(..length) else {
         return Ok(Parsed::Incomplete(HEADER_BYTES + length));
     };
     if crc32c::crc32c(payload) != word(8) {
-        return Err(TransportError::BadFrame(format!("the checksum of its {length} bytes does not match")));
+        return Err(TransportError::BadFrame(format!("the {length}-byte frame doesn't match its checksum")));
     }
     buffer.advance(HEADER_BYTES);
     Ok(Parsed::Frame(buffer.split_to(length).freeze()))
@@ -72,7 +72,11 @@ fn describe_other_protocol(start: &[u8]) -> String {
         b"HTTP" | b"GET " | b"HEAD" | b"POST" | b"PUT " | b"DELE" | b"OPTI" | b"PATC" | b"PRI " => "HTTP",
         // A TLS alert or handshake record.
         [0x15 | 0x16, 0x03, ..] => "HTTPS or another TLS protocol",
-        _ => return format!("the data isn't in the Atomix protocol (it begins with the bytes {start:02x?})"),
+        _ => {
+            return format!(
+                "the received data doesn't follow the Atomix protocol (it begins with the bytes {start:02x?})"
+            );
+        }
     };
     format!("the other end is using {protocol}, not the Atomix protocol; check the address and port")
 }
@@ -126,7 +130,7 @@ mod tests {
         bad(b"HTTP/1.1 400 Bad Request\r\n", "is using HTTP,");
         bad(&[0x16, 3, 1, 2, 0, 1, 0, 1, 0xfc, 3, 3, 0], "TLS");
         bad(b"SSH-2.0-OpenSSH\r\n", "begins with the bytes [53, 53, 48, 2d]");
-        bad(&bytes(&[0; LIMIT + 1])[..HEADER_BYTES], "above the limit");
+        bad(&bytes(&[0; LIMIT + 1])[..HEADER_BYTES], "exceeds the limit");
         let whole = bytes(b"payload");
         for bit in 0..8 * whole.len() {
             let mut corrupt = whole.clone();

@@ -32,7 +32,7 @@ impl Listener for TcpFrameListener {
             match self.socket.accept().await {
                 Ok((stream, remote)) => match connection(stream, remote.to_string(), &self.options) {
                     Ok(connection) => return Ok(connection),
-                    Err(error) => debug!(%remote, %error, "connection failed while it was accepted"),
+                    Err(error) => debug!(%remote, %error, "connection failed while it was being accepted"),
                 },
                 Err(error) if concerns_one_connection(&error) => {
                     debug!(%error, "connection failed before it was accepted");
@@ -40,7 +40,8 @@ impl Listener for TcpFrameListener {
                 Err(error) => {
                     if self.warned.is_none_or(|at| at.elapsed() >= WARNING_PAUSE) {
                         self.warned = Some(Instant::now());
-                        warn!(address = %self.address, %error, "can't accept connections; retrying. If this continues, raise the limit of open files");
+                        warn!(address = %self.address, %error, "can't accept connections; retrying. If \
+                             this continues, raise the open file limit");
                     }
                     tokio::time::sleep(EXHAUSTED_PAUSE).await;
                 }

@@ -119,7 +119,7 @@ impl TcpReceiver {
             *step += 1;
         }
         Poll::Ready(TransportError::Lost(format!(
-            "the other end did not complete a frame within {limit:?}; check the network"
+            "the other end didn't finish sending a frame within {limit:?}; check the network"
         )))
     }
 }

@@ -47,7 +47,9 @@ impl FrameSender for TcpSender {
         if let Some(frame) = frames.iter().find(|frame| frame.len() > self.limit) {
             let length = frame.len();
             let limit = self.limit;
-            return Err(TransportError::BadFrame(format!("{length} bytes are above the limit of {limit}")));
+            return Err(TransportError::BadFrame(format!(
+                "the frame length of {length} bytes exceeds the limit of {limit}"
+            )));
         }
         let mut pieces = Self::lay_out(frames);
         self.socket.write_all_buf(&mut pieces).await.map_err(|error| TransportError::Lost(error.to_string()))

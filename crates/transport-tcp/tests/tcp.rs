@@ -81,8 +81,8 @@ async fn good_frames_before_a_bad_one_arrive() {
     damaged[14] ^= 1;
     let cases: [(&str, &[u8], &str); 4] = [
         ("a stranger", b"GET / HTTP/1.1\r\nHost: here\r\n\r\n", "begins with"),
-        ("too long", &frame(&[7; LIMIT + 1]), "above the limit"),
-        ("absurdly long", b"AtxF\xff\xff\xff\xff\0\0\0\0", "above the limit"),
+        ("too long", &frame(&[7; LIMIT + 1]), "exceeds the limit"),
+        ("absurdly long", b"AtxF\xff\xff\xff\xff\0\0\0\0", "exceeds the limit"),
         ("damaged", &damaged, "checksum"),
     ];
     for (name, bad, why) in cases {

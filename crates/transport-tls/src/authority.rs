@@ -38,7 +38,8 @@ impl Validity {
         let year_10000 = UNIX_EPOCH + Duration::from_secs(253_402_300_800);
         if self.from < UNIX_EPOCH || self.until < self.from || self.until >= year_10000 {
             return Err(invalid(
-                "its validity period must begin before it ends, and lie within the years 1970 to 9999",
+                "the validity period must start before it ends, and must fall between the years 1970 and \
+                 9999",
             ));
         }
         params.not_before = self.from.into();
@@ -96,7 +97,8 @@ impl Authority {
     pub fn from_pem(certificate: impl AsRef<[u8]>, key: impl AsRef<[u8]>) -> Result<Self, TlsError> {
         let foreign = || {
             TlsError::Invalid(
-                "this CA is not from `atomix cert init`. Issue certificates with the tool that created it"
+                "this CA wasn't created by `atomix cert init`. Issue certificates with the tool that \
+                 created the CA"
                     .into(),
             )
         };
@@ -178,7 +180,7 @@ impl Authority {
         if let Some(host) =
             hosts.iter().find(|host| ServerName::try_from(host.strip_prefix("*.").unwrap_or(host)).is_err())
         {
-            return Err(invalid(format!("`{host}` is not a host. Write a DNS name or an IP address")));
+            return Err(invalid(format!("`{host}` is not a valid host. Use a DNS name or an IP address")));
         }
         let mut params = CertificateParams::new(hosts).map_err(invalid)?;
         params.extended_key_usages.push(ServerAuth);

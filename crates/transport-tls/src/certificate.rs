@@ -7,7 +7,7 @@ use yasna::tags::TAG_UTCTIME;
 use yasna::{ASN1Result, BERReader, Tag};
 
 pub(crate) const SCHEME: &str = "atomix://";
-const NAME_RULE: &str = "use 1 to 128 ASCII letters, digits and `-_.@`, with a letter or digit first";
+const NAME_RULE: &str = "use 1 to 128 ASCII letters, digits and `-_.@`, starting with a letter or digit";
 
 /// The fields of an X.509 certificate that rustls does not expose.
 pub(crate) struct Fields {
@@ -105,7 +105,7 @@ pub(crate) struct Holder {
 
 impl Holder {
     pub(crate) fn of(der: &[u8]) -> Result<Self, String> {
-        let fields = Fields::parse(der).map_err(|_| "it is not an X.509 certificate of version 3")?;
+        let fields = Fields::parse(der).map_err(|_| "it is not an X.509 version 3 certificate")?;
         Self::named(&fields.uris, fields.not_after)
     }
 

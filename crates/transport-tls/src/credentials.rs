@@ -40,7 +40,9 @@ impl Credentials {
         let provider = provider.checked()?;
         let mut roots = RootCertStore::empty();
         for root in ca.certificates()? {
-            roots.add(root).map_err(|_| ca.error("one of its certificates is corrupt. Copy it again"))?;
+            roots.add(root).map_err(|_| {
+                ca.error("one of the certificates in the file is corrupt. Copy the file again")
+            })?;
         }
         let roots = Arc::new(roots);
         let webpki = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone()).build();
@@ -85,7 +87,7 @@ impl Credentials {
 
     pub(crate) fn accept(&self, endpoint: Endpoint) -> Result<rustls::Connection, Failure> {
         let (_, key) =
-            self.own.as_ref().expect("a listener has a certificate, and replacements keep the role");
+            self.own.as_ref().expect("a listener always has a server certificate, even after a reload");
         let mut config = ServerConfig::builder_with_provider(self.verifier.provider.clone())
             .with_protocol_versions(&[&TLS13])?
             .with_client_cert_verifier(Arc::new(Verifier { endpoint, ..self.verifier.clone() }))
@@ -127,8 +129,8 @@ fn check_own(
         };
         if let Some(host) = holder.addresses().map(host).find(is_missing) {
             return Err(certificate.error(format!(
-                "it is for a server at {host}, but doesn't list that host as a DNS or IP name, so clients \
-                 would reject it. Issue a certificate that lists the host"
+                "the certificate is for a server at {host}, but doesn't list that host as a DNS or IP \
+                 name, so clients would reject it. Issue a certificate that lists the host"
             )));
         }
     }
@@ -203,7 +205,7 @@ impl Store {
         let mut origin = self.origin.lock();
         let refused = origin.files.read().and_then(|contents| self.take(&mut origin, contents)).err();
         if let Some(error) = refused.as_ref().filter(|_| refused != origin.warned) {
-            warn!(%error, "can't use the changed TLS files; the previous ones stay in use");
+            warn!(%error, "can't load the updated TLS files; continuing to use the previous ones");
         }
         origin.warned = refused;
         self.publish_expiry();
@@ -232,8 +234,8 @@ impl Store {
                 .is_some_and(|new| new.cluster == old.cluster && new.is_server() == old.is_server())
         {
             let problem = format!(
-                "a new TLS certificate must keep the cluster and role of `{}`. Changing them requires a \
-                 restart",
+                "a new TLS certificate must have the same cluster and role as `{}`. Changing them \
+                 requires a restart",
                 old.peer
             );
             return Err(TlsError::Invalid(problem));
@@ -244,8 +246,8 @@ impl Store {
             let old = old.server_names.join(", ");
             let new = new.server_names.join(", ");
             return Err(TlsError::Invalid(format!(
-                "the new TLS certificate is for the server {new}, but this is {old}. Changing the address \
-                 requires a restart"
+                "the new TLS certificate is for the server {new}, but this server is {old}. Changing the \
+                 address requires a restart"
             )));
         }
         if let Some(cluster) =
@@ -259,7 +261,7 @@ impl Store {
         *self.current.lock() = Arc::new(new);
         self.chain_expiry.send_replace(end);
         origin.in_use = contents;
-        info!("new connections use the changed TLS certificates");
+        info!("new connections will use the updated TLS certificates");
         Ok(())
     }
 }

@@ -46,20 +46,21 @@ causes! {
     OTHER_CLUSTER "other_cluster" "{} belongs to another cluster" "Check the address, and use the same cluster name on both ends";
     NOT_A_SERVER "not_a_server" "{} names a client, not a server" "Check the address, and give each server a server certificate";
     WRONG_ENDPOINT "wrong_endpoint"
-        "only one of the two ends is a message bus, which is not a server" "Check the address";
+        "one end is using the message bus protocol, but the other is using the client/server protocol" "Check the address";
     BAD_IDENTITY "bad_identity" "{} has no valid Atomix identity"
-        "Issue one whose subject alternative names include either atomix://CLUSTER/server/HOST:PORT URIs or \
-         a single atomix://CLUSTER/client/NAME URI";
+        "Issue a certificate whose subject alternative names include either \
+         atomix://CLUSTER/server/HOST:PORT URIs or a single atomix://CLUSTER/client/NAME URI";
     BAD_CERTIFICATE "bad_certificate" "{} can't be used"
-        "Issue one with CA:FALSE and the extended key usage clientAuth (plus serverAuth for a server)";
+        "Issue a certificate with CA:FALSE and the extended key usage clientAuth (plus serverAuth for a \
+         server)";
     NO_CERTIFICATE "no_certificate" "{} is missing" "Give each client of the message bus a certificate";
     NO_TLS "no_tls"
         "the other end isn't using TLS" "Check the address, and set up TLS on both ends or on neither";
-    TIMEOUT "timeout" "the handshake timed out" "Check the network and the load of both ends";
+    TIMEOUT "timeout" "the handshake timed out" "Check the network and the load on both ends";
     BUSY "busy" "the listener has too many unfinished handshakes"
         "Try again. If this continues without a burst of new clients, look for programs that connect but \
          send nothing";
-    CLOSED "closed" "the connection ended during the handshake" "See the log of the other end";
+    CLOSED "closed" "the connection ended during the handshake" "Check the log on the other end";
     PROTOCOL "protocol" "the TLS protocol was violated" "Check that both ends are Atomix programs";
 }
 

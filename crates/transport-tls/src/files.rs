@@ -144,8 +144,8 @@ impl Source {
             Source::Memory(bytes) => pem.bytes.clone_from(bytes),
             Source::File(path) if path.to_string_lossy().contains("-----BEGIN") => {
                 let problem = format!(
-                    "the path of the TLS {purpose} is PEM text, not a file name. Save the text to a file, \
-                     and pass that file's path"
+                    "the TLS {purpose} was given as PEM text instead of a file path. Save the text to a \
+                     file, and pass that file's path"
                 );
                 return Err(TlsError::Invalid(problem));
             }
@@ -154,8 +154,8 @@ impl Source {
                     File::open(path).and_then(|file| file.take(FILE_BYTES).read_to_end(&mut pem.bytes));
                 read.map_err(|error| {
                     pem.error(match files::explain(&error, path, Need::Read) {
-                        Some(cause) => format!("can't read it: {error}: {cause}"),
-                        None => format!("can't read it: {error}. Check the path and its permissions"),
+                        Some(cause) => format!("can't read the file: {error}: {cause}"),
+                        None => format!("can't read the file: {error}. Check the path and its permissions"),
                     })
                 })?;
             }
@@ -205,12 +205,15 @@ impl Pem {
         let sections: Result<Vec<T>, _> = T::pem_slice_iter(lines.join("\n").as_bytes()).collect();
         Err(self.error(match (sections, &self.bytes[..]) {
             (Ok(sections), _) if !sections.is_empty() => return Ok(sections),
-            (Err(_), _) => "its PEM is corrupt or cut off. Copy it again".into(),
+            (Err(_), _) => "the PEM data is corrupt or truncated. Copy the file again".into(),
             (_, [0x30, ..]) => format!(
-                "it looks like DER, not PEM. Convert it with `openssl {tool} -inform DER -in FILE -out NEW`"
+                "the file looks like DER, not PEM. Convert it with `openssl {tool} -inform DER -in FILE \
+                 -out NEW`"
             ),
-            (_, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) => "it is UTF-16. Save it as UTF-8".into(),
-            _ => format!("it has no line `-----BEGIN {kind}-----`. Check that it is the right file"),
+            (_, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) => {
+                "the file is encoded as UTF-16. Save it as UTF-8".into()
+            }
+            _ => format!("the file has no `-----BEGIN {kind}-----` line. Check that it is the right file"),
         }))
     }
 }

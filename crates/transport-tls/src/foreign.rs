@@ -44,7 +44,9 @@ impl ClientCa {
         }
         match read.as_ref().map_err(Clone::clone).and_then(|pem| verifier_of(pem, &self.provider)) {
             Ok(new) => *webpki = new,
-            Err(error) => warn!(%error, "can't use the changed CA of clients; the previous one stays in use"),
+            Err(error) => {
+                warn!(%error, "can't load the updated client CA; continuing to use the previous one")
+            }
         }
         *last = read.ok();
     }
@@ -60,7 +62,9 @@ impl ClientCa {
 fn verifier_of(pem: &Pem, provider: &Arc<CryptoProvider>) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
     let mut roots = RootCertStore::empty();
     for root in pem.certificates()? {
-        roots.add(root).map_err(|_| pem.error("one of its certificates is corrupt. Copy it again"))?;
+        roots
+            .add(root)
+            .map_err(|_| pem.error("one of the certificates in the file is corrupt. Copy the file again"))?;
     }
     let built = WebPkiClientVerifier::builder_with_provider(roots.into(), provider.clone()).build();
     built.map_err(|error| pem.error(error.to_string()))
@@ -72,9 +76,9 @@ pub(crate) fn client_name(leaf: &[u8]) -> Result<String, String> {
     // A certificate with an Atomix URI must pass the cluster's own checks. It must not be accepted as a
     // foreign one, because it could belong to another cluster.
     if !Fields::parse(leaf).is_ok_and(|fields| fields.uris.is_empty()) {
-        return Err("it has an atomix URI, but is not a certificate of this cluster".into());
+        return Err("the certificate has an atomix URI, but doesn't belong to this cluster".into());
     }
-    let name = common_name(leaf).ok_or("it has neither an atomix URI nor a common name")?;
+    let name = common_name(leaf).ok_or("the certificate has neither an atomix URI nor a common name")?;
     let name = name.replace(|c: char| !c.is_ascii_alphanumeric() && !"-_.@".contains(c), "_");
     check_client_name(&name).map(|()| name)
 }

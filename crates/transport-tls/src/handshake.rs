@@ -65,9 +65,8 @@ impl Handshake {
     pub(crate) async fn dial(&mut self, mut tls: rustls::Connection) -> Result<rustls::Connection, Failure> {
         self.flush(&mut tls).await?;
         let first = self.next().await.map_err(|failure| match failure.cause {
-            Cause::CLOSED if !failure.reported => {
-                Cause::NO_TLS.with("or it is shutting down: it closed the connection without responding")
-            }
+            Cause::CLOSED if !failure.reported => Cause::NO_TLS
+                .with("it closed the connection without responding, so it may just be shutting down"),
             _ => failure,
         })?;
         let mut tls = self.exchange(tls, first).await?;

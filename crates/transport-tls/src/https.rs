@@ -66,7 +66,7 @@ impl Https {
     pub fn new(cluster: &TlsTransport) -> Result<Self, TlsError> {
         if cluster.server_names().is_empty() {
             let remedy = "provide one with `Https::with_certificate`";
-            return Err(TlsError::Invalid(format!("HTTPS needs the certificate of a server: {remedy}")));
+            return Err(TlsError::Invalid(format!("HTTPS needs a server certificate: {remedy}")));
         }
         let provider = cluster.store.current().verifier.provider.clone();
         Ok(Https {
@@ -129,7 +129,7 @@ impl Https {
 
     fn check_cluster(&self) -> Result<(), TlsError> {
         let problem =
-            "identifying callers by their certificates requires TLS within the cluster: turn TLS on";
+            "identifying callers by their certificates requires TLS within the cluster; enable TLS first";
         self.uri_of("").map(drop).ok_or_else(|| TlsError::Invalid(problem.into()))
     }
 
@@ -175,7 +175,9 @@ impl Https {
         let key = match (&self.separate, cluster.as_ref().and_then(|cluster| cluster.own.as_ref())) {
             (Some(separate), _) => separate.lock().refresh(&self.provider),
             (None, Some((_, key))) => key.clone(),
-            (None, None) => unreachable!("`new` demands a certificate, and replacements keep the role"),
+            (None, None) => {
+                unreachable!("`new` requires a server certificate, and a reload can't change its role")
+            }
         };
         let builder = ServerConfig::builder_with_provider(self.provider.clone())
             .with_protocol_versions(&[&TLS13, &TLS12])?;
@@ -274,11 +276,11 @@ impl OwnCertificate {
             match OwnCertificate::open(self.paths.clone(), provider) {
                 Ok(new) => {
                     *self = new;
-                    info!("new connections use the changed certificate for HTTPS");
+                    info!("new connections will use the updated HTTPS certificate");
                 }
                 Err(error) if self.warned.as_ref() == Some(&error) => {}
                 Err(error) => {
-                    warn!(%error, "can't use the changed files for HTTPS; the previous ones stay in use");
+                    warn!(%error, "can't load the updated HTTPS files; continuing to use the previous ones");
                     self.warned = Some(error);
                 }
             }

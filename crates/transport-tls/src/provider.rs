@@ -43,7 +43,8 @@ impl Provider {
         match ClientConfig::builder_with_provider(provider.clone()).with_protocol_versions(&[&TLS13]) {
             Ok(_) => Ok(provider),
             Err(error) => Err(TlsError::Invalid(format!(
-                "the crypto provider can't do TLS 1.3: {error}. Choose another one with `TlsFiles::provider`"
+                "the crypto provider doesn't support TLS 1.3: {error}. Choose another one with \
+                 `TlsFiles::provider`"
             ))),
         }
     }

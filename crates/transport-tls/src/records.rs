@@ -38,7 +38,7 @@ impl Session {
         let left = self.expires_at.map_or(Ok(Duration::MAX), |end| end.duration_since(SystemTime::now()));
         left.map_err(|_| {
             TransportError::Lost(
-                "the certificate with which the other end connected has expired, or is about to".into(),
+                "the certificate that the other end used to connect has expired or is about to expire".into(),
             )
         })
     }
@@ -101,7 +101,9 @@ pub(crate) fn outgoing(tls: &mut rustls::Connection) -> io::Result<Bytes> {
 
 fn check_length(length: usize) -> Result<(), TransportError> {
     if length > FRAME_BYTES {
-        return Err(TransportError::BadFrame(format!("{length} bytes are above the limit of {FRAME_BYTES}")));
+        return Err(TransportError::BadFrame(format!(
+            "the frame length of {length} bytes exceeds the limit of {FRAME_BYTES}"
+        )));
     }
     Ok(())
 }
@@ -233,7 +235,7 @@ impl TlsReceiver {
         let now = Instant::now();
         match self.deadline.get_or_insert(now + FRAME_TIMEOUT).saturating_duration_since(now) {
             Duration::ZERO => Err(TransportError::Lost(format!(
-                "the other end did not complete a frame within {FRAME_TIMEOUT:?}"
+                "the other end didn't finish sending a frame within {FRAME_TIMEOUT:?}"
             ))),
             left => Ok(left),
         }

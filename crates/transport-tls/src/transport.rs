@@ -223,11 +223,21 @@ impl Transport for TlsTransport {
 
     async fn listen(&self, address: &str) -> Result<Box<dyn Listener>, TransportError> {
         let reason = match self.store.current().holder() {
-            None => "listening with TLS needs a certificate and its key: set --tls-cert and --tls-key, or `TlsFiles::identity`".into(),
-            Some(own) if self.endpoint == Endpoint::Server && !own.is_server() => {
-                format!("the TLS certificate names a client, not a server ({}). Issue one with `atomix cert server`", own.peer)
+            None => {
+                "listening with TLS requires a certificate and its key; set --tls-cert and --tls-key, or \
+                 call `TlsFiles::identity`"
+                    .into()
             }
-            Some(_) => return Ok(Box::new(TlsListener::start(self.inner.listen(address).await?, self.clone()))),
+            Some(own) if self.endpoint == Endpoint::Server && !own.is_server() => {
+                format!(
+                    "the TLS certificate identifies a client, not a server ({}). Issue a server \
+                     certificate with `atomix cert server`",
+                    own.peer
+                )
+            }
+            Some(_) => {
+                return Ok(Box::new(TlsListener::start(self.inner.listen(address).await?, self.clone())));
+            }
         };
         Err(TransportError::CannotListen { address: address.into(), reason })
     }

@@ -50,7 +50,7 @@ impl Allowance {
         } else if own > before && self.total.fetch_add(own - before, Relaxed) + own - before > self.limit {
             self.refusals.fetch_add(1, Relaxed);
             return Err(TransportError::Lost(format!(
-                "the other end has more than {} bytes in incomplete frames",
+                "the other end sent more than {} bytes of incomplete frames",
                 self.limit
             )));
         }

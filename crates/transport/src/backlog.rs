@@ -48,7 +48,7 @@ struct State {
 
 /// A guard that represents one waiting connection in an [`AcceptBacklog`]. Dropping the guard ends the wait.
 #[derive(Debug)]
-#[must_use = "the wait ends when the entry is dropped"]
+#[must_use = "the connection counts as waiting in the backlog only until this guard is dropped"]
 pub struct BacklogEntry(AcceptBacklog);
 
 impl AcceptBacklog {

@@ -68,7 +68,7 @@ async fn m14_an_outvoted_copy_is_named_with_all_sides_and_stays() -> Test {
         }
         sleep(4 * INTERVAL).await;
         let found = finding(&servers.doctor(), Critical, Subject::DifferingCopy).await;
-        says(&found, "the copies of /prices differ: one is at", "(1) back up each copy");
+        says(&found, "the copies of /prices differ: one version is on", "(1) Back up each copy");
         let side_of =
             |server| found.problem.split("another").position(|side| side.contains(&servers.name(server)));
         let sides = [0, 1, 2].map(|server| side_of(server).expect("each server is named"));
@@ -86,7 +86,7 @@ async fn m14_without_a_majority_nothing_is_replaced_and_the_map_goes_on() -> Tes
     write_altered(&mut servers, &[(1, b'x'), (2, b'y')]).await?;
     sleep(test_sizes::pick(4, 20) * INTERVAL).await;
     let found = finding(&servers.doctor(), Critical, Subject::DifferingCopy).await;
-    says(&found, "no majority agrees", "(1) back up each copy");
+    says(&found, "no majority agrees", "(1) Back up each copy");
     assert_eq!(letters(&servers).await?, "axy");
     assert_eq!(counter(&servers, "differing_copies").await, 2);
 
@@ -115,7 +115,7 @@ async fn m14_the_comparison_reaches_the_last_of_many_resources() -> Test {
     }
     let wrong = servers.follower().await;
     write_altered(&mut servers, &[(wrong, b'x')]).await?;
-    says(&finding(&servers.doctor(), Critical, Subject::DifferingCopy).await, "/prices", "back up");
+    says(&finding(&servers.doctor(), Critical, Subject::DifferingCopy).await, "/prices", "Back up");
     Ok(())
 }
 

@@ -38,7 +38,13 @@ async fn a_disk_fills_is_full_fails_and_has_lost_entries() {
 
     disk.set(Condition::Filling);
     let report = report_of(&doctor, &[(Warning, Subject::FillingDisk)]).await;
-    says(&report.findings[0], &format!("{of} is filling up: 256.0 MiB of 10.0 GiB are left"), "delete data");
+    says(
+        &report.findings[0],
+        &format!(
+            "{of} is filling up; the server will start rejecting writes after another 256.0 MiB (the disk holds 10.0 GiB)"
+        ),
+        "delete data",
+    );
 
     disk.set(Condition::Full);
     let report = report_of(&doctor, &[NO_TOLERANCE, (Critical, Subject::FillingDisk)]).await;
@@ -75,7 +81,7 @@ async fn a_member_whose_disk_hangs_lags_and_counts_as_failed() {
     assert_eq!(report.survives, Some(0));
     says(
         &report.findings[1],
-        &format!("the disk of {} hangs: a write has waited", servers.name(follower)),
+        &format!("the disk of {} is hung: a write has been pending", servers.name(follower)),
         "volume",
     );
     says(&report.findings[2], &format!("{} lags behind", servers.name(follower)), "check its disk");

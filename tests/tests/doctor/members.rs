@@ -28,10 +28,10 @@ async fn each_lost_voter_lowers_the_tolerance_until_no_server_leads() {
     assert_eq!(report.survives, Some(1));
     says(
         &report.findings[0],
-        "survives 1 more failure; of 5 voters, these are not ready: 127.0.0.1:8701",
+        "can survive 1 more failure; of 5 voters, these are not ready: 127.0.0.1:8701",
         "don't stop any other",
     );
-    says(&report.findings[1], "127.0.0.1:8701 (server 1) does not answer", "`atomix member remove 1`");
+    says(&report.findings[1], "127.0.0.1:8701 (server 1) is not responding", "`atomix member remove 1`");
 
     servers.stop(1).await;
     let report = report_of(&doctor, &[(Critical, Subject::Tolerance), silent, silent]).await;
@@ -85,8 +85,8 @@ async fn a_server_counts_once_by_whatever_name_and_way_it_is_reached() {
     let report = report_of(&stale, &[(Warning, Subject::Unreachable)]).await;
     says(
         &report.findings[0],
-        "gone does not answer, and no member of the cluster has that address",
-        "remove it from the list",
+        "gone is not responding, and no member of the cluster has that address",
+        "from your clients' server list",
     );
 
     servers.stop((follower + 1) % 3).await;
@@ -106,7 +106,7 @@ async fn a_server_with_an_empty_disk_does_not_pass_for_the_member_at_its_address
     let expected =
         [(Critical, Subject::Tolerance), (Warning, Subject::Unreachable), (Warning, Subject::Notice)];
     let report = report_of(&servers.doctor(), &expected).await;
-    says(&report.findings[1], "another data directory is running", "`--join`");
+    says(&report.findings[1], "a different data directory is running", "`--join`");
     says(&report.findings[2], "127.0.0.1:8703 is not a member", "check its log");
 }
 
@@ -169,8 +169,8 @@ async fn u9_a_missing_persistent_voter_that_holds_up_new_instances_is_named() ->
     let doctor = single.doctor_over(single.cluster.transport(), ["a"]);
     b.shutdown().await?;
     let missing = finding(&doctor, Warning, Subject::Unreachable).await;
-    says(&missing, "persistent disks remain the majority", "`atomix member remove 2`");
-    assert!(missing.remedy.starts_with("don't remove it if it is coming back"), "{missing:#?}");
+    says(&missing, "persistent disks stay in the majority", "`atomix member remove 2`");
+    assert!(missing.remedy.starts_with("if the server can be brought back, don't remove it"), "{missing:#?}");
 
     let _ephemeral = start("d").await?;
     report_that(&doctor, |report| report.findings.iter().any(|it| it.problem.ends_with("(waiting: d)")))
@@ -201,7 +201,8 @@ async fn a_voter_that_any_instance_can_replace_needs_no_operator() -> Test {
     e.ready().await?;
     // Persistent disks now need this vote, but a crashed voter is replaced by any disk.
     drop(b);
-    let advises_waiting = |it: &Finding| it.remedy.contains("wait until the leader gives its vote");
+    let advises_waiting =
+        |it: &Finding| it.remedy.contains("wait for the leader to make another server a voter");
     report_that(&doctor, |report| report.findings.iter().any(advises_waiting)).await;
     report_that(&doctor, |report| report.worst() < Some(Warning)).await;
     Ok(())

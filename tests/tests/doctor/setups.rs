@@ -75,7 +75,7 @@ async fn a_certificate_that_ends_soon_is_a_finding_until_it_is_renewed() -> Test
     let (cluster, authority, doctor) = with_tls(365, 1).await?;
     let doctor = doctor(&authority, "operator");
     let report = report_of(&doctor, &[(Critical, Subject::Certificate)]).await;
-    says(&report.findings[0], "the chain of 127.0.0.1:8701 expires in", "`atomix cert server`");
+    says(&report.findings[0], "the chain used by 127.0.0.1:8701 expires in", "`atomix cert server`");
     // Certificates that are renewed every few hours need a lower threshold.
     report_of(&doctor.clone().ending_certificate(Duration::from_secs(3_600)), &[]).await;
     cluster.running(0).replace_tls(authority.server(&[SERVER], Validity::days(90))?.files()).await?;

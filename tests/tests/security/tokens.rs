@@ -99,7 +99,7 @@ async fn a_token_does_not_leave_for_another_program() -> Test {
     let address = "127.0.0.1:1".into();
     let (status, _) =
         tokio::join!(atomix_client::status(transport, &address, Duration::from_secs(60)), answer);
-    assert!(status.expect_err("no server").to_string().contains("no atomix server"));
+    assert!(status.expect_err("no server").to_string().contains("doesn't appear to be an Atomix server"));
     assert!(!network.has_carried(&token));
     Ok(())
 }

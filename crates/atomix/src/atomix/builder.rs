@@ -318,7 +318,7 @@ pub(crate) fn check_command_bytes(bytes: usize) -> Result<(), Error> {
         return Ok(());
     }
     Err(Error::Settings(format!(
-        "the maximum command size can't be {bytes} bytes: choose a value from {} MiB to {} KiB",
+        "{bytes} bytes is not a valid maximum command size; choose a value between {} MiB and {} KiB",
         COMMAND_BYTES_MIN >> 20,
         COMMAND_BYTES_MAX >> 10
     )))

@@ -82,7 +82,8 @@ impl Atomix {
             }),
             _ => Err(unreachable(match client.guard_names() {
                 Some(guards) => format!(
-                    "the session has ended; a new one will open once the application has dropped {guards}"
+                    "the session has ended; the client will open a new one once the application drops \
+                     {guards}"
                 ),
                 None => "the session has ended, and the client couldn't open a new one".into(),
             })),

@@ -14,12 +14,10 @@ pub enum BackupError {
     #[error("the backup can't be read: {0}")]
     Io(String),
     /// The input isn't a backup. The message describes what it appears to be instead.
-    #[error("it is neither a backup nor a data directory: {0}")]
+    #[error("the source is neither a backup nor a data directory: {0}")]
     Foreign(String),
     /// The backup was written by a newer version of Atomix, in a format that this version can't read.
-    #[error(
-        "the backup was written by a later version of Atomix; use that version or a newer one to read it"
-    )]
+    #[error("the backup was written by a newer version of Atomix; use that version or later to read it")]
     OtherVersion,
     /// The backup is truncated, was modified, or has extra bytes at the end. The message says which.
     #[error("{0}")]

@@ -130,13 +130,16 @@ pub(super) fn read(source: &mut dyn Read, snapshot: &mut dyn Write) -> Result<He
     let mut snapshot = Crc32cWriter::new(snapshot);
     let size = io::copy(&mut source.take(meta.size), &mut snapshot)?;
     if size < meta.size {
-        return Err(corrupt(&format!("it is cut off, and its last {} bytes are missing", meta.size - size)));
+        return Err(corrupt(&format!(
+            "the file is truncated (the last {} bytes are missing)",
+            meta.size - size
+        )));
     }
     if snapshot.crc32c() != meta.checksum {
-        return Err(corrupt("the checksum of its state does not match"));
+        return Err(corrupt("the saved state doesn't match its checksum"));
     }
     if !up_to(source, 1)?.is_empty() {
-        return Err(corrupt("other bytes follow the end of the backup"));
+        return Err(corrupt("there is unexpected data after the end of the backup"));
     }
     Ok(header)
 }
@@ -145,7 +148,7 @@ pub(super) fn read(source: &mut dyn Read, snapshot: &mut dyn Write) -> Result<He
 fn read_header(source: &mut dyn Read) -> Result<Header, BackupError> {
     let format = up_to(source, FORMAT.len() as u32)?;
     check_format(&format)?;
-    let wrong = || BackupError::Damaged("the description of the backup is corrupt".into());
+    let wrong = || BackupError::Damaged("the backup's header is corrupt".into());
     let length = number(source)?;
     if length > DESCRIPTION_BYTES {
         return Err(wrong());
@@ -164,17 +167,17 @@ fn read_header(source: &mut dyn Read) -> Result<Header, BackupError> {
 fn check_format(first: &[u8]) -> Result<(), BackupError> {
     let foreign = |what: &str| Err(BackupError::Foreign(what.into()));
     if let Some((_, program)) = COMPRESSED.iter().find(|(magic, _)| first.starts_with(magic)) {
-        return foreign(&format!("it is compressed; decompress it with `{program}` first"));
+        return foreign(&format!("the file is compressed; decompress it with `{program}` first"));
     }
     match first.strip_prefix(ANY_FORMAT) {
         _ if first == FORMAT || first == DATED_FORMAT => Ok(()),
         _ if first.is_empty() => foreign("it is empty"),
         _ if FORMAT.starts_with(first) || DATED_FORMAT.starts_with(first) => Err(cut_in_header()),
-        Some(b"1\r" | b"2\r") => {
-            Err(corrupt("its line breaks were changed, probably by a terminal or a text-mode transfer"))
-        }
+        Some(b"1\r" | b"2\r") => Err(corrupt(
+            "the file's line endings were changed, probably by a terminal or a text-mode transfer",
+        )),
         Some([b'3'..=b'9', b'\n'] | [b'1'..=b'9', b'0'..=b'9']) => Err(BackupError::OtherVersion),
-        _ => foreign("it does not begin with `atomix backup`"),
+        _ => foreign("the file does not begin with `atomix backup`"),
     }
 }
 
@@ -190,7 +193,7 @@ fn up_to(source: &mut dyn Read, length: u32) -> io::Result<Vec<u8>> {
 }
 
 fn cut_in_header() -> BackupError {
-    corrupt("it is cut off in its header, before any data")
+    corrupt("the file is truncated partway through the header and contains no data")
 }
 
 fn corrupt(how: &str) -> BackupError {
@@ -241,7 +244,7 @@ pub(super) mod tests {
         let whole = backup(7, 9);
         assert_eq!(check(&whole), Ok(b"state".into()));
         for end in 1..whole.len() {
-            assert!(check(&whole[..end]).unwrap_err().contains("cut off"), "cut at {end}");
+            assert!(check(&whole[..end]).unwrap_err().contains("truncated"), "cut at {end}");
         }
         for bit in 0..whole.len() * 8 {
             let mut flipped = whole.clone();
@@ -268,11 +271,11 @@ pub(super) mod tests {
             (&b""[..], "it is empty"),
             (b"\x1f\x8b\x08\x00", "`gzip -dc`"),
             (b"\x28\xb5\x2f\xfd\x04", "`zstd -dc`"),
-            (b"atomix backup 1\r\n", "line breaks"),
-            (b"atomix backup 3\n", "later version"),
+            (b"atomix backup 1\r\n", "line endings"),
+            (b"atomix backup 3\n", "newer version"),
             (b"<html>403 Forbidden</html>", "does not begin with"),
-            (&[&whole[..], b"\n"].concat(), "other bytes follow"),
-            (&whole.repeat(2), "other bytes follow"),
+            (&[&whole[..], b"\n"].concat(), "unexpected data after the end"),
+            (&whole.repeat(2), "unexpected data after the end"),
         ] {
             let error = check(bytes).unwrap_err();
             assert!(error.contains(words), "{words} in {error}");
@@ -282,6 +285,6 @@ pub(super) mod tests {
     #[test]
     fn a_claimed_size_reserves_no_memory() {
         let meta = SnapshotMeta { size: u64::MAX, ..read_header(&mut &backup(7, 9)[..]).unwrap().meta };
-        assert!(check(&header(&meta, b"", SystemTime::UNIX_EPOCH)).unwrap_err().contains("cut off"));
+        assert!(check(&header(&meta, b"", SystemTime::UNIX_EPOCH)).unwrap_err().contains("truncated"));
     }
 }

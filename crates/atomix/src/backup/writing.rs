@@ -90,7 +90,8 @@ impl Atomix {
     ///
     /// # Errors
     /// Fails for the same reasons as [`Atomix::save_backup`].
-    #[deprecated(note = "use `save_backup`; its result has `index()`, and the warnings that this call logs")]
+    #[deprecated(note = "use `save_backup` instead, which returns both the index and the warnings that \
+         this method only logs")]
     pub async fn back_up(&self, file: impl AsRef<Path>) -> Result<Index, Error> {
         let saved = self.save_backup(file).await?;
         if let Some(aside) = saved.set_aside() {
@@ -270,7 +271,7 @@ async fn copy(
             size += part.len() as u64;
             checksum = crc32c::crc32c_append(checksum, &part);
             if size >= backup.meta.size && (size, checksum) != (backup.meta.size, backup.meta.checksum) {
-                return Err(failure_of(server, "the backup's size or checksum was wrong when it arrived"));
+                return Err(failure_of(server, "the downloaded backup has the wrong size or checksum"));
             }
             // Sending fails only if the writer stopped with an error, which is returned below.
             if parts.send(part).await.is_err() {

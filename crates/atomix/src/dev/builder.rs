@@ -193,11 +193,14 @@ impl ClusterBuilder {
         let ClusterBuilder { servers, port, .. } = *self;
         let problem = match stored {
             _ if !(1..=VOTERS).contains(&servers) => {
-                format!("a cluster can't have {servers} servers: choose 1 to {VOTERS}")
+                format!("a cluster can't have {servers} servers: choose a number from 1 to {VOTERS}")
             }
             [] if port == 0 => return Ok(vec![0; servers]),
             [] if (port..=u16::MAX).len() < servers => {
-                format!("port {port} leaves too few ports for {servers} servers: choose a lower one")
+                format!(
+                    "starting at port {port} leaves too few ports for {servers} servers; choose a lower \
+                     port"
+                )
             }
             [] => return Ok((port..=u16::MAX).take(servers).collect()),
             [first, ..] if stored.len() == servers && [0, *first].contains(&port) => return Ok(stored.into()),

@@ -51,7 +51,7 @@ const SINGLE_HEARTBEAT: Duration = Duration::from_millis(500);
 /// # } Ok(()) }
 /// ```
 #[derive(Debug)]
-#[must_use = "dropping it stops its servers"]
+#[must_use = "dropping the cluster stops its servers"]
 pub struct Cluster {
     settings: ClusterBuilder,
     servers: Vec<Server>,
@@ -177,7 +177,9 @@ impl Cluster {
         let tried = self.addresses().iter().map(ToString::to_string).collect();
         Err(Error::Unreachable {
             tried,
-            reason: "the cluster has no leader: restart or heal a majority of the servers".into(),
+            reason: "the cluster has no leader: call `restart` or `heal` so that a majority of the servers \
+                 can reach each other"
+                .into(),
         })
     }
 
@@ -238,7 +240,7 @@ impl Cluster {
         let builder = self.settings.configure.apply(server, builder);
         if let Some(setting) = builder.setting_of_cluster() {
             let problem =
-                format!("`configure` can't set `{setting}`: set it with `ClusterBuilder::{setting}`");
+                format!("`configure` can't set `{setting}`; use `ClusterBuilder::{setting}` instead");
             return Err(Error::Settings(problem));
         }
         let builder = builder.transport(gate.transport()).host(self.host()).server_host(gate.host());
@@ -292,7 +294,9 @@ impl Cluster {
     fn check(&self, server: usize) -> Result<(), Error> {
         let last = self.servers.len() - 1;
         if server > last {
-            return Err(Error::Settings(format!("there is no server {server}: choose one from 0 to {last}")));
+            return Err(Error::Settings(format!(
+                "there is no server {server}; choose a number from 0 to {last}"
+            )));
         }
         Ok(())
     }

@@ -13,7 +13,7 @@ pub(super) fn examine(evidence: &Evidence, thresholds: &Thresholds) -> Option<Fi
     let seconds = evidence.members().filter_map(|(server, _)| server.gauge("backup_age_seconds")).min()?;
     let age = Some(Duration::from_secs(seconds)).filter(|age| *age >= thresholds.backup)?;
     let problem = format!("the last complete backup was made {} ago", time(age));
-    let remedy = "check the log of your backup job, its access token and its disk space; to make a backup \
-        now, run `atomix backup FILE`";
+    let remedy = "check your backup job's log, access token and available disk space; to make a backup \
+         now, run `atomix backup FILE`";
     Some(Finding::new(Severity::Warning, Subject::OldBackup, &problem, remedy))
 }

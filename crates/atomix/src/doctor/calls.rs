@@ -52,14 +52,14 @@ fn finding(status: &Status, call: &SlowCall) -> Finding {
         return Finding::new(
             Severity::Critical,
             Subject::HungResource,
-            &format!("{subject} has not returned for {duration} at {server}"),
+            &format!("{subject} has been stuck for {duration} on {server}"),
             "that server can't serve clients until the call returns; fix the resource's code and restart \
              the server, or raise `resource_timeout` if the call is merely slow",
         );
     }
     let problem = match age {
-        Some(age) => format!("{subject} took {duration} at {server}, {} ago", time(*age)),
-        None => format!("{subject} has been running for {duration} at {server}"),
+        Some(age) => format!("{subject} took {duration} on {server}, {} ago", time(*age)),
+        None => format!("{subject} has been running for {duration} on {server}"),
     };
     let remedy = "a slow call delays all other requests, so split its work into several commands, or compute \
         the result in a client";

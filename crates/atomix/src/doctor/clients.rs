@@ -57,7 +57,7 @@ fn waiting_last_attempt(waiter: &Participant) -> Option<Finding> {
     if waiter.kind != "queue" || !detail.starts_with("another worker") {
         return None;
     }
-    let problem = format!("{path} has waited {} for {detail}", time(waiter.duration.time));
+    let problem = format!("{path} has been waiting {} for {detail}", time(waiter.duration.time));
     let remedy = format!(
         "run `atomix tasks list {0}` to see why the waiting worker's tasks fail, and `atomix holders {0}` \
          to see what the other worker is running; if that worker is stuck, stop it and set a time limit on \
@@ -96,13 +96,13 @@ fn unhealthy_instance(participant: &Participant) -> Option<Finding> {
 fn rate(session: &SessionSummary) -> String {
     let client = &session.client;
     format!(
-        "session {} of {client} sends {:.0} requests per second",
+        "session {} of {client} is sending {:.0} requests per second",
         client.session, session.requests_per_second
     )
 }
 
 fn rate_of_client(BusyClient { client, requests_per_second, .. }: &BusyClient) -> String {
-    format!("client {client} sends {requests_per_second} requests per second across all its sessions")
+    format!("client {client} is sending {requests_per_second} requests per second across all its sessions")
 }
 
 /// Returns a finding if a server is currently rejecting requests because of `limit`, which shows as an
@@ -162,7 +162,11 @@ fn long_wait(evidence: &Evidence, waiter: &Participant) -> Finding {
     let waiters = count(at_resource.clone().filter(is_waiting).count() as u64, "waiter");
     let holders = at_resource.filter(|participant| participant.role == Role::Holder);
     let path = argument(&waiter.path);
-    let mut problem = format!("{} has {waiters}, for up to {}", waiter.path, time(waiter.duration.time));
+    let mut problem = format!(
+        "{} has {waiters}, and the longest wait so far is {}",
+        waiter.path,
+        time(waiter.duration.time)
+    );
     let remedy = if waiter.kind == "queue" {
         format!(
             "run `atomix tasks list {path}` to see the pending tasks; start more workers, or look for one \
@@ -181,9 +185,11 @@ fn long_wait(evidence: &Evidence, waiter: &Participant) -> Finding {
         // Include the fencing token if there is one, so that running the command late can't revoke a newer
         // holder's lock or permit.
         match (REVOCABLE.contains(&&*holder.kind), holder.token) {
-            (true, Some(token)) => format!("if the holder hangs, run `atomix revoke {path} --token {token}`"),
-            (true, None) => format!("if the holder hangs, run `atomix revoke {path} --session {id}`"),
-            (false, _) => format!("if the holder hangs, run `atomix session end {id}`"),
+            (true, Some(token)) => {
+                format!("if the holder is stuck, run `atomix revoke {path} --token {token}`")
+            }
+            (true, None) => format!("if the holder is stuck, run `atomix revoke {path} --session {id}`"),
+            (false, _) => format!("if the holder is stuck, run `atomix session end {id}`"),
         }
     } else {
         format!(

@@ -14,13 +14,14 @@ use super::{Finding, Severity, Subject};
 /// How long the doctor keeps reporting a divergence that is no longer current.
 const FINDING_LIFETIME: Duration = Duration::from_secs(24 * 3_600);
 
-const REPAIR: &str = "don't empty a server's data directory before you know which copy is right, and don't \
-    assume that the majority is right; (1) back up each copy with `atomix backup FILE --cluster ADDRESS`, \
-    passing only that server's address; (2) compare the backups to find the right copy; (3) make its server \
-    the leader with `atomix member transfer ADDRESS`, or, if members have priorities, give it the highest \
-    with `atomix member add ADDRESS --priority NUMBER`; (4) while it is the leader, restart each server that \
-    has a different copy with an empty directory, and with `--join` in place of `--bootstrap`, one at a time \
-    and only while all others are ready; (5) run `atomix doctor` again";
+const REPAIR: &str = "don't empty any server's data directory until you know which copy is correct, and \
+     don't assume that the majority is right. (1) Back up each copy with `atomix backup FILE --cluster \
+     ADDRESS`, passing only that server's address. (2) Compare the backups to find the correct copy. (3) \
+     Make the server with that copy the leader by running `atomix member transfer ADDRESS`. If members \
+     have priorities, give that server the highest priority instead, with `atomix member add ADDRESS \
+     --priority NUMBER`. (4) While that server is the leader, restart each server whose copy differs, \
+     using an empty directory and `--join` in place of `--bootstrap`. Restart them one at a time, and \
+     only while all the others are ready. (5) Run `atomix doctor` again";
 
 pub(super) fn examine(evidence: &Evidence, findings: &mut Vec<Finding>) {
     // Collect from all members, because each server only reports what it found while it was the leader.
@@ -44,17 +45,18 @@ pub(super) fn examine(evidence: &Evidence, findings: &mut Vec<Finding>) {
 fn finding(evidence: &Evidence, difference: &Difference, sides: Option<&[Vec<ServerId>]>) -> Finding {
     let Difference { member, path, age, has_majority, is_current } = difference;
     let sides = match sides {
-        Some(sides) => Vec::from_iter(sides.iter().map(|side| names(evidence, side))).join("; another at "),
-        None => format!("{}; another at other servers", names(evidence, &[*member])),
+        Some(sides) => Vec::from_iter(sides.iter().map(|side| names(evidence, side))).join("; another on "),
+        None => format!("{}; another on other servers", names(evidence, &[*member])),
     };
     if *is_current {
         let majority = if *has_majority { "" } else { ", and no majority agrees" };
-        let problem = format!("the copies of {path} differ{majority}: one is at {sides}");
+        let problem = format!("the copies of {path} differ{majority}: one version is on {sides}");
         return Finding::new(Severity::Critical, Subject::DifferingCopy, &problem, REPAIR);
     }
-    let problem = format!("the copies of {path} differed {} ago: one was at {sides}", time(*age));
-    let remedy = "clients may have read wrong data, so check the resource's contents; to find the cause, \
-        look for a bug in the resource's code, and test the memory of the machines that had a wrong copy";
+    let problem = format!("the copies of {path} differed {} ago: one version was on {sides}", time(*age));
+    let remedy = "clients may have read incorrect data, so check the resource's contents; to find the \
+         cause, look for a bug in the resource's code, and test the memory of the machines that had an \
+         incorrect copy";
     Finding::new(Severity::Warning, Subject::DifferingCopy, &problem, remedy)
 }
 

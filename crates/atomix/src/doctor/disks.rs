@@ -33,7 +33,9 @@ pub(super) fn findings_of(server: &ServerReport, status: &Status) -> Vec<Finding
 fn corruption(server: &ServerReport, status: &Status) -> Option<Finding> {
     let problem = format!("{}: {}", server.address, status.notice);
     if status.role == "failed" {
-        let remedy = "repair the disk and restart the server; don't discard the disk unless the other servers have a leader, because it may hold the last copy of the data; if they do, you can also replace the server";
+        let remedy = "repair the disk and restart the server. The disk may hold the last copy of the \
+             data, so don't discard it unless the other servers have a leader. If they have one, you can \
+             replace the server instead";
         return Some(Finding::new(Severity::Critical, Subject::DamagedDisk, &problem, remedy));
     }
     if status.has_damaged_files() {
@@ -52,20 +54,20 @@ fn repaired_corruption(server: &ServerReport, status: &Status) -> Option<Finding
     let first =
         status.damage.first().filter(|_| status.abstains_until.is_none() && !status.has_damaged_files())?;
     let problem = format!("{} found corruption, which has been repaired: {first}", server.address);
-    let remedy = "check the disk and the kernel log, because it may happen again; this finding clears when \
-        the server restarts";
+    let remedy = "check the disk and the kernel log, because the corruption may recur; this finding \
+         clears when the server restarts";
     Some(Finding::new(Severity::Advice, Subject::DamagedDisk, &problem, remedy))
 }
 
 fn speed(server: &ServerReport, status: &Status) -> Option<Finding> {
     let address = &server.address;
     if status.disk_hangs() {
-        let mut problem = format!("the disk of {address} hangs");
+        let mut problem = format!("the disk of {address} is hung");
         if let Some(millis) = server.gauge("disk_waiting_ms").filter(|millis| *millis > 0) {
-            problem += &format!(": a write has waited for {}", time(Duration::from_millis(millis)));
+            problem += &format!(": a write has been pending for {}", time(Duration::from_millis(millis)));
         }
-        let remedy = "check the volume and the kernel log; don't discard the disk unless the other servers \
-            have a leader; if they do and the disk doesn't recover, replace the server";
+        let remedy = "check the volume and the kernel log. Don't discard the disk unless the other \
+             servers have a leader. If they have one and the disk doesn't recover, replace the server";
         return Some(Finding::new(Severity::Critical, Subject::SlowDisk, &problem, remedy));
     }
     let sync = Duration::from_micros(server.gauge("disk_sync_micros")?);
@@ -81,11 +83,12 @@ fn speed(server: &ServerReport, status: &Status) -> Option<Finding> {
 
 fn space(server: &ServerReport, status: &Status) -> Option<Finding> {
     let address = &server.address;
-    let remedy = "never delete files in the data directory; enlarge the volume, or delete data that you no longer need (`atomix list --long --sort bytes` shows the largest)";
+    let remedy = "never delete files in the data directory; enlarge the volume, or delete data that you \
+         no longer need (`atomix list --long --sort bytes` shows the largest resources)";
     if status.full {
         let mut problem = format!("the disk of {address} is full");
         if let Some(free) = server.gauge("disk_free_bytes").filter(|free| *free >= 1 << 20) {
-            problem += &format!(": the server keeps the last {} free for its next snapshot", size(free));
+            problem += &format!(": the server reserves the last {} for its next snapshot", size(free));
         }
         return Some(Finding::new(Severity::Critical, Subject::FillingDisk, &problem, remedy));
     }
@@ -95,7 +98,8 @@ fn space(server: &ServerReport, status: &Status) -> Option<Finding> {
         return None;
     }
     let problem = format!(
-        "the disk of {address} is filling up: {} of {} are left until the server rejects writes",
+        "the disk of {address} is filling up; the server will start rejecting writes after another {} \
+         (the disk holds {})",
         size(headroom),
         size(total)
     );

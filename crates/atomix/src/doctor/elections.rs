@@ -19,8 +19,8 @@ struct Cause {
 const UNRESPONSIVE_LEADER: Cause = Cause {
     name: "leader_silent",
     description: "the leader stopped or was unreachable",
-    remedy: "look for crashes in the servers' logs, and check the network; if servers are pausing or short \
-        of CPU, raise `election-timeout`",
+    remedy: "look for crashes in the servers' logs, and check the network; if servers are pausing or starved \
+         for CPU, raise `election-timeout`",
 };
 
 /// The more specific causes, which a server can detect directly.
@@ -44,19 +44,20 @@ const NOTICED: [Cause; 6] = [
     Cause {
         name: "full_disk",
         description: "the leader's disk was full",
-        remedy: "never delete files in the data directories; enlarge the volumes, or delete data that you no longer need (`atomix list --long --sort bytes` shows the largest)",
+        remedy: "never delete files in the data directories; enlarge the volumes, or delete data that you no \
+             longer need (`atomix list --long --sort bytes` shows the largest resources)",
     },
     Cause {
         name: "failed_disk",
         description: "the leader's disk failed",
-        remedy: "look up the disk errors in the servers' logs; repair those disks, or replace them one at a \
-             time and only while the other servers have a leader",
+        remedy: "check the servers' logs for disk errors; repair those disks, or replace them one at a time \
+             and only while the other servers have a leader",
     },
     Cause {
         name: "hung_resource",
         description: "a resource's code hung on the leader",
-        remedy: "look up the resource and the operation in the servers' logs, then fix that code or raise \
-             `resource_timeout`",
+        remedy: "check the servers' logs to see which resource and operation hung, then fix that code or \
+             raise `resource_timeout`",
     },
 ];
 
@@ -71,7 +72,7 @@ pub(super) fn examine(evidence: &Evidence) -> Option<Finding> {
         .filter(|cause| times(cause) > 0 && times(cause) >= times(&UNRESPONSIVE_LEADER))
         .unwrap_or(&UNRESPONSIVE_LEADER);
     let problem = format!(
-        "{recent} elections in the last 10 minutes; {} of them because {}",
+        "there were {recent} elections in the last 10 minutes, {} of them because {}",
         times(cause),
         cause.description
     );

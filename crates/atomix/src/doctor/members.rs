@@ -57,7 +57,7 @@ fn zones(evidence: &Evidence) -> Option<Finding> {
     let voters_in = |zone| evidence.voters().filter(|voter| zone_of(voter) == Some(zone)).count();
     let zone = zones.iter().copied().find(|zone| zones.len() > 1 && all - voters_in(zone) <= all / 2)?;
     let problem = format!(
-        "the zone {zone} has {} of {all} voters, so the cluster stops if that zone fails",
+        "zone {zone} has {} of {all} voters, so the cluster will stop if that zone fails",
         voters_in(zone)
     );
     Some(Finding::new(
@@ -91,16 +91,18 @@ fn no_leader(evidence: &Evidence) -> Finding {
         ),
     };
     if evidence.newest().is_some_and(|status| status.joint) {
-        problem += "; a membership change is in progress, so it also needs a majority of the previous voters";
+        problem += "; a membership change is in progress, so an election also needs a majority of the \
+             previous voters";
     }
     let remedy = if answering > all / 2 || all == 0 {
-        "see the findings about the individual servers, which say what each one is waiting for"
+        "see the findings for the individual servers to learn what each one is waiting for"
     } else {
-        "start the missing voters, or fix the network between them; don't restore while they can still come \
-         back, because a restore loses the writes that only they have; if they are permanently lost, first \
-         copy the data directories of any servers with ephemeral disks to persistent storage, because \
-         stopping those servers may discard the only copies of the data; then create a new cluster with \
-         `atomix restore`, from the most recent remaining data directory, or from a backup if there is none"
+        "start the missing voters, or fix the network between them. Don't restore the cluster if those \
+         voters might still come back, because you would lose any writes that only they have. If they are \
+         permanently lost, first copy the data directories of any servers with ephemeral disks to \
+         persistent storage, because stopping those servers may discard the only copies of the data. Then \
+         create a new cluster by running `atomix restore` on the most up-to-date remaining data \
+         directory, or on a backup if no directory remains"
     };
     Finding::new(Severity::Critical, Subject::NoLeader, &problem, remedy)
 }
@@ -114,10 +116,10 @@ fn shrunk(evidence: &Evidence) -> Option<Finding> {
     let all = evidence.voters().count() as u64;
     let former = all.saturating_add(vacant_votes(evidence)?);
     let (severity, outlook) = match survives(evidence) {
-        None | Some(0) => (Severity::Critical, "no further failure".into()),
+        None | Some(0) => (Severity::Critical, "no more failures".into()),
         Some(more) => (Severity::Warning, count(more as u64, "more failure")),
     };
-    let problem = format!("the cluster has shrunk to {all} of {former} voters, and survives {outlook}");
+    let problem = format!("the cluster has shrunk to {all} of {former} voters and can survive {outlook}");
     let remedy = format!(
         "start servers with the same seeds until {former} are running; if the cluster is meant to be \
          smaller, lower `voters` on all servers"
@@ -132,22 +134,23 @@ fn tolerance(evidence: &Evidence) -> Option<Finding> {
     if unready.is_empty() {
         // Warn about two voters, because the second one adds a point of failure without adding fault
         // tolerance. A single voter is assumed to be deliberate.
-        let problem = "the cluster has 2 voters, and stops if either fails";
+        let problem = "the cluster has 2 voters and will stop if either one fails";
         let remedy = "start a third server with the same seeds, or with `atomix serve --join` if the cluster \
             has fixed roles";
         let is_pair = all == 2 && vacant_votes(evidence).is_none();
         return is_pair.then(|| Finding::new(Severity::Warning, Subject::Tolerance, problem, remedy));
     }
     let (severity, outlook) = match survives(evidence) {
-        None => (Severity::Critical, "too few voters are ready for a majority".into()),
-        Some(0) => (Severity::Critical, "the cluster survives no further failure".into()),
+        None => (Severity::Critical, "too few voters are ready to form a majority".into()),
+        Some(0) => (Severity::Critical, "the cluster can survive no more failures".into()),
         Some(more) => {
-            (Severity::Warning, format!("the cluster survives {}", count(more as u64, "more failure")))
+            (Severity::Warning, format!("the cluster can survive {}", count(more as u64, "more failure")))
         }
     };
     let problem =
         format!("{outlook}; of {}, these are not ready: {}", count(all as u64, "voter"), unready.join(", "));
-    let remedy = "don't stop any other server until these are ready; their own findings say what to do";
+    let remedy = "don't stop any other server until these servers are ready; see their individual \
+         findings for what to do";
     Some(Finding::new(severity, Subject::Tolerance, &problem, remedy))
 }
 
@@ -155,12 +158,12 @@ fn unreachable(evidence: &Evidence, server: &ServerReport, reason: &str) -> Find
     let address = &server.address;
     let Some(id) = server.member.as_ref().map(|member| member.id) else {
         let problem =
-            format!("{address} does not answer, and no member of the cluster has that address: {reason}");
-        let remedy =
-            "remove it from the list of servers that clients use, or fix the network connection to it";
+            format!("{address} is not responding, and no member of the cluster has that address: {reason}");
+        let remedy = "remove the address from your clients' server list, or fix the network connection to that \
+             server";
         return Finding::new(Severity::Warning, Subject::Unreachable, &problem, remedy);
     };
-    let problem = format!("{address} (server {id}) does not answer: {reason}");
+    let problem = format!("{address} (server {id}) is not responding: {reason}");
     if evidence
         .leader()
         .and_then(|leader| leader.setup.as_ref())
@@ -172,34 +175,35 @@ fn unreachable(evidence: &Evidence, server: &ServerReport, reason: &str) -> Find
         let (severity, remedy) = if !is_voter(server) {
             // This is only advice, because old instances normally remain in the member list for a while after
             // a deployment.
-            (Severity::Advice, "start it again, or wait until the leader removes it")
+            (Severity::Advice, "restart the server, or wait for the leader to remove it")
         } else if outlook.next.is_empty() {
             (
                 Severity::Warning,
-                "start it again, or start another instance, which will replace it automatically",
+                "restart the server, or start another instance, which will replace it automatically",
             )
         } else {
             (
                 Severity::Warning,
-                "start it again, or wait until the leader gives its vote to another server; new instances \
-                 may not become ready until then",
+                "restart the server, or wait for the leader to make another server a voter in its place; \
+                 new instances may not become ready until then",
             )
         };
         return Finding::new(severity, Subject::Unreachable, &problem, remedy);
     }
     let is_replaced = |other: &ServerReport| other.member.is_none() && other.address == *address;
     let remedy = if evidence.servers.iter().any(is_replaced) {
-        "start it with its own data directory; only if that is lost and the other servers have a leader, \
-         start it with an empty one and its seeds (or `--join` if the cluster has fixed roles)"
+        "restart the server with its existing data directory. Don't use an empty directory unless the \
+         original is lost and the other servers have a leader. In that case, start the server with an \
+         empty directory and its seeds (or `--join` if the cluster has fixed roles)"
             .into()
     } else if evidence.leader().is_some() {
         format!(
-            "start it, or check the network; if it is permanently lost, run `atomix member remove {id}`, \
-             and start another server with `--join`"
+            "start the server, or check the network; if the server is permanently lost, run `atomix \
+             member remove {id}` and start another server with `--join`"
         )
     } else {
         // Don't suggest removing the member, because that requires a leader.
-        "start it, or check the network".into()
+        "start the server, or check the network".into()
     };
     Finding::new(Severity::Warning, Subject::Unreachable, &problem, &remedy)
 }
@@ -212,8 +216,9 @@ fn is_voter(server: &ServerReport) -> bool {
 /// knows whether that voter is coming back.
 fn held_vote(evidence: &Evidence, id: ServerId, silence: &str) -> Finding {
     let mut problem = format!(
-        "{silence}; it keeps its vote so that servers with persistent disks remain the majority, and until \
-         it is back or replaced, new instances with ephemeral disks don't become ready"
+        "{silence}; this server remains a voter so that servers with persistent disks stay in the \
+         majority. New instances with ephemeral disks won't become ready until it comes back or is \
+         replaced"
     );
     let waiting = evidence
         .members()
@@ -223,10 +228,10 @@ fn held_vote(evidence: &Evidence, id: ServerId, silence: &str) -> Finding {
         problem += &format!(" (waiting: {})", waiting.join(", "));
     }
     let remedy = format!(
-        "don't remove it if it is coming back: start it again with its data directory; if it is permanently \
-         gone, start a replacement with a persistent disk, or run `atomix member remove {id}`, which lets \
-         ephemeral disks take the majority; until then, don't stop another voter unless you are stopping \
-         the whole cluster and will start it again from its persistent disks"
+        "if the server can be brought back, don't remove it; restart it with its data directory. If it \
+         is permanently gone, start a replacement with a persistent disk, or run `atomix member remove \
+         {id}`, which lets ephemeral disks take the majority. Until then, don't stop another voter unless \
+         you are stopping the whole cluster and will restart it from its persistent disks"
     );
     Finding::new(Severity::Warning, Subject::Unreachable, &problem, &remedy)
 }
@@ -259,8 +264,7 @@ fn notices(evidence: &Evidence, server: &ServerReport, status: &Status, findings
     let lags = status.leader.is_none() || notice.contains(Status::CATCHING_UP);
     if let Some(leader) = leader.filter(|_| follows_log && lags) {
         let behind = leader.commit_index.0.saturating_sub(status.applied_index.min(status.durable_index).0);
-        let problem =
-            format!("{address} lags behind the leader by {behind} of the committed log entries: {notice}");
+        let problem = format!("{address} lags behind the leader by {behind} committed log entries: {notice}");
         let remedy = "if the server is new or just restarted, give it time to catch up; otherwise check its \
             disk, its CPU, and its network connection to the leader";
         findings.push(Finding::new(Severity::Warning, Subject::Lag, &problem, remedy));
@@ -283,20 +287,22 @@ fn non_member(evidence: &Evidence, server: &ServerReport, status: &Status, notic
     let (what, remedy) = match status.cluster {
         Some(theirs) if ours.is_some_and(|ours| ours != theirs) => (
             format!("belongs to another cluster, {theirs}"),
-            "remove it from the list of servers that clients use",
+            "remove this server from your clients' server list",
         ),
         _ if is_copy => (
-            "runs on a copy of a member's data directory".into(),
-            "stop it, but don't delete its directory until you are sure that it is the copy and not the original; a new server needs an empty data directory, and seeds or `--join`",
+            "is running on a copy of a member's data directory".into(),
+            "stop this server, but don't delete its directory until you are sure that the directory is \
+             the copy and not the original. To add a new server, start it with an empty data directory \
+             and either seeds or `--join`",
         ),
         _ if status.role == "removed" => (
             "was removed from the cluster".into(),
-            "stop it, and remove it from the list of servers that clients use",
+            "stop this server, and remove it from your clients' server list",
         ),
         _ => (
             format!("is not a member of the cluster: {notice}"),
-            "if it should be a member, check its log to see why it isn't; otherwise, remove it from the \
-             list of servers that clients use",
+            "if this server should be a member, check its log to see why it isn't; otherwise, remove it \
+             from your clients' server list",
         ),
     };
     Finding::new(Severity::Warning, Subject::Notice, &format!("{} {what}", server.address), remedy)

@@ -39,19 +39,19 @@ pub(super) fn examine(evidence: &Evidence, thresholds: &Thresholds, findings: &m
         let problem = format!("{} has {}", trouble.path, count(trouble.dead_tasks, "dead task"));
         let path = argument(&trouble.path);
         let remedy = format!(
-            "run `atomix tasks list {path} --state dead` to see why; if a task still has to run, retry it \
-             with `atomix tasks revive {path} ID`; otherwise, delete it with `atomix tasks discard {path} \
-             ID`"
+            "run `atomix tasks list {path} --state dead` to see why; if a task still needs to run, retry \
+             it with `atomix tasks revive {path} ID`; otherwise, delete it with `atomix tasks discard \
+             {path} ID`"
         );
         Finding::new(Severity::Warning, Subject::DeadTasks, &problem, &remedy)
     });
     add_first(dead, findings);
 
     let large = evidence.sizes.iter().filter(|resource| resource.bytes >= thresholds.resource_bytes).map(|large| {
-        let problem = format!("{} is large: {}, entries: {}", large.path, size(large.bytes), large.entries);
+        let problem = format!("{} is large: {} (entries: {})", large.path, size(large.bytes), large.entries);
         let remedy =
-            "every server keeps it in memory and writes it to each snapshot; if you no longer need the old \
-             entries, remove them or give them a TTL";
+            "every server keeps this resource in memory and writes it to each snapshot; if you no longer \
+             need the old entries, remove them or give them a TTL";
         Finding::new(Severity::Warning, Subject::LargeResource, &problem, remedy)
     });
     add_first(large, findings);

@@ -48,7 +48,7 @@ fn deduplicate(members: Vec<Member>, answers: &[Answer]) -> Vec<ServerReport> {
         let Some(answer) = answer_of(&member, answers) else { continue };
         let mut server = report(answer);
         if server.status.as_ref().is_ok_and(|status| status.incarnation != member.incarnation) {
-            server.status = Err("a server with another data directory is running at that address".into());
+            server.status = Err("a server with a different data directory is running at that address".into());
         }
         servers.push(ServerReport { member: Some(member), ..server });
     }

@@ -20,7 +20,7 @@ pub(super) fn examine(evidence: &Evidence, thresholds: &Thresholds, findings: &m
         if let Some(values) =
             differences(evidence, |server| server.setup.as_ref()?.settings.get(name).cloned())
         {
-            let problem = format!("the servers differ in the setting `{name}`: {values}");
+            let problem = format!("the servers have different values for `{name}`: {values}");
             let remedy = "set the same value on all servers, and restart them one at a time; until then, the \
                  cluster's behavior depends on which server is the leader";
             findings.push(Finding::new(Severity::Warning, Subject::MixedSettings, &problem, remedy));
@@ -44,7 +44,7 @@ fn versions(evidence: &Evidence) -> Option<Finding> {
         None => server.is_earlier_release.then(|| "an earlier release".into()),
     };
     let problem = if let Some(releases) = differences(evidence, release) {
-        format!("the servers run different versions: {releases}")
+        format!("the servers are running different versions: {releases}")
     } else {
         // Applications that use the same version of Atomix can still differ in their custom resources.
         let mut kinds = Vec::from_iter(keys(evidence, |setup| &setup.levels));
@@ -57,7 +57,7 @@ fn versions(evidence: &Evidence) -> Option<Finding> {
                 Some(level.map_or("unknown".into(), |level| format!("level {level}")))
             };
             Some(format!(
-                "the servers run different builds of the application; `{kind}` is {}",
+                "the servers are running different builds of the application; `{kind}` is {}",
                 differences(evidence, level)?
             ))
         })?
@@ -114,9 +114,9 @@ fn certificate(end: u64, servers: &[&str], soon: Duration) -> Option<Finding> {
         Some(left) if left < soon => (Severity::Warning, format!("expires in {}", time(left))),
         Some(_) => return None,
     };
-    let problem = format!("a certificate in the chain of {} {when}", servers.join(", "));
-    let remedy = "renew it: use `atomix cert server` if it is the server's own certificate rather than an \
-         intermediate or the CA; servers load the new files without a restart";
+    let problem = format!("a certificate in the chain used by {} {when}", servers.join(", "));
+    let remedy = "renew the certificate. If it is the server's own certificate rather than an \
+         intermediate or the CA, use `atomix cert server`. Servers load the new files without a restart";
     Some(Finding::new(severity, Subject::Certificate, &problem, remedy))
 }
 

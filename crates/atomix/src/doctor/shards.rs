@@ -55,8 +55,8 @@ fn without_members(evidence: &Evidence, findings: &mut Vec<Finding>) {
     let unused = all.filter(|size| !in_use.contains(&size.path)).map(|size| {
         let problem = format!("{} has {} and no running member", size.path, count(size.entries, "shard"));
         let remedy =
-            "if the service is only stopped, keep the shards and start it again; delete them only if the \
-             service is permanently gone";
+            "if the service is only stopped temporarily, keep the shards and restart the service; delete \
+             the shards only if the service is permanently gone";
         Finding::new(Severity::Advice, Subject::IdleShards, &problem, remedy)
     });
     add_first(unused, findings);

@@ -19,7 +19,7 @@ const REMOTE: &str = "gateway";
 #[derive(Clone)]
 #[cfg_attr(
     not(all(unix, feature = "tls")),
-    allow(dead_code, reason = "only a server with TLS has an acceptor")
+    allow(dead_code, reason = "only servers that use TLS have an acceptor")
 )]
 pub(crate) struct LocalAcceptor(mpsc::Sender<Connection>);
 

@@ -86,7 +86,10 @@ pub(crate) struct GuestRoutes {
 }
 
 impl GuestRoutes {
-    #[cfg_attr(not(feature = "tls"), expect(unused_variables, reason = "only TLS adds a way"))]
+    #[cfg_attr(
+        not(feature = "tls"),
+        expect(unused_variables, reason = "only the TLS route uses this variable")
+    )]
     pub(crate) fn of(renewal: &Renewal, name: Option<ExpectedName>) -> Self {
         GuestRoutes {
             #[cfg(feature = "tls")]
@@ -193,7 +196,9 @@ impl Reception {
                 Ok(Arc::new(vouched))
             }
             (Guest::Certificate(_), None) => Err(Error::Settings(
-                "only a server of the cluster can forward a caller's certificate: use a token here".into(),
+                "only the cluster's own servers can forward a caller's certificate; use an access token \
+                 with this gateway"
+                    .into(),
             )),
         }
     }

@@ -42,7 +42,7 @@ impl ReplicaBuilder {
         for address in [Some(own), listen.as_mut(), client.as_mut()].into_iter().flatten() {
             match &read(std::slice::from_ref(address))?[..] {
                 [read] => *address = read.clone(),
-                _ => return Err(Error::Settings(format!("`{address}` is not one address"))),
+                _ => return Err(Error::Settings(format!("`{address}` is not a single address"))),
             }
         }
         let storage = match (self.storage, &self.data_dir) {
@@ -50,7 +50,7 @@ impl ReplicaBuilder {
             (None, Some(path)) => open_directory(path.clone(), self.segment_bytes).await?,
             (Some(_), Some(_)) => {
                 return Err(Error::Settings(
-                    "both a data directory and a custom storage were configured: choose one".into(),
+                    "both a data directory and a custom storage backend were configured; choose one".into(),
                 ));
             }
             (None, None) => return Err(Error::Settings("no data directory was given".into())),
@@ -98,7 +98,8 @@ pub(super) fn no_seeds() -> Error {
 
 pub(super) fn no_servers_to_join() -> Error {
     Error::Settings(
-        "no servers to join were given: provide the address of at least one member of the cluster".into(),
+        "the list of servers to join is empty; provide the address of at least one member of the cluster"
+            .into(),
     )
 }
 

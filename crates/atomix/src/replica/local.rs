@@ -69,7 +69,8 @@ impl LocalReader {
             Some(state) => Ok(state),
             None if self.0.is_stopped() => Err(Error::Stopped("it no longer answers local reads".into())),
             None => Err(Error::Refused(
-                "this replica has no copy of the data: read through its client, or raise the setting `standbys`"
+                "this replica has no copy of the data: read through the replica's client, or raise the \
+                 `standbys` setting"
                     .into(),
             )),
         }

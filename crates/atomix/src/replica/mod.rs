@@ -75,7 +75,7 @@ const NOT_READY_LOG_DELAY: Duration = Duration::from_secs(3);
 ///
 /// A server can also stop on its own, for example when its disk fails. Use [`Replica::failed`] to detect
 /// this.
-#[must_use = "dropping it stops its server"]
+#[must_use = "dropping the replica stops its server"]
 pub struct Replica {
     server: Server,
     data_dir: Option<PathBuf>,
@@ -334,7 +334,9 @@ impl Replica {
     #[cfg(feature = "tls")]
     pub async fn replace_tls(&self, files: crate::tls::TlsFiles) -> Result<(), Error> {
         let Some(tls) = self.renewal.tls.clone() else {
-            return Err(Error::Settings("this server runs without TLS: restart it with certificates".into()));
+            return Err(Error::Settings(
+                "this server is running without TLS; restart it with certificates to enable TLS".into(),
+            ));
         };
         match tokio::task::spawn_blocking(move || tls.replace(files)).await {
             Ok(replaced) => replaced.map_err(|error| Error::Settings(error.to_string())),
@@ -348,7 +350,9 @@ impl Replica {
     /// Returns [`Error::Settings`] if the server was started without a token.
     pub fn replace_token(&self, token: AccessToken) -> Result<(), Error> {
         let Some(slot) = &self.renewal.token else {
-            return Err(Error::Settings("this server runs without a token: restart it with one".into()));
+            return Err(Error::Settings(
+                "this server is running without a token; restart it with one".into(),
+            ));
         };
         slot.replace(token);
         Ok(())

@@ -58,11 +58,12 @@ fn problem_of(state: ClientState) -> Option<String> {
     let ended = Status::CLIENT_HAS_ENDED;
     match state {
         ClientState::Ended => Some(format!(
-            "{ended}: restart the application, or open its resources again from `Replica::atomix`"
+            "{ended}: restart the application, or call `Replica::atomix` to get a new client and reopen \
+             your resources"
         )),
         ClientState::Recovering { guards: guards @ 1.. } => Some(format!(
-            "{ended} its session: a new one will open once the application has dropped its lost guards \
-             ({guards})"
+            "{ended} its session: the client will open a new session once the application drops its lost \
+             guards ({guards})"
         )),
         _ => None,
     }

@@ -34,7 +34,7 @@ async fn the_exit_code_follows_the_worst_finding() {
     cluster.kill(2).await.expect("killed");
     let text = exits(&shell, "doctor", 9).await;
     assert!(text.starts_with("critical: ") && text.contains("\n  remedy: "), "{text}");
-    assert_eq!(text.matches("does not answer").count(), 1, "{text}");
+    assert_eq!(text.matches("is not responding").count(), 1, "{text}");
 
     cluster.kill_all().await.expect("killed");
     shell.run("doctor").await.check(3, &["no server could handle"]);

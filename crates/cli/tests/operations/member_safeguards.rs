@@ -192,7 +192,7 @@ async fn a_web_server_is_no_server_of_a_cluster() {
     });
     for arguments in [&["status"][..], &["member", "list"], &["member", "remove", "1"]] {
         let ended = run(&[arguments, &["--timeout", "1s", "--cluster", &address]].concat()).await;
-        ended.check(3, &[&address, "no atomix server answers there"]);
+        ended.check(3, &[&address, "doesn't appear to be an Atomix server"]);
     }
 }
 

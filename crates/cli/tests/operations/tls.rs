@@ -159,7 +159,7 @@ async fn certificates_are_replaced_under_load_without_a_failed_write() {
         // certificates.
         for (n, server) in servers.drain(..2).enumerate().collect::<Vec<_>>() {
             server.signal(Signal::TERM);
-            server.ended().await.check(0, &["use the changed TLS certificates"]);
+            server.ended().await.check(0, &["use the updated TLS certificates"]);
             servers.extend((n == 0).then(|| serve(0)));
             writes().await;
         }
@@ -217,5 +217,5 @@ async fn an_expired_certificate_is_refused() {
         shell.export(&format!("ATOMIX_{name}"), value);
     }
     shell.out("map put /m k v").await;
-    server.says("the previous ones stay in use").await;
+    server.says("continuing to use the previous ones").await;
 }

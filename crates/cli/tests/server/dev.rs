@@ -17,7 +17,7 @@ async fn a_data_directory_survives_a_restart_with_its_rules() {
     dev.ended().await.check(0, &["ready"]);
     shell.run("dev --data-dir d --servers 5").await.check(2, &["was created for 3 servers"]);
     shell.run("dev --servers 0").await.check(2, &["1 to 7"]);
-    shell.run("dev --port 65535").await.check(2, &["a lower one"]);
+    shell.run("dev --port 65535").await.check(2, &["a lower port"]);
     let _dev = shell.dev("--data-dir d").await;
     assert_eq!(shell.out("map get /m k --token-file token").await, "v\n");
 }

@@ -74,13 +74,13 @@ impl World {
             Fault::PauseVm => state().pause_vm(machine, until),
             Fault::StallTasks => {
                 let mut state = state();
-                state.announce(machine, "its spawned tasks and its timers stand still", until);
+                state.announce(machine, "has its spawned tasks and timers stalled", until);
                 let stalled_until = &mut state.machines[machine].stalls.tasks_until;
                 *stalled_until = until.max(*stalled_until);
             }
             Fault::StallMain => {
                 let mut state = state();
-                state.announce(machine, "its main future stands still", until);
+                state.announce(machine, "has its main future stalled", until);
                 let stalled_until = &mut state.machines[machine].stalls.main_until;
                 *stalled_until = until.max(*stalled_until);
             }
@@ -164,7 +164,11 @@ impl World {
         let limit = Duration::from_micros((latest - state().now).min(2 * SECOND));
         let successor = {
             let mut state = state();
-            state.say(Some(machine), Source::Fault, "an operator asks the leader to hand over".into());
+            state.say(
+                Some(machine),
+                Source::Fault,
+                "an operator asks the leader to transfer leadership".into(),
+            );
             state.machines[machine].server.filter(|_| state.leader != Some(machine)).map(ServerId)
         };
         let host = format!("{}:", state().machines[machine].name);
@@ -332,7 +336,7 @@ impl State {
         self.say(
             Some(machine),
             Source::Fault,
-            "is cut off from the servers until its session expires".into(),
+            "is disconnected from the servers until its session expires".into(),
         );
         let ways: Vec<_> =
             self.servers.iter().flat_map(|server| [(machine, *server), (*server, machine)]).collect();

@@ -112,7 +112,10 @@ impl World {
         let state = state();
         let name = state.leader.map(|leader| state.machines[leader].name.clone());
         drop(state);
-        name.expect("no server leads: start a cluster, and end the faults that keep a majority apart")
+        name.expect(
+            "there is no leader; start a cluster, and clear any faults that prevent a majority \
+             of the servers from communicating",
+        )
     }
 
     /// Transfers leadership to another server, and returns the name of the new leader's machine.
@@ -137,7 +140,7 @@ impl World {
             }
         }
         panic!(
-            "`{old}` didn't transfer its leadership; first end any faults that make the other servers \
+            "`{old}` didn't transfer its leadership; first clear any faults that make the other servers \
              unavailable"
         )
     }

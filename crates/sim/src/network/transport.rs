@@ -33,7 +33,7 @@ impl Transport for Frames {
         };
         let address = &if found.is_empty() { address.into() } else { found.swap_remove(chosen) };
         if !state().may_dial(self.0.machine, address) {
-            let reason = "a neighbour dials only neighbours".into();
+            let reason = "neighbors should only dial other neighbors".into();
             return Err(TransportError::Unreachable { address: address.into(), reason });
         }
         let connected = End::connect(self.0, address).await.map(connection);

@@ -46,7 +46,10 @@ impl fmt::Display for Case {
 pub(super) fn replayed(ordinal: usize) -> Result<Option<Case>, String> {
     let Some(text) = variable(SEED) else { return Ok(None) };
     let (meant, case) = parse_case(&text).ok_or_else(|| {
-        format!("{SEED} is {text:?}: write one seed such as 17, or copy the value from a report, such as 17/2,5; for a range, use {SEEDS}")
+        format!(
+            "{SEED} is set to {text:?}, but must be a single seed (such as 17) or a value copied from a \
+             report (such as 17/2,5); for a range, use {SEEDS}"
+        )
     })?;
     Ok(meant.is_none_or(|meant| meant == ordinal).then_some(case))
 }
@@ -55,7 +58,10 @@ pub(super) fn replayed(ordinal: usize) -> Result<Option<Case>, String> {
 pub(super) fn seeds() -> Result<Option<Range<u64>>, String> {
     let parse = |text: String| {
         parse_seeds(&text).ok_or_else(|| {
-            format!("{SEEDS} is {text:?}: write a range such as 1000..2000; for one seed, use {SEED}")
+            format!(
+                "{SEEDS} is set to {text:?}, but must be a range such as 1000..2000; for a single seed, \
+                 use {SEED}"
+            )
         })
     };
     variable(SEEDS).filter(|text| !names_addresses(text)).map(parse).transpose()

@@ -80,7 +80,7 @@ pub(super) fn outcome(
     assert!(!ending::is_running(), "a simulation can't run inside another one");
     let thread = thread::current().name().map(String::from);
     let thread =
-        thread.expect("a simulation must start on the test's own thread, whose name is that of the test");
+        thread.expect("a simulation must start on the test's own thread, which is named after the test");
     let earlier = EARLIER.with_borrow(Vec::clone);
     let place = Location::caller().to_string();
     let outcome = match &*CHILD_ARGS {
@@ -146,7 +146,7 @@ impl Runner {
     pub(super) fn run(&self, case: &Case, is_replay: bool) -> Result<ChildOutput, String> {
         let output = self
             .output(case, is_replay)
-            .map_err(|error| format!("the test can't start a process for a seed: {error}"))?;
+            .map_err(|error| format!("can't start a child process to run a seed: {error}"))?;
         let at = output.stdout.windows(RESULT.len()).position(|window| window == RESULT);
         let (stdout, result) = output.stdout.split_at(at.unwrap_or(output.stdout.len()));
         let printed = [stdout, &output.stderr].map(String::from_utf8_lossy).concat();

@@ -64,7 +64,7 @@ pub(super) fn run(
             fail("the scenario itself panicked".into());
         }
         if let Some(name) = world.unknown_wall_clock() {
-            fail(format!("the wall clock of `{name}` was set, but no machine has this name"));
+            fail(format!("the wall clock of `{name}` was set, but there is no machine with that name"));
         }
         match world.idle_program() {
             Some(name) => fail(format!(
@@ -201,11 +201,11 @@ pub(crate) fn fail_on_stray_thread() {
         thread::sleep(Duration::from_millis(5));
         os::STRAY_NAME.get()
     });
-    let thread = name.map_or("a thread without a name".into(), |name| format!("the thread `{name}`"));
+    let thread = name.map_or("an unnamed thread".into(), |name| format!("the thread `{name}`"));
     let place = starter(backtrace).map(|function| format!(" in `{function}`")).unwrap_or_default();
     fail(format!(
-        "the program starts {thread}{place}. The simulator can't schedule it, so the run may not replay: use a task or \
-         `spawn_blocking`, or call `Simulation::allow_threads`"
+        "the program started {thread}{place}. The simulator can't schedule threads, so the run may not \
+         be reproducible. Use a task or `spawn_blocking`, or call `Simulation::allow_threads`"
     ))
 }
 

@@ -44,7 +44,7 @@ const MAX_SEEDS: usize = 10_000_000;
 /// });
 /// ```
 #[derive(Clone, Debug)]
-#[must_use = "a simulation runs only in `check` or `run`"]
+#[must_use = "a simulation does nothing until you call `check` or `run`"]
 pub struct Simulation {
     seeds: Vec<u64>,
     marks: Vec<String>,
@@ -153,7 +153,8 @@ impl Simulation {
             case::seeds()?.map_or_else(|| self.seeds.clone(), |seeds| seeds.take(MAX_SEEDS).collect());
         if seeds.is_empty() {
             return Err(
-                "the simulation has no seeds, so it can't fail: give it a range such as 0..100".into()
+                "the simulation has no seeds, so it can't fail; specify a range of seeds such as 0..100"
+                    .into(),
             );
         }
         let summary = search::check(runner, &seeds)?;
@@ -161,7 +162,8 @@ impl Simulation {
         match &missed.map(|mark| format!("`{mark}`")).collect::<Vec<_>>()[..] {
             [] => Ok(summary),
             missed => Err(format!(
-                "no seed reached {}; run more seeds, or change the scenario\n{summary}",
+                "the `must_reach` check failed because none of the runs reached {}; try more seeds, or \
+                 change the scenario\n{summary}",
                 missed.join(", ")
             )),
         }
@@ -174,7 +176,7 @@ impl Simulation {
     ///
     /// # Panics
     /// Panics if the test executable can't run the simulation.
-    #[must_use = "a run that has failed does not fail the test: look at the runs, or use `check`"]
+    #[must_use = "a failed run doesn't fail the test automatically; inspect the returned runs, or use `check`"]
     #[track_caller]
     pub fn run(self, scenario: impl FnOnce(&mut World) + Send) -> Vec<Run> {
         let outcome = child::outcome(&self.settings, scenario, |runner| {

@@ -53,9 +53,9 @@ pub(super) fn compare(first: &Run, second: &Run) -> Result<(), String> {
     let last: String =
         first.timeline[same.saturating_sub(3)..same].iter().map(|line| format!("{line}\n")).collect();
     Err(format!(
-        "two runs of seed {} differ, so a failure may not be reproducible. Check whether the program \
-         depends on threads, files, its process ID or memory addresses.\nThe last lines that both runs \
-         share:\n{last}The runs diverge at or before these lines:\n{}\n{}",
+        "two runs of seed {} behaved differently, so a failure may not be reproducible. Check whether \
+         the program depends on threads, files, its process ID or memory addresses.\nThe last lines that \
+         both runs share:\n{last}The runs diverge at or before these lines:\n{}\n{}",
         first.seed,
         next(first),
         next(second)

@@ -149,11 +149,7 @@ impl World {
         let (pid, now, signal) = (locked.pid(machine), locked.now, locked.machines[machine].stop.clone());
         locked.at(now + GRACE_PERIOD, move |world| {
             if state().is_alive(pid) {
-                state().say(
-                    Some(machine),
-                    Source::World,
-                    "is killed, because it has not stopped in time".into(),
-                );
+                state().say(Some(machine), Source::World, "is killed because it didn't stop in time".into());
                 state().end_process(machine, false);
                 world.drop_process(machine);
                 world.follow_stop(machine);
@@ -174,7 +170,7 @@ impl World {
                 state.plan_restart(machine, time);
             }
             Some(AfterStop::Removal) => {
-                state.say(Some(machine), Source::World, "is gone for good".into());
+                state.say(Some(machine), Source::World, "is permanently removed".into());
                 state.servers.retain(|server| *server != machine);
                 state.machines[machine].restart = None;
                 state.lose_disk(machine);

@@ -270,7 +270,7 @@ impl World {
             "{name:?} is not a valid machine name; the name is used in addresses, so it can contain only \
              letters, digits and `-_.`"
         );
-        assert!(state().find(name).is_none(), "two machines have the name `{name}`: rename one");
+        assert!(state().find(name).is_none(), "two machines are named `{name}`; rename one of them");
         let machine = state().add_machine(name);
         self.slots.push(Slot { kind, program, running: None, has_run: false });
         self.start(machine);
@@ -283,7 +283,7 @@ impl World {
         let names: Vec<String> = state().machines.iter().map(|machine| machine.name.clone()).collect();
         match names.iter().position(|other| other == name) {
             Some(machine) => machine,
-            None => panic!("no machine has the name `{name}`: choose one of {}", names.join(", ")),
+            None => panic!("there is no machine named `{name}`; choose one of {}", names.join(", ")),
         }
     }
 
@@ -298,7 +298,7 @@ impl World {
     /// Panics if the condition isn't met within `limit` of virtual time.
     #[track_caller]
     pub fn run_until(&mut self, limit: Duration, mut condition: impl FnMut() -> bool) {
-        assert!(self.run_while(limit, |_| !condition()), "the condition did not hold within {limit:?}");
+        assert!(self.run_while(limit, |_| !condition()), "the condition wasn't met within {limit:?}");
     }
 
     /// Runs the simulation while `condition` returns `true`. Returns `false` if the condition still holds

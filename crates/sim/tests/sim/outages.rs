@@ -12,7 +12,7 @@ fn check(expected: &[(&str, &[&str])], scenario: impl FnOnce(&mut World) + Send)
         ("the client has been unable to reach a leader", "client warns"),
         ("has had no leader", "server warns"),
         ("has a leader again", "back"),
-        ("the client has ended, after", "ended"),
+        ("the client stopped after", "ended"),
     ];
     let coarsely = |world: &mut World| {
         world.coarse_timers();

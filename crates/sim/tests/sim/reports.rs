@@ -75,7 +75,7 @@ fn a_test_that_shows_nothing_fails() {
     });
     assert_has(&text, &["alice     FAILED the program returned an error before any fault was injected"]);
     let text = report(Simulation::seeds(0..3).must_reach(["this", "that"]), |_| mark("this"));
-    assert_has(&text, &["no seed reached `that`;"]);
+    assert_has(&text, &["none of the runs reached `that`;"]);
     assert_has(&report(Simulation::seeds(0..0), |_| {}), &["has no seeds"]);
     let text = report(Simulation::seeds(0..1), |world| world.processes(["alice"], async |_| Ok(())));
     assert_has(&text, &["`alice` never ran"]);
@@ -87,7 +87,7 @@ fn mistakes_of_a_scenario_are_named() {
     let mistakes: [(Scenario, &str); 9] = [
         (
             |world| world.inject("bob", Fault::Pause, SECOND),
-            "no machine has the name `bob`: choose one of server-1",
+            "there is no machine named `bob`; choose one of server-1",
         ),
         (|world| world.run_with(&[Fault::EndSession], SECOND), "none of the faults [EndSession] applies"),
         (
@@ -98,7 +98,7 @@ fn mistakes_of_a_scenario_are_named() {
             "`bob`, because it doesn't run a server",
         ),
         (|world| world.cluster(3), "a world can have only one cluster"),
-        (|world| _ = world.service("server-1", ()), "two machines have the name"),
+        (|world| _ = world.service("server-1", ()), "two machines are named"),
         (|world| _ = world.service("a:b", ()), "is not a valid machine name"),
         (|world| world.run_until(SECOND, || false), "did not hold within 1s"),
         (|world| _ = world.change_leader(), "needs a cluster with more than one server"),

@@ -71,5 +71,5 @@ fn the_wall_clock_of_a_misspelt_machine_fails_the_run() {
         world.set_wall_clock_ahead("alcie", SECOND);
         world.complete("alice", SECOND, async |_| Ok(()));
     });
-    assert_has(&text, &["the wall clock of `alcie` was set, but no machine has this name"]);
+    assert_has(&text, &["the wall clock of `alcie` was set, but there is no machine with that name"]);
 }

@@ -90,7 +90,7 @@ async fn a_bus_needs_certificates_and_is_not_a_server() {
     says(far.peer.unwrap(), "/server/7");
     refused(&world.client(), &*bus(world.server()), "wrong_endpoint", "not a server").await;
     refused(&*bus(world.with(world.trust())), &*bus(world.client()), "no_certificate", "is missing").await;
-    says(bus(world.with(world.trust())).listen(ADDRESS).await.err().unwrap(), "needs a certificate");
+    says(bus(world.with(world.trust())).listen(ADDRESS).await.err().unwrap(), "requires a certificate");
 }
 
 #[tokio::test(start_paused = true)]
@@ -129,7 +129,7 @@ fn unusable_files_are_named_at_the_start() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("own.pem");
     let start = || TlsTransport::new(world.network.clone(), world.trust().identity(&path, &path));
-    says(start().unwrap_err(), "own.pem: can't read it");
+    says(start().unwrap_err(), "own.pem: can't read the file");
     let both = |ca: &Authority, validity| {
         ca.client("x", validity).map(|own| [own.key_pem(), own.certificate_pem()].concat()).unwrap()
     };
@@ -147,7 +147,7 @@ fn unusable_files_are_named_at_the_start() {
         ([certificate, world.ca.key_pem()].concat(), "does not match"),
         ([certificate, &key.replace("PRIVATE", "ENCRYPTED PRIVATE")].concat(), "encrypted"),
         (certificate.into(), "BEGIN PRIVATE KEY"),
-        (certificate[..200].into(), "cut off"),
+        (certificate[..200].into(), "truncated"),
         (world.ca.certificate_pem().into(), "atomix://CLUSTER/client/NAME"),
         ("0\u{82}".into(), "DER"),
     ] {
@@ -211,10 +211,10 @@ fn a_replacement_moves_the_expiry_and_keeps_the_role() {
                 .files(),
         )
         .unwrap();
-    says(server.replace(world.trust()).unwrap_err(), "keep the cluster and role");
+    says(server.replace(world.trust()).unwrap_err(), "have the same cluster and role");
     says(
         server.replace(world.ca.client("x", valid()).unwrap().files()).unwrap_err(),
-        "keep the cluster and role",
+        "have the same cluster and role",
     );
     says(
         server.replace(world.ca.server(&["two:1"], valid()).unwrap().files()).unwrap_err(),

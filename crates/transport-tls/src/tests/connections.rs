@@ -40,7 +40,7 @@ async fn the_longest_frame_is_sent_in_one_poll() {
     let world = World::new();
     let (mut near, mut far) = pair(&world.client(), &mut world.server().listen(ADDRESS).await.unwrap()).await;
     let long = Bytes::from(vec![7; FRAME_BYTES + 1]);
-    says(near.sender.send(&mut vec!["unsent".into(), long.clone()]).await.unwrap_err(), "above the limit");
+    says(near.sender.send(&mut vec!["unsent".into(), long.clone()]).await.unwrap_err(), "exceeds the limit");
     let polled =
         near.sender.send(&mut vec![long.slice(1..)]).as_mut().poll(&mut Context::from_waker(Waker::noop()));
     assert_eq!(polled, Poll::Ready(Ok(())));
@@ -55,7 +55,7 @@ async fn incomplete_oversized_and_changed_frames_end_the_connection() {
     let mut listener = world.server().listen(ADDRESS).await.unwrap();
     for (plain, flip, words) in [
         (b"\x02\0\0\0a", 0, "within 30s"),
-        (b"\x01\0\x40\0a", 0, "above the limit"),
+        (b"\x01\0\x40\0a", 0, "exceeds the limit"),
         (b"\x01\0\0\0a", 1, "decrypt"),
     ] {
         let mut near = Handshake::new(

@@ -87,12 +87,13 @@ impl Target {
     pub(super) fn new(path: &Path, limit: Duration) -> io::Result<Target> {
         if path.as_os_str().as_bytes().ends_with(b"/") || path.is_dir() {
             return Err(io::Error::other(
-                "it is a directory, not a regular file; add a file name to the path",
+                "the destination is a directory, not a regular file; add a file name to the path",
             ));
         }
         if path.exists() && !path.is_file() {
             return Err(io::Error::other(
-                "it is not a regular file; choose a regular file, or write the backup to a stream",
+                "the destination is not a regular file; choose a regular file, or write the backup to a \
+                 stream",
             ));
         }
         let path = follow_links(path)?;
@@ -144,7 +145,8 @@ impl Target {
         if let Some(theirs) = description(&self.path) {
             let is_new = self.before.as_ref() != Some(&theirs);
             if is_new && theirs.cluster() != ours.cluster() {
-                let reason = "another run has written a backup of another cluster to it; give each cluster its own file";
+                let reason = "another backup job saved a different cluster's backup to this file; use a \
+                     separate file for each cluster";
                 return Err(io::Error::other(reason));
             }
             let is_superseded = ours.may_continue(&theirs) && ours.shares_member(&theirs);
@@ -191,8 +193,8 @@ impl Target {
             if begin.elapsed() > self.limit {
                 let path = path.display();
                 return Err(io::Error::other(format!(
-                    "another run holds {path} as a lock; if that run is still writing a backup, let it \
-                     finish; otherwise, stop it or remove the lock file"
+                    "another backup job holds the lock file {path}. If that job is still writing a \
+                     backup, let it finish; otherwise, stop the job or remove the lock file"
                 )));
             }
             std::thread::sleep(PAUSE);

@@ -60,7 +60,7 @@ fn a_slow_run_does_not_replace_the_new_backup_of_another_cluster() {
     let (_directory, path) = place();
     let slow = Run::new(&path, &backup(7, 90));
     Run::new(&path, &backup(8, 6)).end().unwrap();
-    assert!(slow.end().unwrap_err().contains("another cluster"));
+    assert!(slow.end().unwrap_err().contains("different cluster's backup"));
     assert_eq!(fs::read(&path).unwrap(), backup(8, 6));
 }
 
@@ -96,7 +96,7 @@ fn a_cluster_that_keeps_moving_does_not_fill_the_disk() {
 fn a_draft_that_does_not_verify_replaces_nothing() {
     let (directory, path) = place();
     let error = Run::new(&path, backup(7, 9).strip_suffix(b"e").unwrap()).end().unwrap_err();
-    assert!(error.contains("cut off"), "{error}");
+    assert!(error.contains("truncated"), "{error}");
     assert_eq!((fs::read(&path).unwrap(), files(&directory)), (backup(7, 5), 1));
 }
 
@@ -120,7 +120,7 @@ fn a_run_that_holds_the_lock_keeps_others_from_renaming() {
     let (directory, path) = place();
     let name = format!("{PREFIX}{:016x}.lock", crc32c::crc32c(b"nightly"));
     let lock = LockedFile::create(directory.path().join(name)).unwrap().unwrap();
-    assert!(Run::new(&path, &backup(7, 9)).end().unwrap_err().contains("another run holds"));
+    assert!(Run::new(&path, &backup(7, 9)).end().unwrap_err().contains("another backup job holds"));
     drop(lock);
     Run::new(&path, &backup(7, 9)).end().unwrap();
 }

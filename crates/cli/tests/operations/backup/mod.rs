@@ -134,9 +134,9 @@ async fn an_incomplete_or_foreign_backup_is_refused_by_name() {
     described[24] ^= 1;
     let cases = [
         (flipped, "the backup is corrupt"),
-        (described, "description of the backup is corrupt"),
+        (described, "backup's header is corrupt"),
         (whole[..whole.len() - 1].to_vec(), "the backup is corrupt"),
-        (whole[..18].to_vec(), "cut off"),
+        (whole[..18].to_vec(), "truncated"),
         (b"value,key\n".to_vec(), "neither a backup nor a data directory"),
         (Vec::new(), "neither a backup nor a data directory"),
     ];

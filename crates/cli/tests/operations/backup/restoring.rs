@@ -33,7 +33,7 @@ async fn a_directory_that_is_refused_stays_as_it_was() {
     let before = place.out(list).await;
     place.run("atomix restore good --data-dir used").await.check(2, &["contains notes"]);
     place.run("atomix restore good --data-dir good").await.check(2, &["is not a directory"]);
-    place.run("atomix restore cut --data-dir volume").await.check(6, &["cut off"]);
+    place.run("atomix restore cut --data-dir volume").await.check(6, &["truncated"]);
     let full = "trap '' XFSZ; ulimit -f 1; atomix restore good --data-dir volume";
     place.run(full).await.check(6, &["nothing was restored"]);
     assert_eq!(place.out(list).await, before);

@@ -94,7 +94,7 @@ async fn the_next_server_takes_over_from_one_that_fails_midway() {
     place.out("cp good before").await;
     place.run(&format!("atomix backup good --cluster {failing}")).await.check(3, &[]);
     place.run(&format!("atomix backup - --cluster {failing} > cut")).await.check(3, &[]);
-    place.run("atomix backup verify cut").await.check(6, &["cut off"]);
+    place.run("atomix backup verify cut").await.check(6, &["truncated"]);
     place.out(&format!("cmp good before && atomix backup good --cluster {failing},$ATOMIX_CLUSTER")).await;
     place.out("! cmp good before && atomix backup verify good").await;
 }
@@ -132,7 +132,7 @@ async fn a_backup_replaces_no_file_of_a_server() {
         let script = format!("ln -sf data/manifest-1 link; atomix backup {target}");
         place.run(&script).await.check(2, &["this file name is reserved"]);
     }
-    place.run("atomix backup data").await.check(2, &["it is a directory"]);
+    place.run("atomix backup data").await.check(2, &["the destination is a directory"]);
     place.out("atomix backup data/nightly && atomix backup nightly.snap").await;
 }
 
@@ -154,7 +154,7 @@ async fn verify_and_restore_speak_of_the_backup() {
     let place = Workspace::new().await;
     for (bytes, words) in [
         ("head -c -20 good", "its last 20 bytes are missing"),
-        ("cat good good", "other bytes follow"),
+        ("cat good good", "unexpected data after the end"),
         ("gzip < good", "`gzip -dc`"),
         ("true", "it is empty"),
     ] {
