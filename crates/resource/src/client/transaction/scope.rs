@@ -29,7 +29,8 @@ use crate::wire::fencing::{FenceRefusal, FencingToken};
 use crate::wire::transaction::{Condition, Expectation};
 
 /// The error message for a read that wouldn't reflect an earlier write in the same transaction.
-const READ_AFTER_EFFECT: &str = "this read can't see the transaction's earlier writes to the same resource; move the read before the writes";
+const READ_AFTER_EFFECT: &str = "this read can't see the transaction's earlier writes to the same \
+    resource; move the read before the writes";
 /// The error message for a second command to a custom resource when neither command is `repeatable`.
 const SECOND_COMMAND: &str = "the transaction already has a command for this resource, and the two commands \
                               would get the same log index and caller; if this command uses neither value \

@@ -146,7 +146,7 @@ fn m10_a_rollback_after_the_agreement_stops_at_its_first_server() {
             world.run_for(3 * SECOND);
             fleet.replace(world, "red", FIRST);
             let error = fleet.error("red").expect("the server stops, also if no client uses the kind");
-            assert!(error.contains(OUTDATED) && error.contains("with a newer release"), "{error}");
+            assert!(error.contains(OUTDATED) && error.contains("start this server with"), "{error}");
             upgrade(world, &fleet, &["red"]);
             fleet.assert_all_run();
         });
