@@ -41,7 +41,8 @@ impl Spans {
             numbered(sequence);
         });
         if !accepted {
-            trace!(target: TARGET, parent: &span, error = "not done: the client rejected the command without sending it to a server", "failed");
+            let error = "not done: the client rejected the command without sending it to a server";
+            trace!(target: TARGET, parent: &span, error, "failed");
         }
         completion
     }

@@ -46,7 +46,8 @@ causes! {
     OTHER_CLUSTER "other_cluster" "{} belongs to another cluster" "Check the address, and use the same cluster name on both ends";
     NOT_A_SERVER "not_a_server" "{} names a client, not a server" "Check the address, and give each server a server certificate";
     WRONG_ENDPOINT "wrong_endpoint"
-        "one end is using the message bus protocol, but the other is using the client/server protocol" "Check the address";
+        "one end is using the message bus protocol, but the other is using the client/server protocol"
+        "Check the address";
     BAD_IDENTITY "bad_identity" "{} has no valid Atomix identity"
         "Issue a certificate whose subject alternative names include either \
          atomix://CLUSTER/server/HOST:PORT URIs or a single atomix://CLUSTER/client/NAME URI";

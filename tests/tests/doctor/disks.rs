@@ -41,7 +41,8 @@ async fn a_disk_fills_is_full_fails_and_has_lost_entries() {
     says(
         &report.findings[0],
         &format!(
-            "{of} is filling up; the server will start rejecting writes after another 256.0 MiB (the disk holds 10.0 GiB)"
+            "{of} is filling up; the server will start rejecting writes after another 256.0 MiB \
+             (the disk holds 10.0 GiB)"
         ),
         "delete data",
     );

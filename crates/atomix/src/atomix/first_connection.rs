@@ -56,7 +56,10 @@ impl Atomix {
                     decided => return decided,
                 };
                 if last_reason.as_ref() != Some(&reason) {
-                    warn!(server = %(server.read_status)().address, "the replica's client hasn't opened a session yet: {reason}");
+                    warn!(
+                        server = %(server.read_status)().address,
+                        "the replica's client hasn't opened a session yet: {reason}"
+                    );
                 }
                 last_reason = Some(reason);
                 sleep(POLL_INTERVAL).await;
