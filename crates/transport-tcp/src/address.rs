@@ -120,15 +120,15 @@ mod tests {
         for (written, problem, remedy) in [
             ("http://10.0.0.1:8701/", "a URL, not an address", "write 10.0.0.1:8701"),
             ("https://node-1", "a URL, not an address", "write node-1:8701"),
-            ("node-1:8701/", "not an address, it has a path", "write node-1:8701"),
-            ("127.0.0.1", "not an address, it has no port", "write 127.0.0.1:8701"),
-            ("node-1:", "not an address, its port", "write node-1:8701"),
-            ("node-1:http", "not an address, its port", "write node-1:8701"),
-            ("node-1:87011", "not an address, its port", "at most 65535"),
-            (":8702", "not an address, it has no host", "write 127.0.0.1:8702"),
-            ("8702", "not an address, it has no host", "write 127.0.0.1:8702"),
-            ("::1", "not an address, it has no port", "write [::1]:8701"),
-            ("[::1]", "not an address, it has no port", "write [::1]:8701"),
+            ("node-1:8701/", "not an address, because it has a path", "write node-1:8701"),
+            ("127.0.0.1", "not an address, because it has no port", "write 127.0.0.1:8701"),
+            ("node-1:", "not an address, because its port", "write node-1:8701"),
+            ("node-1:http", "not an address, because its port", "write node-1:8701"),
+            ("node-1:87011", "not an address, because its port", "at most 65535"),
+            (":8702", "not an address, because it has no host", "write 127.0.0.1:8702"),
+            ("8702", "not an address, because it has no host", "write 127.0.0.1:8702"),
+            ("::1", "not an address, because it has no port", "write [::1]:8701"),
+            ("[::1]", "not an address, because it has no port", "write [::1]:8701"),
         ] {
             let refused = addresses(&["a:1", written]).expect_err(written).to_string();
             let parts = [&format!("`{written}`"), problem, remedy];

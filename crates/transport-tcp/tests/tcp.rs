@@ -80,7 +80,7 @@ async fn good_frames_before_a_bad_one_arrive() {
     let (good, mut damaged) = (frame(b"good"), frame(b"damaged"));
     damaged[14] ^= 1;
     let cases: [(&str, &[u8], &str); 4] = [
-        ("a stranger", b"GET / HTTP/1.1\r\nHost: here\r\n\r\n", "begins with"),
+        ("a stranger", b"GET / HTTP/1.1\r\nHost: here\r\n\r\n", "using HTTP"),
         ("too long", &frame(&[7; LIMIT + 1]), "exceeds the limit"),
         ("absurdly long", b"AtxF\xff\xff\xff\xff\0\0\0\0", "exceeds the limit"),
         ("damaged", &damaged, "checksum"),

@@ -109,7 +109,7 @@ fn unclear_identities_are_refused() {
         ("a/server/1,a/client/x", "both a server and a client"),
         ("a/server/1,b/server/2", "several clusters"),
         ("a/client/x,a/client/y", "several client names"),
-        ("a/client/x atomix://a/server/1", "blank"),
+        ("a/client/x atomix://a/server/1", "contains a space"),
         ("a/client/anonymous", "reserved"),
         ("a/client/-x", "not a client name"),
         (&format!("a/client/{}", "x".repeat(129)), "not a client name"),
