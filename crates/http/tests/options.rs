@@ -243,7 +243,7 @@ async fn each_write_sets_its_time_to_live() {
             // `If-Match` of a value takes no `*`.
             if written.status != 400 || request.header != Some(("if-match", "*")) {
                 written.ok();
-                assert_eq!(has_lifetime(&http, &request.uri).await, !lifetime.is_empty(), "{request:?}");
+                assert_eq!(has_lifetime(&http, &request.entry()).await, !lifetime.is_empty(), "{request:?}");
             }
         }
     }

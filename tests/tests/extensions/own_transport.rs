@@ -58,5 +58,5 @@ async fn everything_goes_through_it() {
 async fn a_transport_of_single_servers_is_refused_with_the_remedy() {
     let builder = Cluster::dev(1).configure(|_, server| server.transport(Arc::new(MemoryNetwork::new())));
     let error = builder.await.expect_err("its faults would have no effect");
-    assert!(error.to_string().contains("set it with `ClusterBuilder::transport`"), "{error}");
+    assert!(error.to_string().contains("use `ClusterBuilder::transport` instead"), "{error}");
 }

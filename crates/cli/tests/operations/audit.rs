@@ -31,7 +31,7 @@ const AUDITED: &[[&str; 5]] = &[
         "alice manage / --force",
         "permit-remove",
         "alice manage /",
-        "refused: no client could",
+        "refused: this change would leave no client able to change the rules",
     ],
     ["permit token add", "bob", "permit-token-add", " of bob", "done"],
     ["permit token remove", "999999", "permit-token-remove", "token 999999", "unchanged"],

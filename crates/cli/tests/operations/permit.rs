@@ -16,7 +16,10 @@ async fn managed(options: &str) -> (Shell, String, Process) {
     shell.export("ATOMIX_CLUSTER", &address);
     let token = shell.out("permit token add operator --timeout 1m").await;
     shell.run("permit add opertor manage /").await.check(1, &["token add opertor", "--force"]);
-    shell.run("permit add operator manage /").await.check(0, &["first rule", "ended this client's session"]);
+    shell
+        .run("permit add operator manage /")
+        .await
+        .check(0, &["add a rule for this client", "ended this client's session"]);
     shell.export("ATOMIX_TOKEN", &token);
     shell.export("ATOMIX_TOKEN_FILE", "");
     shell.export("ATOMIX_TLS_CA", "");
@@ -103,7 +106,7 @@ async fn a_denial_names_path_and_right_and_its_remedy_works() {
     shell
         .run("status --token-file new")
         .await
-        .check(1, &["no rule allows this client to access", "first rule"]);
+        .check(1, &["no rule allows this client to access", "add a rule for this client"]);
 }
 
 #[tokio::test]
@@ -121,7 +124,7 @@ async fn a_denial_of_a_transaction_names_its_part() {
     run("/prices/fruit", "/prices/fruit").await.check(1, &["then[1] (map put /prices/fruit)", remedy]);
     run("/secrets", "/app/n")
         .await
-        .check(1, &["if[0] (map absent /secrets)", "the right `read` at /secrets"]);
+        .check(1, &["if[0] (map absent /secrets)", "the permission `read` at /secrets"]);
     run("/prices/nuts", "/app/n").await.check(1, &["if[0]", "/prices/nuts does not exist yet"]);
     shell.run("map get /app/m k").await.check(1, &["no key"]);
     run("/prices/fruit", "/app/n").await.check(0, &[]);
@@ -146,7 +149,7 @@ async fn a_reader_finds_owners_and_leaders_and_can_change_nothing() {
         "shards set /services/s --shards 2 --token-file app",
         "shards remove /services/s a --token-file app",
     ] {
-        shell.run(line).await.check(1, &["the right `own` at /services/s"]);
+        shell.run(line).await.check(1, &["the permission `own` at /services/s"]);
     }
 }
 

@@ -72,7 +72,7 @@ async fn commands_follow_their_shards() {
 async fn mistakes_are_named_and_the_layout_can_change() {
     let (cluster, shell) = served().await;
     shell.run("shards run /s --member a -- true").await.check(1, &["--shards or --names"]);
-    shell.run("shards run /s --shards 0 --member a -- true").await.check(1, &["from 1 to 16384"]);
+    shell.run("shards run /s --shards 0 --member a -- true").await.check(1, &["between 1 and 16384"]);
     shell
         .run("shards run /s --shards 2 --member a --command-only -- true")
         .await

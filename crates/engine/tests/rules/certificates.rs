@@ -72,7 +72,7 @@ fn a3_a_server_joins_only_at_the_address_of_its_certificate() {
         let (mut world, _) = World::with_rules(1, |_| ());
         world.certificates.insert(3, format!("atomix://test/server/{other}"));
         let notice = join(&mut world).expect_err("refused");
-        assert!(notice.contains("names neither server-4 nor the server id 4"), "{notice}");
+        assert!(notice.contains("contains neither the address server-4 nor the server ID 4"), "{notice}");
         world.certificates.insert(3, format!("atomix://test/server/{own}"));
         assert_eq!(join(&mut world), Ok(()));
     }

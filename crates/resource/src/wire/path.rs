@@ -79,8 +79,8 @@ mod tests {
             assert!(is_valid_path(path), "{path:?}");
         }
         let invalid = [
-            (too_long.as_str(), "it is 513 bytes long, and the limit is 512"),
-            (far_too_long.as_str(), "it is more than 1024 bytes long"),
+            (too_long.as_str(), "the path is 513 bytes long, but the limit is 512"),
+            (far_too_long.as_str(), "the path is more than 1024 bytes long"),
             ("", "has no name"),
             ("/", "has no name"),
             ("a", "doesn't start with"),

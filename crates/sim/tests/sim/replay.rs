@@ -75,7 +75,7 @@ fn runs_that_differ_are_reported() {
             Ok(())
         });
     });
-    assert_has(&text, &["two runs of seed 0 differ", "alice     is process"]);
+    assert_has(&text, &["two runs of seed 0 behaved differently", "alice     is process"]);
 }
 
 #[test]
@@ -91,7 +91,7 @@ fn a_stray_thread_is_named() {
     let text = report(Simulation::seeds(0..1), scenario);
     assert_has(
         &text,
-        &["alice     FAILED the program starts the thread `mailer`", "send_mail", "allow_threads"],
+        &["alice     FAILED the program started the thread `mailer`", "send_mail", "allow_threads"],
     );
     Simulation::seeds(0..1).allow_threads().check(scenario);
 }

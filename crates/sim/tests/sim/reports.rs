@@ -100,7 +100,7 @@ fn mistakes_of_a_scenario_are_named() {
         (|world| world.cluster(3), "a world can have only one cluster"),
         (|world| _ = world.service("server-1", ()), "two machines are named"),
         (|world| _ = world.service("a:b", ()), "is not a valid machine name"),
-        (|world| world.run_until(SECOND, || false), "did not hold within 1s"),
+        (|world| world.run_until(SECOND, || false), "wasn't met within 1s"),
         (|world| _ = world.change_leader(), "needs a cluster with more than one server"),
         (
             |world| world.complete("alice", SECOND, async |_| std::process::exit(3)),

@@ -88,7 +88,7 @@ async fn a_bus_needs_certificates_and_is_not_a_server() {
         pair(&*bus(world.server()), &mut bus(world.client()).listen("any text").await.unwrap()).await;
     assert_eq!(near.peer.unwrap(), "atomix://prod/client/billing");
     says(far.peer.unwrap(), "/server/7");
-    refused(&world.client(), &*bus(world.server()), "wrong_endpoint", "not a server").await;
+    refused(&world.client(), &*bus(world.server()), "wrong_endpoint", "message bus protocol").await;
     refused(&*bus(world.with(world.trust())), &*bus(world.client()), "no_certificate", "is missing").await;
     says(bus(world.with(world.trust())).listen(ADDRESS).await.err().unwrap(), "requires a certificate");
 }

@@ -80,7 +80,9 @@ mod tests {
     #[test]
     fn text_has_a_row_for_each_stage_and_the_refusal() {
         let text = as_text(&plan());
-        for part in ["before", "after", "may fail", "would be refused: the leader has committed nothing"] {
+        for part in
+            ["before", "after", "may fail", "would be refused: the new leader hasn't committed an entry"]
+        {
             assert!(text.contains(part), "{part} is not in\n{text}");
         }
         assert!(!text.contains("during"), "{text}");

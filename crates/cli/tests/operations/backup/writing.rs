@@ -153,7 +153,7 @@ async fn verify_needs_no_cluster_and_is_still_a_name_for_a_file() {
 async fn verify_and_restore_speak_of_the_backup() {
     let place = Workspace::new().await;
     for (bytes, words) in [
-        ("head -c -20 good", "its last 20 bytes are missing"),
+        ("head -c -20 good", "the last 20 bytes are missing"),
         ("cat good good", "unexpected data after the end"),
         ("gzip < good", "`gzip -dc`"),
         ("true", "it is empty"),

@@ -203,7 +203,7 @@ fn another_layout_is_refused_until_the_layout_was_set() {
     assert_eq!(open(8).unwrap_err().to_string(), "/shards was created with the configuration 4, not 8");
     ready(team.shards.set_layout(8)).unwrap();
     assert_eq!((open(4), ready(team.shards.layout())), (Ok(()), Ok(8.into())));
-    assert!(open(0).unwrap_err().to_string().contains("from 1 to 16384"));
+    assert!(open(0).unwrap_err().to_string().contains("between 1 and 16384"));
 }
 
 #[test]

@@ -43,7 +43,8 @@ async fn too_many_bytes_name_the_part_that_exceeds_them() -> Result {
     let txn = Transaction::new();
     let items = [(); 4].map(|()| queue.within(&txn).pop());
     assert!(
-        refusal(txn.commit().await).starts_with("not done: part 4 (`pop` at /queue): one request can return")
+        refusal(txn.commit().await)
+            .starts_with("not done: part 4 (`pop` at /queue): a single request can return")
     );
     assert!(!items[0].is_ready());
     // Results that the program has dropped don't count.
