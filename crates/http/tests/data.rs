@@ -201,7 +201,7 @@ async fn a_wrong_request_is_refused_with_its_cause() {
         ("PUT", "/v1/maps/entry/m?key=%FF", "1", 400, "UTF-8"),
         ("PUT", "/v1/maps/entry/m?key=k&ttl=5", "1", 400, "`ttl_ms`"),
         ("PUT", "/v1/maps/entry/m?key=k&ttl_ms=0", "1", 400, "`ttl_ms` must be at least 1"),
-        ("PUT", "/v1/maps/entry/a//b?key=k", "1", 400, "not a valid path"),
+        ("PUT", "/v1/maps/entry/a//b?key=k", "1", 400, "not a path"),
         ("PUT", "/v1/maps/ttl/m?key=k", "{}", 400, "`ttl_ms`"),
         ("PUT", "/v1/numbers/value/n", "1.5", 400, "i64"),
         ("DELETE", "/v1/maps/entries/m?key=k", "", 400, "`all`"),

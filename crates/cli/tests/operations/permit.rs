@@ -16,10 +16,7 @@ async fn managed(options: &str) -> (Shell, String, Process) {
     shell.export("ATOMIX_CLUSTER", &address);
     let token = shell.out("permit token add operator --timeout 1m").await;
     shell.run("permit add opertor manage /").await.check(1, &["token add opertor", "--force"]);
-    shell
-        .run("permit add operator manage /")
-        .await
-        .check(0, &["add a rule for this client", "ended this client's session"]);
+    shell.run("permit add operator manage /").await.check(0, &["first rule", "ended this client's session"]);
     shell.export("ATOMIX_TOKEN", &token);
     shell.export("ATOMIX_TOKEN_FILE", "");
     shell.export("ATOMIX_TLS_CA", "");
