@@ -70,8 +70,8 @@ pub struct Options {
     pub certificate: Origin,
     /// Whether other machines can connect without authenticating.
     pub exposed: bool,
-    /// How many bytes of log since the last snapshot trigger the next one. If the last snapshot is larger
-    /// than this, its size is the threshold instead.
+    /// The server takes a snapshot once the log has grown by this many bytes since the last one. If the last
+    /// snapshot is larger than this, its size is used as the threshold instead.
     pub snapshot_log_bytes: u64,
     /// Whether to drop entries from memory as soon as storage may compact them, even if the log is below its
     /// memory limit.

@@ -63,8 +63,8 @@ pub(crate) fn authorize(node: &mut Node, id: LinkId, action: Action<'_>) -> Resu
     };
     node.stats.denied += 1;
     let missing = missing_right(node, id, action, denial);
-    // Only a client with a session expects this frame. Other requests don't need it, because the only
-    // permission that they can be missing is `manage` at `/`.
+    // Tell the client which permission it is missing, but only if it has a session. Other clients don't
+    // expect this frame and don't need it, because their requests can only be missing `manage` at `/`.
     if let Some(missing) = &missing
         && matches!(action, Action::Command(..) | Action::Query(..) | Action::Events(_))
         && node.links.link(id).is_some_and(|link| link.feature_level >= OPERATORS)
@@ -154,7 +154,8 @@ pub(crate) fn authorize_owner(
     let name = node.links.link(id).and_then(|link| link.origin.name());
     let is_own = match node.table.principal(client) {
         None => true,
-        // The session was opened without a name, so its owner is either empty or `@` followed by a host.
+        // An owner that is empty, or is `@` followed by a host, means that an anonymous client opened the
+        // session.
         Some(owner) if owner.is_empty() || owner.starts_with('@') => has_key || name.is_none(),
         Some(owner) => name == Some(owner),
     };
@@ -180,8 +181,9 @@ pub(crate) fn certificate_mismatch(
     if origin.cluster.zip(node.configuration()).is_some_and(|(named, ours)| named != ours.cluster) {
         return Some("the certificate was issued for a different cluster".into());
     }
-    // A restored server accepts the certificates of removed members. It can't lead until it has heard that
-    // the listed servers are empty, and an operator can't add them back until it leads.
+    // A restored server makes an exception and accepts the certificates of removed members. Otherwise it
+    // would be stuck: it can't become the leader until the listed servers report that they are empty, and an
+    // operator can't add those servers back until there is a leader.
     let lacks_address = |member: &Member| member.peer_address.as_str().is_empty();
     let is_restored = node.configuration().is_some_and(|ours| ours.members.iter().any(lacks_address));
     if role == Role::Peer
@@ -193,8 +195,8 @@ pub(crate) fn certificate_mismatch(
     }
     let record =
         server.and_then(|server| node.record(server)).filter(|record| record.incarnation == directory);
-    // Only a server whose log is behind accepts an unassigned ID, because it may need that member in order to
-    // catch up.
+    // Reject a server ID that the cluster hasn't assigned yet, unless this server's log is behind. In that
+    // case, the ID may belong to a new member that this server needs in order to catch up.
     let is_unassigned =
         server.zip(node.configuration()).is_some_and(|(server, ours)| server.0 >= ours.next_server_id);
     if is_unassigned && origin.has_role() && node.is_current() {

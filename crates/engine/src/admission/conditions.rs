@@ -16,8 +16,8 @@ pub(crate) struct Conditions {
     pub(crate) has_limits: bool,
     /// See [`disk::refuses_for_full_disk`].
     pub(crate) is_disk_full: bool,
-    /// The acknowledgments for events and responses that the previous command carried. If the next command
-    /// carries the same ones, the leader doesn't process them again.
+    /// The event and response acknowledgments from the previous command's header. If the next command repeats
+    /// them, the leader doesn't process them again.
     pub(crate) acknowledged: Option<(Index, Sequence)>,
 }
 

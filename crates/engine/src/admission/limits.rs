@@ -23,10 +23,11 @@ const LINKS_OF_SERVERS: u64 = 64;
 pub(crate) const OVERLOADED: &str = "too many connections";
 /// The approximate number of bytes that a log entry needs in addition to its command's body.
 const ENTRY_BYTES: usize = 64;
-/// The maximum size of a command that can count as a release, such as unlocking a lock.
+/// The maximum size of a command that can be treated as releasing something, such as a lock. These commands
+/// have a separate rate limit.
 const RELEASE_BYTES: usize = 32;
-/// Like `RELEASE_BYTES`, but for a delegated session. Its commands also contain the session key, a path, and
-/// possibly a task's error message.
+/// Like `RELEASE_BYTES`, but for a session that a gateway opened for one of its callers. The limit is higher
+/// because these commands also contain the session key, a path, and possibly a task's error message.
 const DELEGATED_RELEASE_BYTES: usize = 2 << 10;
 
 fn max_links(node: &Node) -> u64 {
@@ -68,7 +69,7 @@ fn within(node: &mut Node, id: LinkId, limit: Limit, amount: u64) -> Result<(), 
     checked.inspect_err(|limit| access::report_denial(node, id, Denial::Limit(*limit)))
 }
 
-/// Returns whether a client may use more of a budget that all clients share (W3).
+/// Returns whether a client is still within its share of a budget that is common to all clients (W3).
 ///
 /// `own` is the client's current usage, and `total` is the usage of all clients including this request. The
 /// client may not use more than remains free for the others.
@@ -92,8 +93,8 @@ fn links_for_clients(node: &Node) -> u64 {
     max_links(node) - LINKS_OF_SERVERS.min(max_links(node) / 4)
 }
 
-/// Closes spare connections as needed to get down to `max` connections (S18). Returns `true`, and counts a
-/// rejection, if there are still too many.
+/// Closes spare connections until at most `max` connections remain (S18). If that isn't possible, counts a
+/// rejection and returns `true`.
 fn has_more_links_than(node: &mut Node, max: u64) -> bool {
     while node.links.len() > max && spares::close_one(node, None) {}
     node.accounts.check(Limit::AllConnections, node.links.len() > max).is_err()
@@ -127,8 +128,8 @@ pub(crate) fn on_identified(node: &mut Node, id: LinkId, origin: Origin) {
     }
 }
 
-/// Charges a connection to its client's account, and checks that the account exceeds its limit by at most
-/// `extra`. If the account is over the limit, its spare connections are closed first.
+/// Adds a connection to its client's connection count. If that puts the client over its limit, closes the
+/// client's spare connections, and fails if the client is still more than `extra` connections over.
 pub(crate) fn count_connection(node: &mut Node, id: LinkId, extra: u64) -> Result<(), Limit> {
     node.release_connection(id);
     let Some(link) = node.links.link_mut(id) else { return Ok(()) };
@@ -170,8 +171,8 @@ pub(crate) fn check_session(node: &mut Node, id: LinkId, client: ClientId) -> Re
     Ok(if max.is_none() && account.starts_with('@') { String::new() } else { account.to_string() })
 }
 
-/// Checks a command against its client's limits. `body` is `None` for a skip, which is the empty command that
-/// takes the sequence number of a rejected one (S4).
+/// Checks a command against its client's limits. `body` is `None` for a skip, which is an empty command that
+/// a client sends to use up the sequence number of a rejected command (S4).
 ///
 /// Returns the amounts to charge to the client's account until the command is applied, if any.
 pub(crate) fn check_command(

@@ -21,8 +21,8 @@ pub struct Origin {
     /// destination.
     pub(crate) peer: Option<Arc<str>>,
     pub(crate) remote: Arc<str>,
-    /// The access token that was presented, if any. It comes with its client's name for as long as the
-    /// cluster recognizes the token.
+    /// The access token that the other end presented, if any, and the name of the client that owns the token.
+    /// The name is `None` unless the cluster currently recognizes the token.
     pub(crate) token: Option<(AccessToken, Option<Arc<str>>)>,
 }
 
@@ -103,8 +103,8 @@ impl Origin {
         names.iter().filter_map(|name| name.strip_prefix(SERVER))
     }
 
-    /// Returns whether the other end's certificate allows it to be the server with this ID and address (A3).
-    /// An ID or address that is `None` isn't known yet, and matches any name of its type.
+    /// Returns whether the other end's certificate is valid for the server with this ID and address (A3).
+    /// Pass `None` for an ID or address that isn't known yet, to accept any ID or any address.
     pub(crate) fn fits(&self, server: Option<ServerId>, address: Option<&Address>) -> bool {
         if !self.has_role() {
             // The transport verified nothing that could contradict the claim.

@@ -17,16 +17,16 @@ use crate::admission::{access, sizes};
 use crate::legacy;
 use crate::node::Node;
 
-/// The maximum memory that one byte of a command can turn into. For example, a task in a batch can be a few
-/// bytes long but take hundreds of bytes in memory.
+/// An upper bound on the memory that a command can add per byte of its size. For example, a task in a batch
+/// can be a few bytes long but take hundreds of bytes in memory.
 const MEMORY_PER_BYTE: u64 = 128;
 /// The maximum memory for the items of one batch, transaction or shard layout. This is bounded because the
 /// number of items is limited.
 const MEMORY_PER_COMMAND: u64 = 2 << 20;
-/// The maximum memory that one byte can turn into on top of `MEMORY_PER_COMMAND`, for example as part of a
-/// short task header.
+/// A lower per-byte bound for large commands, which applies in addition to `MEMORY_PER_COMMAND`. It covers
+/// data such as short task headers.
 const MEMORY_PER_FURTHER_BYTE: u64 = 32;
-/// The estimated memory for each byte of an applied command, until its resource is measured.
+/// The memory that an applied command is assumed to use per byte of its size, until its resource is measured.
 const MEMORY_PER_UNMEASURED_BYTE: u64 = 8;
 
 /// A limit on the size of the state.
@@ -90,8 +90,9 @@ impl Quota {
         }
     }
 
-    /// Returns the rejection for a command that may add data while the projected usage is at this quota. If
-    /// the applied state is still below the quota, the result is `Busy`, which makes the client retry.
+    /// Returns the reason for rejecting a command that may add data, once the projected usage has reached
+    /// this quota. If the applied state is still below the quota, the reason is `Busy`, which makes the
+    /// client retry.
     fn refusal(self, node: &mut Node, id: LinkId) -> NotLogged {
         let is_reached = self.maximum(node).is_some_and(|max| self.used(node) >= max);
         if node.accounts.check(self.limit(), is_reached).is_ok() {
@@ -132,8 +133,9 @@ impl PendingMemory {
 /// Returns an upper bound on the memory that a command can add.
 fn max_memory(command: &Bytes) -> u64 {
     let bytes = command.len() as u64;
-    // A short configuration can request many shards. Transactions and keyed writes are also encoded as
-    // `Open`, but with the name of a feature, and they are bounded by their size like other commands.
+    // A small `Open` command can use a lot of memory, because its configuration can request many shards.
+    // Transactions and keyed writes are also encoded as `Open`, with a feature name in place of the resource
+    // type, but their size bounds their memory as it does for other commands.
     let is_configured = matches!(
         Envelope::decode(command),
         Ok(Envelope::Open(open)) if open.configuration.len() > 1 && Feature::named(&open.kind).is_none()
@@ -180,10 +182,10 @@ pub(crate) fn check(
             _ => {}
         }
     }
-    // An exchange is a command that is allowed at a quota because it removes as much data as it stores. Wait
-    // until the previous one is applied, because it may remove the same data that this command would remove
-    // or overwrite. The exchange's index is capped at the end of the log, because its entry may never have
-    // been logged, or may have been truncated by a later leader.
+    // An *exchange* is a command that is allowed even when the quota is reached, because it removes as much
+    // data as it stores. Wait until the previous exchange is applied, because it may remove the same data
+    // that this command would remove or overwrite. Don't wait for an index beyond the end of the log, because
+    // that exchange may never have been logged, or a later leader may have truncated it.
     if (exchanges || replaces) && applied < node.accounts.last_exchange.min(last) {
         return Err(NotLogged::Busy);
     }

@@ -56,8 +56,9 @@ pub(crate) fn is_ahead(node: &Node, id: LinkId) -> bool {
     node.links.client(id).and_then(|client| client.seen).is_some_and(|seen| !node.table.has_seen(&seen))
 }
 
-/// Tells a client about the latest leader in the applied log, so that the client can detect lost history
-/// later (S12). Also says how much of the waiting period after a restore remains (S13).
+/// Tells a client which leader most recently appears in the applied log, so that the client can later detect
+/// if the cluster loses entries (S12). Also reports the time left in the waiting period that follows a
+/// restore (S13).
 pub(crate) fn tell_history(node: &mut Node, id: LinkId) {
     let leadership = node.table.leadership();
     let settled_in_ms = millis(settled_in(node));
@@ -68,8 +69,8 @@ pub(crate) fn tell_history(node: &mut Node, id: LinkId) {
     }
 }
 
-/// Returns how much longer clients from before a restore may still rely on their sessions (S13). Only an
-/// established leader knows this, so other servers return zero.
+/// Returns how much longer clients may still be relying on sessions that they opened before a restore (S13).
+/// Only an established leader knows this, so other servers return zero.
 ///
 /// The waiting period starts when this process starts. It lasts for the maximum session timeout if an
 /// operator lowered that setting, and for the default session timeout otherwise. If a session in the restored

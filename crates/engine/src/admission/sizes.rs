@@ -15,23 +15,24 @@ use crate::output::Output;
 
 /// The minimum pause between two measurements. An urgent measurement waits only a tenth of this.
 const PAUSE: Duration = Duration::from_secs(1);
-/// The pause is also at least this many times as long as the last measurement took. Large resources should be
-/// measured rarely, because a resource has to be copied if it changes during a measurement.
+/// The minimum pause after a measurement, as a multiple of the time that the measurement took. Large
+/// resources should be measured rarely, because a resource has to be copied if it changes during a
+/// measurement.
 const PAUSE_FACTOR: u32 = 50;
 /// Replaces `PAUSE_FACTOR` while commands are being rejected or are waiting for the result.
 const URGENT_PAUSE_FACTOR: u32 = 4;
-/// The pause between *complete* measurements, which also cover large resources that received only a few
-/// commands.
+/// The pause between *complete* measurements. Unlike other measurements, these include large resources that
+/// received only a few commands.
 const COMPLETE_PAUSE: Duration = Duration::from_secs(60);
 
 /// Schedules the background job that measures changed resources.
 #[derive(Debug, Default)]
 pub(crate) struct Measuring {
-    /// When the running measurement started, if there is one.
+    /// The time when the running measurement started, if there is one.
     since: Option<LocalTime>,
-    /// When the last measurement finished, and how long it took.
+    /// The time when the last measurement finished, and how long it took.
     last: Option<(LocalTime, Duration)>,
-    /// When the next complete measurement is due.
+    /// The time when the next complete measurement is due.
     complete_at: LocalTime,
 }
 

@@ -1,4 +1,5 @@
-//! Delays a new server's readiness while the leader is about to fill a missing vote (U2).
+//! Keeps a new server from reporting that it is ready while the leader is about to replace a missing voter
+//! (U2).
 //!
 //! A rolling deployment stops the next instance as soon as the new one is ready. If one voter is still
 //! missing, that could take down a second. The new server therefore waits, no matter which standby will get
@@ -14,20 +15,21 @@ use crate::node::Node;
 use crate::node::membership::Membership;
 use crate::reports::readiness;
 
-/// The maximum wait under one leader, as a multiple of the sum of `replace_after` and the maximum election
-/// timeout. If the vote hasn't moved by then, the leader can probably still reach the voter.
+/// The longest that a new server waits under one leader, as a multiple of the sum of `replace_after` and the
+/// maximum election timeout. If the leader hasn't replaced the missing voter by then, it can probably still
+/// reach that voter.
 const MAX_WAIT_FACTOR: u32 = 3;
 
-/// The progress of a server that started from seeds toward being ready for the first time.
+/// Tracks a server that started from seeds until it first becomes ready.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Arrival {
-    /// The server hasn't caught up with a leader that assigns roles.
+    /// The server hasn't yet caught up with a leader that assigns roles automatically.
     #[default]
     Behind,
     /// The server has been waiting for the voters to change since this time.
     Waiting(LocalTime),
-    /// The server was ready as a reserve member. If it is promoted, it remains ready while it copies the
-    /// data.
+    /// The server became ready as a reserve member, which has no copy of the data. If it is promoted, it
+    /// remains ready while it copies the data.
     WithoutCopy,
     Complete,
 }
@@ -69,8 +71,8 @@ fn observe_copy(node: &mut Node) {
     }
 }
 
-/// Returns an unreachable voter that this server may not be allowed to replace, because this server's disk is
-/// ephemeral and the persistent majority needs that vote (U9).
+/// Returns an unreachable voter that this server may not be allowed to replace. This happens if this server's
+/// disk is ephemeral, and replacing the voter would cost persistent disks their majority (U9).
 ///
 /// The wait for such a voter has no time limit. Otherwise, a deployment that replaces persistent disks with
 /// ephemeral ones would continue, and the cluster would permanently lose its quorum.

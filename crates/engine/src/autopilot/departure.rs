@@ -13,26 +13,28 @@ use crate::node::Node;
 use crate::node::membership::Membership;
 use crate::output::Notice;
 
-/// How many maximum election timeouts a stopping voter or a leaving member waits for a leader.
+/// How long a stopping voter or a leaving member waits for a leader, as a multiple of the maximum election
+/// timeout.
 const ELECTIONS: u32 = 5;
 
 /// Why a server is still a voter when it finishes stopping gracefully.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeptVote {
-    /// Only members with ephemeral disks could take the vote, and that would give those disks the majority (U9).
+    /// The only possible replacements have ephemeral disks, and promoting one would cost persistent disks
+    /// their majority (U9).
     PersistentMajority,
-    /// No other member could take the vote.
+    /// No other member could replace this server as a voter.
     NoSuccessor,
     /// There was no leader, the leader has a fixed role, or the handoff timed out.
     NotMoved,
 }
 
-/// A graceful stop that is waiting for the leader's release.
+/// A graceful stop that is waiting for the leader's permission to exit.
 #[derive(Debug)]
 pub(super) struct Departing {
     until: LocalTime,
     next_request: LocalTime,
-    /// The last time at which this server knew a leader, or when the stop started if that is later.
+    /// The last time that this server knew of a leader. Initially, this is the time when the stop started.
     led_at: LocalTime,
     is_released: bool,
     /// Whether this server already warned that it is the last voter and is waiting for a successor.
@@ -69,7 +71,8 @@ impl Autopilot {
         if node.known_leader().is_some() {
             departing.led_at = now;
         }
-        // A vote on an ephemeral disk is lost when the server exits, so keep waiting even without a leader.
+        // A voter with an ephemeral disk is gone permanently once it exits, so it keeps waiting even if there
+        // is no leader.
         let must_pass_vote = holds_ephemeral_vote(node);
         let awaits_successor = awaits_successor(node);
         if awaits_successor && !core::mem::replace(&mut departing.has_warned, true) {
@@ -94,8 +97,8 @@ impl Autopilot {
         if (departing.is_released && !has_newly_connected_voter(node)) || is_in_vain {
             let was_released = departing.is_released;
             self.departing = None;
-            // A reserve member receives no log and may not see its own removal. A released member that has no
-            // vote therefore assumes that it was removed.
+            // A reserve member doesn't receive the log, so it may never see its own removal. A nonvoting
+            // member therefore assumes that it was removed once the leader allows it to exit.
             let has_left = !is_member || (was_released && !keeps_vote);
             if node.roster.intent == Intent::Leave {
                 let is_last = awaits_successor || (was_released && keeps_vote);
@@ -140,10 +143,10 @@ fn keeps_running(node: &Node, server: ServerId) -> bool {
     node.peers.reaches(server) && node.intent_of(server) == Intent::Stay
 }
 
-/// Tells the operator why this server is still a voter, because it counts toward the quorum size until it is
-/// removed.
+/// Tells the operator why this stopping server is still a voter. The operator needs to know, because the
+/// server counts toward the quorum size until it is removed.
 fn report_kept_vote(node: &mut Node, was_released: bool) {
-    // A single server has no one to give its vote to.
+    // In a single-server cluster, there is no other member that could become the voter.
     let Some(raft) = node.raft.as_ref().filter(|raft| raft.configuration().members.len() > 1) else { return };
     let configuration = raft.configuration();
     let has_ephemeral_spare = configuration.members.iter().map(|member| member.id).any(|id| {

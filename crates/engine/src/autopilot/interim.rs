@@ -9,7 +9,8 @@ use atomix_protocol::status::Status;
 use super::arrival::Arrival;
 use crate::node::Node;
 
-/// The maximum length of an interim, as a multiple of the maximum election timeout.
+/// The longest that a server keeps passing readiness probes during a leader change, as a multiple of the
+/// maximum election timeout.
 const ELECTIONS: u32 = 5;
 
 /// Records the current term and time if this server has been ready and is keeping up with a leader.
@@ -23,8 +24,8 @@ fn keeps_up(node: &Node) -> bool {
     node.known_leader().is_some() && (node.lag.is_caught_up || node.roster.arrival == Arrival::WithoutCopy)
 }
 
-/// Returns the status notice for an interim if this server recently lost its leader and can reach enough
-/// voters to elect another.
+/// Returns the status notice that says a leader change is in progress, if this server recently lost its
+/// leader and can reach enough voters to elect another.
 pub(crate) fn notice(node: &Node) -> Option<String> {
     let (term, at) = node.roster.kept_up.filter(|_| !keeps_up(node))?;
     let raft = node.raft.as_ref()?;

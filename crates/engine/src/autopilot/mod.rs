@@ -40,7 +40,7 @@ pub struct AutopilotOptions {
     pub zone: String,
     /// How long a member can be unresponsive before it loses its role. Only the leader's setting is used.
     pub replace_after: Duration,
-    /// How long a stopping server waits at most for another member to take over its vote.
+    /// The longest that a stopping server waits for another member to replace it as a voter.
     pub hand_over_timeout: Duration,
     /// Whether the cluster is known to exist already, in which case this server never helps form a new one.
     pub expects_cluster: bool,
@@ -80,7 +80,8 @@ impl Autopilot {
     }
 }
 
-/// Records a member's profile. If the member wants to stop and may exit now, releases it.
+/// Records a member's profile. If the member wants to stop and can safely do so now, tells it that it may
+/// exit.
 pub(crate) fn on_profile(
     node: &mut Node,
     members: &mut Members,
@@ -102,8 +103,8 @@ pub(crate) fn on_profile(
     }
 }
 
-/// Returns whether this server is the leader and can release `server`, which is stopping or leaving. Starts
-/// the next step of the policy first, if one is due.
+/// Returns whether this server is the leader and can allow `server`, which is stopping or leaving, to exit.
+/// Before deciding, starts the role policy's next membership change if one is due.
 fn may_go(node: &mut Node, members: &mut Members, server: ServerId) -> bool {
     if !node.is_established() {
         return false;
@@ -141,7 +142,7 @@ fn change_for(step: Step, expected: Index) -> Change {
     change
 }
 
-/// If an operator's change removes the only voter, adds the promotion of a successor to that change.
+/// If an operator's change removes the only voter, extends the change so that it also promotes a successor.
 ///
 /// This lets an operator move the vote from a persistent disk to an ephemeral one, which a graceful stop does
 /// only if the server is leaving permanently.
@@ -205,8 +206,9 @@ fn view<'a>(node: &'a Node, presences: &Presences) -> Option<View<'a>> {
         };
         let is_managed = match node.roster.profiles.get(&member.id) {
             Some(profile) => profile.is_some(),
-            // Without a profile, we don't know how the member was started. Assume an automatic role unless it
-            // is up and connected, so that a member that is gone isn't kept forever.
+            // This member hasn't connected, so it isn't known whether its role is automatic or fixed. Treat
+            // the role as automatic unless the member is up and reachable, so that a dead member is
+            // eventually removed.
             None => !presence.is_up() || !node.peers.reaches(member.id),
         };
         let health = if crashes::is_looping(node, member.id) {

@@ -32,11 +32,12 @@ const REFERRAL: &str = "; the leader is at ";
 
 /// How long a rejection counts as evidence. A rejected server redials much sooner than this.
 const REFUSAL_TIME: Duration = Duration::from_secs(3);
-/// How long rejections must continue if the evidence is weak, as a multiple of `replace_after`. The leader
-/// waits equally long before it removes an unresponsive member.
+/// How long a server must keep being rejected before it accepts weak evidence of its removal, as a multiple
+/// of `replace_after`. The leader waits equally long before it removes an unresponsive member.
 const WEAK_EVIDENCE_WAIT_FACTOR: u32 = 10;
 
-/// An uninterrupted series of rejections from one address while this server is stranded.
+/// An uninterrupted series of rejections from one address, received while this server has been without a
+/// leader for too long.
 #[derive(Debug)]
 pub(crate) struct RejectionStreak {
     since: LocalTime,
@@ -47,7 +48,8 @@ fn name_of(directory: Incarnation) -> String {
     Record::Removed.name(&format!("{:x}", directory.0))
 }
 
-/// Logs a record for each member that an operator's change removes. Must be called before the change starts.
+/// Records in the log that an operator is removing the members in `change`. Must be called before the change
+/// starts.
 ///
 /// If the records are committed but the change is lost, a later automatic removal of the same member looks
 /// like an operator's.
@@ -67,13 +69,13 @@ pub(crate) fn record(node: &mut Node, change: &Change) -> Result<(), ChangeRefus
     Ok(())
 }
 
-/// Returns the rejection message for a removed server's handshake, if this server is the leader and is
-/// certain of the removal (U4).
+/// Returns the message that tells a removed server why its handshake is rejected. Returns `None` unless this
+/// server is the leader and is certain of the removal (U4).
 pub(crate) fn verdict(node: &Node, hello: &Hello) -> Option<String> {
     let raft = node.raft.as_ref().filter(|_| node.options.autopilot.is_some() && node.is_established())?;
     let configuration = raft.configuration();
-    // The record of an operator's removal precedes the configuration in the log. Until the configuration is
-    // applied, a missing record doesn't prove that the removal was automatic.
+    // If an operator removed the server, the log records that fact before the new configuration. Until that
+    // configuration is applied, the absence of such a record doesn't prove that the removal was automatic.
     let is_applied = configuration.index <= raft.applied_index();
     if !is_removed(configuration, hello) || !is_applied {
         return None;
@@ -105,8 +107,8 @@ pub(crate) fn with_referral(node: &Node, hello: &Hello, detail: String) -> Strin
     }
 }
 
-/// Treats the leader's address in a rejection from `address` as an additional seed to dial. The referral
-/// doesn't make that leader count as another witness.
+/// If the rejection from `address` includes the leader's address, dials that address as if it were a seed. A
+/// rejection from that leader doesn't count as additional evidence of this server's removal.
 pub(crate) fn follow_referral(node: &mut Node, address: &Address, refusal: &Refusal) {
     let leader = refusal.detail.rsplit_once(REFERRAL).map(|(_, leader)| Address::new(leader));
     let leader = leader.filter(|leader| node.options.autopilot.is_some() && !leader.is_too_long());
@@ -124,7 +126,8 @@ pub(crate) fn is_reported_in(detail: &str) -> bool {
     [AUTOMATIC, BY_OPERATOR, WAS_REMOVED].iter().any(|text| detail.contains(text))
 }
 
-/// Returns the reason to stop if `refusal` is a leader's verdict and this server started from seeds.
+/// Returns the reason to stop if this server started from seeds and `refusal` says that a leader or an
+/// operator removed it.
 pub(crate) fn reason_to_stop(node: &Node, refusal: &Refusal) -> Option<StopReason> {
     if node.options.autopilot.is_none() || refusal.reason != RefusalReason::NotAMember {
         None
@@ -136,11 +139,11 @@ pub(crate) fn reason_to_stop(node: &Node, refusal: &Refusal) -> Option<StopReaso
 }
 
 /// Records that the server at `address` rejected this one as a non-member. Returns whether there is now
-/// enough evidence to act on a verdict from that address.
+/// enough evidence for this server to believe that it was removed, if that server says so.
 pub(crate) fn weigh_refusal(node: &mut Node, address: &Address) -> bool {
     let Some(settings) = &node.options.autopilot else { return false };
     let replace_after = settings.replace_after;
-    // This server's own log proves the removal, so the verdict only has to supply the reason.
+    // This server's own log already proves that it was removed, so no more evidence is needed.
     let is_unlisted = node.configuration().is_some_and(|latest| node.own_record(latest).is_none());
     if is_unlisted && !standing::has_leader(node) {
         return true;
@@ -156,7 +159,8 @@ pub(crate) fn weigh_refusal(node: &mut Node, address: &Address) -> bool {
     witness.last = now;
     let refused_for = now.since(witness.since);
 
-    // A seed may be an alias for a member's address, so adding the two counts could count a server twice.
+    // Count members' addresses and seeds separately. A seed may be an alias for a member's address, so their
+    // sum could count a server twice.
     let witnesses = &node.roster.witnesses;
     let members = witnesses.keys().filter(|address| standing::is_members_address(node, address)).count();
     let seeds = witnesses.keys().filter(|address| node.options.join.contains(address)).count();
@@ -167,7 +171,7 @@ pub(crate) fn weigh_refusal(node: &mut Node, address: &Address) -> bool {
     let are_seeds_unanimous = seeds > 1 && seeds >= node.peers.listed(&node.options).count();
     let patience = if are_seeds_unanimous { 1 } else { WEAK_EVIDENCE_WAIT_FACTOR };
     let has_lasted = refused_for >= replace_after.saturating_mul(patience);
-    // The members that don't respond may be down briefly, or may all have been replaced. Weaker evidence is
-    // therefore accepted only after the rejections have continued for a while.
+    // The members that don't respond may be down only briefly, or they may all have been replaced. At first,
+    // require both kinds of evidence. Once the rejections have continued for a while, either one is enough.
     if has_lasted { has_own_witness || has_enough_witnesses } else { has_own_witness && has_enough_witnesses }
 }

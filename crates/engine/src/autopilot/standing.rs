@@ -13,13 +13,15 @@ use crate::forming::Forming;
 use crate::node::Node;
 use crate::node::membership::Membership;
 
-/// How many maximum election timeouts a member waits for a leader if it can reach a majority of the voters.
+/// How long a member that can reach a majority of the voters waits for a leader, as a multiple of the maximum
+/// election timeout.
 const ELECTIONS: u32 = 5;
 
 /// Tracks the search for a leader on a server that started from seeds.
 #[derive(Debug, Default)]
 pub(crate) struct Standing {
-    /// When this member lost its leader or its outgoing connection to the leader. `None` while it has both.
+    /// The time when this member lost its leader or its outgoing connection to the leader. `None` while it
+    /// has both.
     searching_since: Option<LocalTime>,
     /// Whether this server currently skips its seeds and dials only members' addresses.
     pub(crate) skips_seeds: bool,
@@ -63,8 +65,8 @@ pub(super) fn is_stranded(node: &Node) -> bool {
     !has_leader(node) && needs_seeds(node)
 }
 
-/// Returns whether this server isn't a member, or has failed for too long to reach a leader at its members'
-/// addresses.
+/// Returns whether this server isn't a member, or has been unable for too long to reach a leader at the
+/// addresses in its configuration.
 fn needs_seeds(node: &Node) -> bool {
     if !matches!(node.membership, Membership::Member { .. }) {
         return true;
@@ -84,19 +86,22 @@ pub(super) fn is_members_address(node: &Node, address: &Address) -> bool {
 ///
 /// `dialed` is the address that the rejection came from, or `None` if the other server opened the connection.
 pub(crate) fn is_duplicate(node: &Node, dialed: Option<&Address>) -> bool {
-    // A copy of a cluster's only voter elects itself, so it is never stranded. Unless another member has
-    // already accepted it, it must stop immediately, or it would grant the same locks as the original.
+    // A clone of a cluster's only voter elects itself, so waiting until it has no leader wouldn't work.
+    // Unless another member has already accepted this server, it must stop immediately, or it would grant the
+    // same locks as the original.
     if node.configuration().is_none() || (node.is_majority_alone() && !node.peers.have_met_own()) {
         return true;
     }
-    // A clone's startup check (I7) can miss the original if that server moved or is behind a firewall. When a
-    // known member reports the duplicate, don't wait to be stranded, or the clones could elect a leader.
+    // A clone's startup check (I7) can miss the original server if that server moved or is behind a firewall.
+    // If a known member reports the duplicate, don't wait out the usual period without a leader, because the
+    // clones could elect one in the meantime.
     let is_told_by_member = dialed.is_some_and(|address| is_members_address(node, address));
     if node.options.autopilot.is_none() || (former_address::recorded(node).is_some() && is_told_by_member) {
         return !has_leader(node);
     }
-    // An old copy may not know any current member. It doesn't run at the original's address, though, so a
-    // server that has moved accepts the rejection from any address.
+    // A clone made from old data may not know any current member, so it can't insist that the rejection come
+    // from one. A clone runs at a different address than the original, though, so a server whose address
+    // changed accepts the rejection from any address.
     let has_moved = !is_members_address(node, &node.options.address);
     is_stranded(node) && (has_moved || dialed.is_none_or(|address| is_members_address(node, address)))
 }

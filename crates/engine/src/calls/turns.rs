@@ -12,8 +12,8 @@ use atomix_protocol::LinkId;
 
 use crate::node::links::Links;
 
-/// How long a source may keep starting calls before the scheduler chooses again. Running several cheap calls
-/// in a row keeps the scheduling overhead low.
+/// How long the log or a connection may keep starting calls before the scheduler chooses who runs next.
+/// Running several cheap calls in a row keeps the scheduling overhead low.
 const QUANTUM: Duration = Duration::from_micros(500);
 /// The maximum time that is charged for one quantum. The log carries every client's writes, and they
 /// shouldn't all have to wait long because one of them was slow.
@@ -43,8 +43,8 @@ pub(crate) struct CallScheduler {
     waiting: BTreeSet<(Duration, Source)>,
     /// The running source, and how much time its calls have taken in this quantum.
     current: Option<(Source, Duration)>,
-    /// The used time of the most recently chosen source. A source that was idle is raised to this value, so
-    /// that it can't build up credit by being idle.
+    /// The total time used by the source that was chosen most recently. When an idle source becomes active,
+    /// its total is raised to this value, so that it can't build up credit by being idle.
     floor: Duration,
 }
 

@@ -34,10 +34,11 @@ pub(crate) struct Caller {
 /// Tracks the running call and the recent slow calls.
 #[derive(Debug, Default)]
 pub(crate) struct CallWatch {
-    /// How long the current call had been running at the last check, whose time is `looked`.
+    /// How long the current call had been running as of the last check. `looked` is the time of that check.
     running: Duration,
     looked: LocalTime,
-    /// When the call started, or when a progress report for its client was last due.
+    /// The last time that a progress report was due for the call's client. Initially, this is the time when
+    /// the call started.
     signed: LocalTime,
     /// The description of the running call, once it has become slow.
     slow: Option<SlowCall>,

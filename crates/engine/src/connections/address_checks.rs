@@ -28,7 +28,8 @@ const SUCCESSES: u32 = 3;
 const SUCCESSES_AFTER_OTHER_SERVER: u32 = 20;
 /// The pause between attempts once the result is known.
 const PAUSE: Duration = Duration::from_secs(1);
-/// How long a member's or a voter's report counts. Both are repeated much more often.
+/// How long a report from the moved member or from a voter remains valid. Both repeat their reports at much
+/// shorter intervals.
 const REPORT_TTL: Duration = Duration::from_secs(3);
 
 /// Repeated attempts to reach a member at one address.
@@ -38,7 +39,7 @@ pub(crate) struct Attempts {
     /// The connection of the attempt in progress.
     link: Option<LinkId>,
     not_before: LocalTime,
-    /// The result of the last attempt, which is `Confirmed` after a single success.
+    /// The result of the last attempt alone. A single success is enough to make this `Confirmed`.
     pub(crate) last: Reach,
     successes_needed: u32,
     pub(crate) failures_in_a_row: u32,
@@ -103,10 +104,11 @@ pub(crate) struct AddressCheck {
     pub(crate) server: ServerId,
     pub(crate) process: BootNonce,
     pub(crate) started: LocalTime,
-    /// When the member last reported the address.
+    /// The time when the member last reported the address.
     heard: LocalTime,
     pub(crate) advertised: Attempts,
-    /// Attempts at the address in the configuration. Only the leader makes them.
+    /// The attempts to reach the member at its old address, which the configuration still records. Only the
+    /// leader makes these attempts.
     pub(crate) recorded: Attempts,
     /// The latest report from each voter, and when it arrived.
     reports: BTreeMap<ServerId, (AddressReport, LocalTime)>,
@@ -115,8 +117,8 @@ pub(crate) struct AddressCheck {
 }
 
 impl AddressCheck {
-    /// Removes the check for a member's report from the roster and returns it, or starts a new one if no
-    /// active check matches. The caller must put the check back.
+    /// Returns the check for the address that a member reported, removing it from the roster. Creates a new
+    /// check if no active one matches. The caller must put the check back in the roster.
     pub(crate) fn take(
         node: &mut Node,
         server: ServerId,
@@ -165,7 +167,8 @@ impl AddressCheck {
     pub(crate) fn own_report(&self, node: &Node) -> AddressReport {
         let uses_recorded_address = node.peers.outgoing.get(&self.server).is_some_and(|id| {
             let dialed = node.links.link(*id).and_then(|link| link.dialed.as_ref());
-            // A connection to a machine that vanished stays open for a few seconds.
+            // Check that the connection leads to the current process, because a connection to a machine that
+            // vanished stays open for a few seconds.
             let is_same_process = node.links.peer(*id).is_some_and(|peer| peer.boot_nonce == self.process);
             is_same_process && dialed == Some(&self.recorded.address)
         });
@@ -222,8 +225,8 @@ pub(crate) fn on_report(node: &mut Node, from: ServerId, report: AddressReport) 
 
 pub(super) fn on_dialed(node: &mut Node, id: LinkId) {
     node.links.set_deadline(id, Some(node.now + node.options.handshake_timeout));
-    // Ask the way a client does. If the address leads to an empty server, our cluster ID would keep that server
-    // from forming a cluster of its own.
+    // Send an empty nameplate, as a client does, so that the request contains no cluster ID. If the address
+    // leads to an empty server, our cluster ID would keep that server from forming its own cluster.
     node.push(Output::Send(id, Nameplate::default().encode()));
 }
 

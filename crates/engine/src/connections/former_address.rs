@@ -36,8 +36,8 @@ pub(crate) enum FormerAddress {
     Own,
     /// The check is in progress on this connection.
     Asking(LinkId),
-    /// The server at the recorded address was overloaded. This connection will be dialed at its deadline to
-    /// retry.
+    /// The server at the recorded address was overloaded. The check is retried on this connection once the
+    /// connection's deadline passes.
     Pausing(LinkId),
     /// Neither this server nor a duplicate of it responded at the recorded address.
     Left,
@@ -64,7 +64,8 @@ pub(crate) fn ask(node: &mut Node) -> bool {
     let Some(address) = recorded(node).cloned() else { return false };
     let id = new_link(node, address);
     dial(node, id);
-    // Only a server that can elect itself needs this delay. Any other can't win without connections.
+    // Postpone the election until the check finishes. This is needed only on a server that can elect itself,
+    // because any other server can't win an election without connections.
     if node.is_majority_alone()
         && let Some(raft) = &mut node.raft
     {

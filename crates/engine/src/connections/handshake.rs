@@ -97,8 +97,8 @@ impl Connections {
             }
             return access::deny(node, id, denial);
         }
-        // A removed server's certificate matches no member, so give the verdict before checking the
-        // certificate.
+        // If the other server was removed, tell it why before checking its certificate. That check would
+        // fail, because the certificate no longer matches a member.
         if dialed.is_none()
             && let Some(detail) = removal::verdict(node, &hello)
         {
@@ -156,8 +156,9 @@ impl Connections {
                 if let Some(address) = &dialed {
                     node.note_address(server, address);
                     if !node.peers.met_member(address, node.now) {
-                        // This is an additional address for a member. The handshake showed that the listed
-                        // server belongs to this cluster, and a second connection isn't needed.
+                        // This listed address is just another address for a member. The handshake confirmed
+                        // that it belongs to this cluster, and a second connection to the member isn't
+                        // needed.
                         return node.close(id);
                     }
                 }
@@ -166,8 +167,8 @@ impl Connections {
         }
     }
 
-    /// Accepts a member's connection, unless another process with the same server ID is connected. In that
-    /// case, starts a contest by probing that process (I5).
+    /// Accepts a member's connection, unless another process with the same server ID is already connected. In
+    /// that case, probes the older process to find out whether it is still alive (I5).
     fn admit(&mut self, node: &mut Node, id: LinkId, hello: Hello, server: ServerId) {
         let older = other_processes(node, server, &hello);
         if older.is_empty() {
@@ -207,8 +208,9 @@ impl Connections {
         }
     }
 
-    /// Probes a newly accepted process on behalf of any other processes that are contesting its server ID,
-    /// and restarts their deadlines. The accepted process hasn't yet shown that it is still alive.
+    /// Probes a newly accepted process if other processes are still waiting to use the same server ID, and
+    /// restarts their deadlines. The probe is needed because the accepted process hasn't yet shown that it is
+    /// still alive.
     fn probe_for_waiting(&self, node: &mut Node, id: LinkId, settled: &Hello) {
         for (probe, newer) in &self.contests {
             if let Some(LinkStage::Contested(hello)) = node.links.stage(*newer)
@@ -221,7 +223,8 @@ impl Connections {
         }
     }
 
-    /// Handles the response to a probe, and rejects the newer process if the probe was part of a contest.
+    /// Handles the response to a probe. If a newer process was waiting to use the responder's server ID,
+    /// rejects that process.
     ///
     /// A newer process with the same data directory is a duplicate. If its directory differs, it isn't known
     /// yet which of the two owns the server ID, so the newer process may retry.
@@ -246,7 +249,8 @@ impl Connections {
         }
     }
 
-    /// Ends a contest by disconnecting the older process, which didn't respond in time.
+    /// Disconnects an older process that didn't respond to its probe in time, so that a newer process can use
+    /// its server ID.
     ///
     /// Invariant: each of that process's connections was probed at least `CONTEST` ago.
     pub(crate) fn end_contest(&mut self, node: &mut Node, id: LinkId) {
@@ -260,8 +264,8 @@ impl Connections {
         self.settle_contests(node, server);
     }
 
-    /// Accepts the processes that were contesting the ID `server`, if no other process is connected with it
-    /// anymore.
+    /// Accepts the processes that were waiting to use the ID `server`, once no other connected process is
+    /// using it.
     pub(super) fn settle_contests(&mut self, node: &mut Node, server: ServerId) {
         for (probe, id) in self.contests.clone() {
             let Some(LinkStage::Contested(hello)) = node.links.stage(id) else {
@@ -390,8 +394,9 @@ pub(crate) fn on_kinds(node: &mut Node, id: LinkId, from: ServerId, kinds: Vec<(
             "the handshake lists too many resource type versions, or their names are too long".into(),
         );
     }
-    // A server that started from seeds sends its profile before its feature versions. This one didn't, so it
-    // has a fixed role, even if it had an automatic one before it restarted.
+    // A server that started from seeds always sends its profile before its feature versions. If no profile
+    // arrived on this connection, the server now has a fixed role, even if its role was automatic before it
+    // restarted.
     if node.links.link(id).is_some_and(|link| !link.has_profile) {
         node.note_profile(from, None);
     }

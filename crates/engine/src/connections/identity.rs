@@ -24,7 +24,7 @@ pub(crate) const WAS_REMOVED: &str = "it was removed";
 /// What the other end of a connection turned out to be.
 pub(super) enum Remote {
     Client,
-    /// Another server, where at least one of the two servers has no cluster yet.
+    /// Another server. Either that server or this one, or both, has no cluster yet.
     Forming,
     /// A member of the same cluster.
     Member(ServerId),
@@ -93,9 +93,10 @@ fn check_identity(node: &Node, hello: &Hello) -> Result<(), Rejection> {
     if hello.boot_nonce == node.options.boot_nonce {
         return Err((RefusalReason::WrongRole, THIS_SERVER.into()));
     }
-    // Two processes with the same identity reject each other. If this one knows a leader, it is active in the
-    // cluster, so it tells the other to stop. A member without a leader doesn't, because a copy could then
-    // stop the original. In that case, another member finds out which process is live.
+    // Two processes with the same identity reject each other. If this process knows of a leader, it is active
+    // in the cluster, so it tells the other process to stop. A member that has no leader doesn't do that,
+    // because it might be a clone telling the original to stop. It leaves it to another member to find out
+    // which process is alive.
     let takes_part = node.raft.as_ref().is_none_or(|raft| {
         raft.leader().is_some_and(|leader| leader != raft.server() || node.is_established())
     });
@@ -130,7 +131,8 @@ fn membership_of(node: &Node, hello: &Hello, dialed: Option<&Address>) -> Result
     if belongs_to_another(node, member, hello.incarnation) {
         return refused(format!("the data directory {directory} does not belong to server {server}"));
     }
-    // The record is for another data directory and may still be rolled back, so its address doesn't apply.
+    // The member record belongs to a different data directory, but may still be rolled back. Accept the
+    // server, and don't compare its address with that record's.
     if member.incarnation != hello.incarnation {
         return Ok(Remote::Member(server));
     }
@@ -177,8 +179,8 @@ pub(crate) fn refuse_id(node: &mut Node, id: LinkId) {
     node.refuse(id, RefusalReason::NotAMember, "that server ID belongs to a different data directory");
 }
 
-/// Rechecks a connection after a membership change. A provisionally accepted server may now turn out to have
-/// another data directory's ID, or to be at the wrong address (I5).
+/// Rechecks a connection after a membership change. The new configuration may show that a provisionally
+/// accepted server is using an ID that belongs to another data directory, or is at the wrong address (I5).
 pub(crate) fn check_link(node: &mut Node, id: LinkId) {
     relay::check_link(node, id);
     relayed::check_link(node, id);
@@ -194,8 +196,8 @@ pub(crate) fn check_link(node: &mut Node, id: LinkId) {
     }
 }
 
-/// Returns whether this server dialed a member at an address that is neither its recorded one nor one that it
-/// is known to have moved to.
+/// Returns whether this connection reached a member at an unexpected address. The expected addresses are the
+/// one in the configuration and any that the member is known to have moved to.
 fn is_elsewhere(node: &Node, id: LinkId) -> bool {
     let (Some(link), Some(peer)) = (node.links.link(id), node.links.peer(id)) else { return false };
     let record = node.record(peer.server).filter(|record| record.incarnation == peer.incarnation);

@@ -82,8 +82,8 @@ pub(crate) fn check_clients(node: &mut Node, awaits_change: impl Fn(LinkId) -> b
         if let Some((token, name)) = &mut link.origin.token {
             name.take_if(|name| rules.and_then(|rules| rules.client_of(token)) != Some(name));
         }
-        // A membership change continues once it has started, so its operator must receive the outcome rather
-        // than a denial.
+        // Skip an operator who is waiting for a membership change. The change continues once it has started,
+        // so the operator must receive its outcome rather than a denial.
         if let LinkStage::Client(client) = &link.stage
             && (client.session.is_some() || !awaits_change(id))
         {

@@ -12,13 +12,13 @@ use crate::forming::Forming;
 use crate::node::Node;
 use crate::output::{Notice, Output};
 
-/// The state of the nameplate exchange on one connection.
+/// Tracks the exchange of cluster names on one connection.
 #[derive(Debug, Default)]
 pub(crate) struct Naming {
     pub(crate) has_sent: bool,
     /// Whether the other end reported the same cluster name as this server.
     is_same: bool,
-    /// A handshake that is on hold until its sender's nameplate arrives.
+    /// A handshake that is on hold until the other end sends its cluster name.
     waiting: Option<Box<Hello>>,
 }
 
@@ -38,8 +38,8 @@ pub(crate) fn send_nameplate(node: &mut Node, id: LinkId) {
     node.push(Output::Send(id, plate.encode()));
 }
 
-/// Requests the nameplate of a server that dialed this one, if this server has a cluster name and the other
-/// can respond. Returns whether the handshake must wait for that nameplate.
+/// Asks a server that dialed this one for its cluster name, if this server has a name and the other supports
+/// the request. Returns whether the handshake must wait for the response.
 pub(super) fn ask_first(node: &mut Node, id: LinkId, hello: &Hello) -> bool {
     let Some(link) = node.links.link_mut(id) else { return false };
     let can_answer = link.dialed.is_none() && hello.role == Role::Peer && hello.feature_level >= NAMES;
@@ -53,8 +53,8 @@ pub(super) fn ask_first(node: &mut Node, id: LinkId, hello: &Hello) -> bool {
     true
 }
 
-/// Handles a nameplate that arrives before the handshake is complete. Returns the handshake that was on hold,
-/// if it may now proceed.
+/// Handles a nameplate, the frame that carries the other end's cluster name, before the handshake is
+/// complete. Returns the handshake that was on hold, if it may now proceed.
 pub(super) fn on_nameplate(
     node: &mut Node,
     forming: &mut Forming,
@@ -91,14 +91,14 @@ pub(super) fn on_nameplate(
     None
 }
 
-/// Rejects a server without a cluster name if this server has a name and is still empty, unless the other
-/// server belongs to the cluster that this one is joining. Returns whether it rejected the server.
+/// On an empty server that has a cluster name, rejects a server that has none. Servers of the cluster that
+/// this one is joining are exempt. Returns whether the other server was rejected.
 pub(super) fn refuse_unnamed(node: &mut Node, forming: &mut Forming, id: LinkId, hello: &Hello) -> bool {
     let (Some(name), Some(link)) = (node.options.cluster_name.clone(), node.links.link(id)) else {
         return false;
     };
-    // A member doesn't need the name. It compares cluster IDs later in the handshake, and allows an empty
-    // server without a name to join.
+    // If this server is already a member, it doesn't need the other server's cluster name. It compares
+    // cluster IDs later in the handshake, and it allows an empty server without a name to join.
     let is_told_by_id = node.configuration().is_some()
         || hello.cluster.is_some_and(|theirs| forming.is_bound_for(node, theirs));
     if hello.role != Role::Peer || link.naming.is_same || is_told_by_id {

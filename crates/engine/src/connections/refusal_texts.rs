@@ -17,7 +17,7 @@ const _: () = assert!(RESTORED_SEPARATELY.len() <= MAX_CHARS);
 
 /// The start of the same reason in versions up to 0.1.5.
 const RESTORED_SEPARATELY_BEFORE: &str = "it was restored separately, and does not serve: ";
-/// The advice that follows the leader's verdict on a removed server.
+/// The advice that the leader appends when it tells a server why it was removed.
 pub(crate) const ADD_AGAIN: &str = "; to add it again, start it with an empty data directory";
 /// The advice that any member gives to a removed server.
 pub(crate) const COME_BACK: &str = ", and must join with an empty directory to come back";

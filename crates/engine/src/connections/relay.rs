@@ -25,7 +25,8 @@ use crate::node::Node;
 use crate::node::links::{LinkStage, RelayStage, RelayTarget};
 use crate::output::Output;
 
-/// The maximum number of calls to one destination that can be in setup at the same time.
+/// The maximum number of relay connections to one destination that can be in the process of opening at the
+/// same time.
 ///
 /// Until its handshake completes, a call counts toward this server's connection limit at the destination.
 /// With TLS, it also competes for threads with this server's own connection attempts.
@@ -40,12 +41,13 @@ const ADDRESS_BYTES: usize = 261;
 /// The relays that are still being set up.
 #[derive(Debug, Default)]
 pub(crate) struct Relays {
-    /// The client connections for which no call was started yet, sorted by destination.
+    /// The client connections for which the relay hasn't dialed the destination yet, sorted by destination.
     waiting: BTreeSet<(RelayTarget, LinkId)>,
-    /// The calls that are waiting for the destination's handshake or for a token check, sorted by
-    /// destination.
+    /// The outgoing connections that are waiting for the destination's handshake or for a token check, sorted
+    /// by destination.
     calls: BTreeSet<(RelayTarget, LinkId)>,
-    /// The handshakes of the clients that need a call only to have their token checked.
+    /// The handshakes of clients that aren't being relayed, and only need a voter to check their access
+    /// token.
     unchecked: BTreeMap<LinkId, Hello>,
     /// The number of requests so far, which a reserve member uses to rotate through the voters.
     requests: u64,
@@ -59,8 +61,8 @@ impl Relays {
         {
             return node.refuse_and_close(id, "a connection that is already in use can't be relayed");
         }
-        // Relaying to a new server makes this server dial an arbitrary address. That requires `manage`, which
-        // already allows the same by adding a member.
+        // Relaying to a new server makes this server dial an arbitrary address, so it requires the `manage`
+        // permission. A client with that permission could already cause the same by adding a member.
         let action = if matches!(to, Destination::Newcomer(_)) { Action::Manage } else { Action::Connect };
         if let Err(denial) = access::authorize(node, id, action) {
             return access::deny(node, id, denial);
@@ -112,7 +114,8 @@ impl Relays {
         self.calls.range(links_of(server)).count() < MAX_PENDING_DIALS
     }
 
-    /// Starts calls to `server` for the waiting clients, up to `MAX_PENDING_DIALS`.
+    /// Opens a connection to `server` for each waiting client, with at most `MAX_PENDING_DIALS` opening at a
+    /// time.
     fn dial_for_waiting_clients(&mut self, node: &mut Node, server: RelayTarget) {
         let RelayTarget::Member(member) = server else { return };
         while self.may_dial(server)
@@ -156,8 +159,8 @@ impl Relays {
         }
     }
 
-    /// Handles the destination's first frame. The client's token is sent only after this has verified the
-    /// destination's identity.
+    /// Handles the destination's first frame. This method verifies the destination's identity before it
+    /// forwards the client's token.
     fn on_answer(&mut self, node: &mut Node, id: LinkId, server: RelayTarget, client: LinkId, bytes: &Bytes) {
         let answered = match (RelayFrame::decode_first(bytes), Frame::decode_first(bytes)) {
             (Some(hello), _) if server == RelayTarget::Newcomer && relayed::is_newcomer(&hello) => Ok(server),
@@ -206,7 +209,7 @@ impl Relays {
     }
 }
 
-/// Sends the relay's handshake on a call that just connected.
+/// Sends the relay's handshake on a connection to the destination that just opened.
 pub(super) fn on_dialed(node: &mut Node, id: LinkId) {
     send(node, id, &RelayFrame::Hello(identity::hello(node, Role::Peer)));
 }
@@ -262,8 +265,8 @@ fn introduce(node: &mut Node, call: LinkId, server: RelayTarget, client: LinkId)
         && let Some(cluster) = origin.peer.as_deref().and_then(|peer| peer.strip_suffix(ANONYMOUS))
         && let Some(name) = origin.name()
     {
-        // Tokens are forwarded only to members, but with TLS the new server needs a name for the client. Send
-        // the name that the token stands for instead.
+        // A new server isn't a member yet, so it must not receive the client's token. With TLS it still needs
+        // to know who the client is, so send the name of the token's owner instead.
         introduction.peer = Some(format!("{cluster}client/{name}"));
     }
     introduction.earlier_relays = earlier_relays(node, client);
@@ -287,8 +290,8 @@ fn links_of(server: RelayTarget) -> RangeInclusive<(RelayTarget, LinkId)> {
     (server, LinkId(0))..=(server, LinkId(u64::MAX))
 }
 
-/// Resolves a client's requested destination to a server. `turn` selects the voter if this is a reserve
-/// member.
+/// Resolves a client's requested destination to a server. If a client asks a reserve member for the leader,
+/// `turn` selects which voter to use instead.
 fn choose(node: &Node, to: &Destination, turn: u64) -> Result<RelayTarget, String> {
     let Some(raft) = &node.raft else { return Err("it is not an active member of a cluster".into()) };
     let own = raft.configuration().member(raft.server());

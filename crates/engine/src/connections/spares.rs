@@ -12,9 +12,11 @@ use crate::node::Node;
 /// The connections that clients marked as spares.
 #[derive(Debug, Default)]
 pub(crate) struct Spares {
-    /// The marked connections, sorted by account. A session may have moved to one since it was marked.
+    /// The connections that were marked as spares, sorted by account. A session may have attached to one of
+    /// them since it was marked.
     marked: BTreeSet<(Arc<str>, LinkId)>,
-    /// The lowest link ID that can have been accepted with the current certificates and CAs.
+    /// The first link ID that was assigned after the TLS files last changed. Connections with lower IDs were
+    /// accepted with older certificates or CAs.
     first_trusted: u64,
 }
 

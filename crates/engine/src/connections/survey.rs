@@ -23,20 +23,20 @@ use crate::output::{Notice, Output};
 
 /// The interval between survey rounds.
 const ROUND: Duration = Duration::from_secs(1);
-/// The interval between requests to a seed that didn't report another cluster. A response that did report one
-/// remains valid for the same time.
+/// The interval between requests to a seed that didn't report another cluster. If a seed did report one, its
+/// response remains valid for this long.
 const PAUSE: Duration = Duration::from_secs(4);
 /// The number of consecutive unanswered requests after which a seed is assumed to be older than 0.1.4.
 const UNANSWERED: u32 = 3;
 /// The interval between requests to a seed older than 0.1.4, which counts each one as a rejected frame.
 const LONG_PAUSE: Duration = Duration::from_secs(30);
-/// How long an outnumbered server remains ready. This gives it time to learn whether the other cluster is
-/// outnumbered too.
+/// How long a server remains ready after it finds that most of its seeds lead to another cluster. This gives
+/// it time to learn whether the other cluster has the same problem.
 const GRACE: Duration = Duration::from_secs(3);
 /// The maximum number of clusters to list in a notice.
 const MAX_NAMED: usize = 3;
 
-/// What this server has learned from its seeds' nameplates.
+/// What this server has learned by asking its seeds which cluster they belong to.
 #[derive(Debug, Default)]
 pub(crate) struct Survey {
     pub(crate) next_round: Option<LocalTime>,
@@ -44,9 +44,10 @@ pub(crate) struct Survey {
     questions: BTreeMap<Address, (LinkId, LocalTime)>,
     /// For each seed, the number of requests that were sent since its last response.
     unanswered: BTreeMap<Address, u32>,
-    /// The seeds that belong to other clusters, each with its nameplate and when that arrived.
+    /// The seeds that belong to other clusters, each with its response and the time when that response
+    /// arrived.
     foreign: BTreeMap<Address, (Nameplate, LocalTime)>,
-    /// The other cluster that most of the seeds lead to, and since when they have done so.
+    /// The other cluster that most of the seeds lead to, and the time when this was first detected.
     outnumbered: Option<(ClusterId, LocalTime)>,
     /// The problem to report to operators, if there is one.
     pub(crate) notice: Option<String>,
@@ -86,7 +87,8 @@ pub(crate) fn on_time(node: &mut Node) {
     if now < *node.survey.next_round.get_or_insert(now + ROUND) {
         return;
     }
-    // A stopping last voter must reach new servers before there are enough of them to form their own cluster.
+    // If the last voter is stopping, it must find new servers quickly, before there are enough of them to
+    // form their own cluster.
     let is_urgent = successors::are_wanted(node);
     node.survey.next_round = Some(now + if is_urgent { node.options.raft.heartbeat } else { ROUND });
     let unknown = node.options.join.iter().filter(|seed| !leads_into(node, seed, own));
@@ -149,8 +151,8 @@ pub(crate) fn on_answer(node: &mut Node, id: LinkId, bytes: &Bytes) {
     note_majority(node);
 }
 
-/// Records whether most of the seeds lead to one other cluster, and to at least two of its servers. Ignores
-/// clusters that can be told apart from this one by name.
+/// Records whether most of the seeds lead to one other cluster. Those seeds must include at least two
+/// different servers. Clusters whose name differs from this cluster's are ignored.
 fn note_majority(node: &mut Node) {
     let mut processes: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for plate in node.survey.plates().filter(|plate| !naming::differs(node, plate)) {

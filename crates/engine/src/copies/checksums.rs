@@ -17,10 +17,11 @@ use crate::output::Output;
 pub(crate) struct Checksums {
     /// A request that is waiting for its entry to be applied, and the leader that sent it.
     waiting: Option<(ServerId, ChecksumRequest)>,
-    /// The leader that is waiting for a page, the report to complete with it, and when the computation
-    /// started.
+    /// The computation in progress: the leader that requested it, the report that will carry the checksums,
+    /// and the start time.
     running: Option<(ServerId, ChecksumReport, LocalTime)>,
-    /// A finished report for this server's own comparison as the leader, and how long it took to compute.
+    /// A finished report that this server requested from itself as the leader, and how long it took to
+    /// compute.
     pub(crate) own: Option<(ChecksumReport, Duration)>,
 }
 
@@ -43,7 +44,7 @@ impl Checksums {
     }
 
     /// Starts computing the checksums if the requested entry was just applied. If the state is already past
-    /// that entry, or another computation is running, responds without a page.
+    /// that entry, or another computation is running, responds with a report that has no checksums.
     pub(crate) fn on_applied(&mut self, node: &mut Node, since: Index) {
         let is_due = |(_, request): &mut (_, ChecksumRequest)| request.index <= node.table.applied().0;
         let Some((leader, request)) = self.waiting.take_if(is_due) else { return };

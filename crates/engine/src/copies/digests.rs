@@ -29,10 +29,10 @@ pub(crate) struct OwnDigests {
     sent_to: Option<(Term, LinkId)>,
     /// The index of the snapshot from which this server built its state.
     pub(crate) since: Index,
-    /// Whether this server has already warned that it kept running a resource that the log records as stopped
-    /// by a panic.
+    /// Whether this server has already warned about a missed panic. That happens if the log says that a
+    /// resource panicked, but the resource kept running on this server.
     has_missed_panic: bool,
-    /// When to next send the digests or, on the leader, compare them.
+    /// The time when a follower next sends its digests, or when the leader next compares them.
     pub(crate) next: Option<LocalTime>,
 }
 

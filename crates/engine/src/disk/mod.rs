@@ -23,19 +23,20 @@ use crate::output::{Notice, StopReason};
 /// The maximum number of corruption descriptions in one message. The status lists all of them.
 const MAX_NAMED: usize = 3;
 
-/// The maximum budget for newcomers, in bytes. Other commands have a separate budget that is half as large as
-/// the newcomers' budget.
+/// The most that new sessions and their first commands (*newcomers*) may write to a full disk's reserved
+/// space, in bytes. All other commands share a separate budget that is half the size.
 const FOR_NEWCOMERS: u64 = 4 << 20;
-/// The newcomers' budget is also limited to `snapshot_log_bytes` divided by this number.
+/// The budget for new sessions is also capped at `snapshot_log_bytes` divided by this number.
 const NEWCOMERS_SHARE: u64 = 16;
 /// The estimated size of the entries that open and close one session.
 const SESSION_BYTES: u64 = 256;
 /// The estimated size of a log entry, excluding its command.
 const ENTRY_BYTES: u64 = 80;
-/// A session counts as a newcomer for this many commands.
+/// The number of commands that a new session may charge to the budget for new sessions.
 const FIRST_COMMANDS: u64 = 16;
 
-/// Even on a nearly full volume, `snapshot_log_bytes` divided by this number may always be in flight.
+/// Sets a floor for the bytes that may be in flight on a nearly full volume. The floor is
+/// `snapshot_log_bytes` divided by this number.
 const IN_FLIGHT_SHARE: u64 = 32;
 
 /// Reports any corruption that was found at startup (D4). If the cluster's only voter lost entries, no leader
@@ -149,14 +150,14 @@ pub(crate) fn refuses_for_full_disk(node: &Node) -> bool {
     (node.disk.full || raft.lacks_room(node.now)) && !raft.is_handing_over()
 }
 
-/// Returns whether there is space to log a new session. If the disk is full, charges the session to the
-/// newcomers' budget.
+/// Returns whether there is space to log a new session. If the disk is full, charges the session to the part
+/// of the reserved space that is set aside for new sessions.
 pub(crate) fn has_space_for_session(node: &mut Node) -> bool {
     !refuses_for_full_disk(node) || charge_newcomer(node, SESSION_BYTES)
 }
 
-/// Charges a skip, or a command that only frees or reads data, to a full disk's reserved space. Returns
-/// `false` if the budgets don't cover it.
+/// Charges a command to a full disk's reserved space, and returns `false` if the budgets don't cover it. The
+/// command must be a skip, or must only free or read data.
 ///
 /// Once the budget for commands is used up, only the first commands of sessions that were opened after that
 /// point are allowed. This keeps clients that poll from locking out an operator.
@@ -193,7 +194,7 @@ fn charge_newcomer(node: &mut Node, bytes: u64) -> bool {
 }
 
 /// Returns whether a command of `length` bytes must wait for earlier commands because the disk is nearly
-/// full. Entries that don't fit on the disk would block a later deletion from being written.
+/// full. If the leader accepted more entries than fit, they would block a later command that deletes data.
 pub(crate) fn has_too_much_in_flight(node: &Node, length: usize) -> bool {
     let Some(space) = node.disk.space.filter(|space| space.is_tight) else { return false };
     let in_flight = node.raft.as_ref().map_or(0, Raft::unapplied_bytes);

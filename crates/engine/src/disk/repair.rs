@@ -19,15 +19,16 @@ use atomix_raft::Raft;
 use crate::node::Node;
 use crate::output::{Notice, Output};
 
-/// How long the first snapshot waits for the entries in the old files to be applied. The wait is limited
-/// because committing those entries may require a follower that is waiting for this snapshot.
+/// How long a repair waits for the entries in the old files to be applied before it takes its first snapshot.
+/// The wait is limited, because committing those entries may depend on a follower that is itself waiting for
+/// the snapshot.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(1);
 /// The maximum pause between the starts of two consecutive repairs.
 const MAX_PAUSE: Duration = Duration::from_secs(300);
 /// The number of clean scrub passes that reset the count of consecutive repairs. One isn't enough, because
 /// the first pass runs right after a repair and says little about the disk.
 const CLEAN_PASSES: u32 = 2;
-/// The number of consecutive repairs at which the disk is considered unreliable.
+/// The disk is considered unreliable after this many consecutive repairs.
 const UNRELIABLE: u32 = 3;
 /// The pause between attempts to transfer leadership. Commands have to wait during each attempt.
 const HAND_OVER_PAUSE: Duration = Duration::from_secs(30);
@@ -116,12 +117,13 @@ enum Stage {
     Idle,
     /// Corruption was found, but the repair hasn't started yet.
     Due,
-    /// The first snapshot is waiting for `through` to be applied, but no longer than `until`.
+    /// The repair is waiting for entry `through` to be applied before it takes its first snapshot. It stops
+    /// waiting at `until`.
     Applying { through: Index, until: LocalTime },
     /// A snapshot is being written, or has to be retried because writing it failed.
     Writing { through: Index },
-    /// A new snapshot is available for followers, but it ends before `through`. A second snapshot is waiting
-    /// for that entry to be applied.
+    /// A new snapshot is available for followers, but it doesn't include entry `through`. The repair will
+    /// take a second snapshot once that entry is applied.
     Uncovered { through: Index },
     /// Storage is removing the corrupt files.
     Removing,

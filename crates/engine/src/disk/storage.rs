@@ -10,7 +10,8 @@ use atomix_raft::OlderEntries;
 use crate::disk::repair::Repair;
 use crate::disk::scrub::Scrub;
 
-/// Applied entries that no follower needs may use up to the log's memory limit divided by this number.
+/// Limits the memory for applied entries that no follower needs. They may use up to the log's memory limit
+/// divided by this number.
 ///
 /// By default, that equals the amount that can be in flight to one follower, so a new leader can send those
 /// entries without reading them from its disk.
@@ -90,7 +91,7 @@ pub(crate) struct Disk {
     pub(crate) full: bool,
     /// The disk usage that storage last reported.
     pub(crate) space: Option<Space>,
-    /// Whether the log has run short of space since the last reclaiming snapshot (D9).
+    /// Whether the log has run short of disk space since the last snapshot that was taken to free space (D9).
     pub(crate) needs_snapshot: bool,
     pub(crate) taken: Taken,
     /// A batch that didn't fit on the disk and must be retried. This is used only before Raft starts, because
@@ -109,15 +110,16 @@ pub(crate) struct Taken {
     pub(crate) used_up_at: Option<Index>,
 }
 
-/// The state of the waiting period for data that may have been restored from a copy (S13).
+/// Tracks how long to wait for old sessions to expire if this server's data may have been restored from a
+/// copy (S13).
 #[derive(Debug)]
 pub(crate) struct RestoredDisk {
-    /// When this process started. The restore must have been complete by then.
+    /// The time when this process started. The restore must have been complete by then.
     pub(crate) began: LocalTime,
     /// The last log index in the restored data.
     pub(crate) last: Index,
-    /// When all sessions from before the restore will have expired. This is `None` until this server is an
-    /// established leader, and has therefore applied all of the restored data.
+    /// The time when all sessions from before the restore will have expired. This is `None` until this server
+    /// is an established leader, and has therefore applied all of the restored data.
     pub(crate) settled_at: Option<LocalTime>,
 }
 

@@ -49,11 +49,11 @@ pub enum DiskChange {
 pub(crate) struct DiskWatch {
     /// When the pending write started.
     write: Option<LocalTime>,
-    /// When the pending probe started. A write may be queued behind the probe.
+    /// The time when the pending probe started. A write may be queued behind the probe.
     probe: Option<LocalTime>,
-    /// When the last write or probe completed.
+    /// The time when the last write or probe completed.
     idle_since: LocalTime,
-    /// When `look` last checked whether the process had been paused.
+    /// The time when `look` last checked whether the process had been paused.
     looked: LocalTime,
     /// The durations of the most recent writes and probes, oldest first.
     recent: VecDeque<Duration>,
@@ -61,7 +61,8 @@ pub(crate) struct DiskWatch {
     typical: Duration,
     hangs: bool,
     slow: Option<SlowDisk>,
-    /// When to next call `compare_disks`, which lets an idle leader compare its disk with the followers'.
+    /// The time of the next call to `compare_disks`, which lets an idle leader compare its disk with the
+    /// followers' disks.
     compare_at: Option<LocalTime>,
 }
 
@@ -101,7 +102,7 @@ impl DiskWatch {
             .map(|(name, value)| (name.into(), u64::try_from(value).unwrap_or(u64::MAX)))
     }
 
-    /// Returns when the pending probe or write started, or `None` if the disk is idle.
+    /// Returns the time when the pending probe or write started, or `None` if the disk is idle.
     fn busy_since(&self) -> Option<LocalTime> {
         self.probe.or(self.write)
     }
@@ -211,7 +212,7 @@ pub(crate) fn on_time(node: &mut Node) {
     }
 }
 
-/// Returns when [`on_time`] must be called next.
+/// Returns the time by which [`on_time`] must be called again.
 pub(crate) fn next_deadline(node: &Node) -> Option<LocalTime> {
     let watch = &node.disk_watch;
     if watch.busy_since().is_some() { Some(watch.looked + POLL_INTERVAL) } else { next_probe(node) }

@@ -19,7 +19,8 @@ use crate::output::{Notice, Output};
 use crate::reads::answering::Query;
 use crate::snapshots::restore::RetiredState;
 
-/// How long calls may run in total before the server must handle inputs and send responses again.
+/// How long the server may spend running calls before it must go back to handling inputs and sending
+/// responses.
 const SLICE: Duration = Duration::from_millis(2);
 
 /// The running call and the calls that are waiting.
@@ -30,7 +31,7 @@ pub(super) struct Calls {
     pub(super) scheduler: CallScheduler,
     /// The call that currently has the replicated state.
     running: Option<Running>,
-    /// The time from which the duration of the current or next call is measured.
+    /// The start time for measuring the duration of the current or next call.
     since: LocalTime,
     /// The time spent on calls since the last [`Engine::drain`].
     pub(super) slice: Duration,
@@ -42,7 +43,7 @@ pub(super) struct Calls {
 
 enum Running {
     Entry(Entry),
-    /// The query is `None` once its client has been told that it hangs.
+    /// The query becomes `None` once its client has been told that the query is hung.
     Query(Caller, Option<Query>),
 }
 
@@ -271,7 +272,8 @@ impl Engine {
         if let Some(query) = query.take_if(|_| has_begun_to_hang) {
             query.abandon(&mut self.node);
         } else if let Some(query) = query.as_ref().filter(|_| is_progress_report_due) {
-            // A read-only connection has no keep-alives, so its client would give up on a silent server.
+            // Send the client a frame to show that this server is still alive. A read-only connection has no
+            // keep-alives, so the client would otherwise give up on the server.
             self.node.tell_servers(&[query.read.link]);
         }
     }

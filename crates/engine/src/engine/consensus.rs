@@ -32,8 +32,9 @@ impl Engine {
             }
             let outputs = raft.drain(self.node.now);
             if outputs.is_empty() {
-                // A follower can commit entries before they are on its own disk. Let those writes finish
-                // before stopping, so that the sealed storage contains the entries.
+                // A follower can learn that entries are committed before it has written them to its own disk.
+                // Let those writes finish before stopping, so that the entries are preserved when the storage
+                // is sealed.
                 let is_written = raft.durable_index() >= raft.commit_index() || self.node.disk.full;
                 if is_written && let Some(reason) = self.contradiction() {
                     return self.node.stop(reason);
@@ -123,8 +124,8 @@ impl Engine {
         }
     }
 
-    /// If the ACL rules changed, closes the connections that they no longer allow, and lowers the session
-    /// timeouts of clients that may now only read (A2, A5).
+    /// If the ACL rules changed, closes the connections that the new rules don't allow, and lowers the
+    /// session timeouts of clients that now have only read permissions (A2, A5).
     pub(super) fn follow_rules(&mut self) {
         if !self.node.is_lent() && self.connections.take_new_rules(&self.node) {
             self.check_clients();
@@ -150,7 +151,7 @@ impl Engine {
         self.forming.confirm_cluster(&self.node);
         connections::relay::on_leader_changed(&mut self.node, leader);
         self.reads.abandon_index_requests(&mut self.node, None);
-        // The leader for this term is already set up.
+        // This server has already set itself up as the leader for this term.
         if role == Role::Leader && self.node.leads_in == Some(term) {
             return;
         }

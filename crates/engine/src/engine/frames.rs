@@ -90,7 +90,8 @@ impl Engine {
                 }
                 node.consensus(atomix_raft::Input::Received { from: peer.server, message });
             }
-            // Ignore a process's frames until it is decided which of the duplicates keeps the server ID.
+            // While two processes claim the same server ID, ignore the newer one's frames until it is decided
+            // which process keeps the ID.
             (LinkStage::Contested(_) | LinkStage::Dialing, _) => {}
             (_, Frame::Ping(token)) => node.send(id, &Frame::Pong(token)),
             // The client has read the results that were sent before the ping, so more can be sent.
@@ -109,8 +110,9 @@ impl Engine {
                     self.digests.next.get_or_insert(node.now + DIGEST_INTERVAL);
                 }
             }
-            // A leader older than 0.1.4 wants this copy replaced because it was outvoted. Ignore that, since
-            // this copy may still be the only correct one.
+            // A leader older than 0.1.4 sends this frame to have this server replace a copy of a resource
+            // that differs from the majority's. Ignore it, because this copy may still be the only correct
+            // one.
             (LinkStage::Peer(_), Frame::Replace) if accepted => {}
             // Any process can open a connection, so act on a rejection only if this server dialed the sender
             // or has a member record for it.
@@ -135,8 +137,8 @@ impl Engine {
         }
     }
 
-    /// Handles a newer frame that the released [`Frame`] enum has no variant for. Returns `false` if the
-    /// frame is unknown or isn't valid on this connection.
+    /// Handles a type of frame that was added after the [`Frame`] enum was released, and so has no variant in
+    /// it. Returns `false` if the frame is unknown or isn't valid on this connection.
     fn on_later_frame(&mut self, id: LinkId, bytes: &Bytes) -> bool {
         let node = &mut self.node;
         let Some(link) = node.links.link(id) else { return false };
@@ -242,7 +244,8 @@ impl Engine {
                 node.park(id, ClientRequest::Close)
             }
             (ClientRequest::Close, Some((leader, session))) => leader.close_session(node, id, session),
-            // Only the leader tracks contacts and logs acknowledgments.
+            // Only the leader tracks when it last heard from a session, and only the leader logs
+            // acknowledgments.
             (ClientRequest::KeepAlive(_) | ClientRequest::Acknowledge { .. }, None) => {}
             // The client sent this before it learned that its session was detached from the connection.
             (ClientRequest::Close, None) if detached => {}
@@ -310,7 +313,8 @@ impl Engine {
         }
     }
 
-    /// Retries all parked requests. Any that still can't be decided are parked again.
+    /// Retries all requests that were set aside (*parked*) because they couldn't be decided yet. Any that
+    /// still can't be decided are parked again.
     pub(super) fn answer_parked(&mut self) {
         for id in core::mem::take(&mut self.node.links.parked) {
             if let Some(request) = self.node.links.client_mut(id).and_then(|client| client.parked.take()) {
@@ -347,8 +351,8 @@ impl Engine {
         }
     }
 
-    /// Passes on the work that one part left for the others: cleaning up after closed connections, and
-    /// resuming the queries that were waiting for event acknowledgments.
+    /// Completes the work that one part of the engine left for the others. This cleans up after closed
+    /// connections, and resumes the queries that were waiting for event acknowledgments.
     pub(super) fn follow_up(&mut self) {
         while let Some((id, stage)) = self.node.links.closed.pop_front() {
             self.connections.forget(&mut self.node, id, &stage);
@@ -396,8 +400,8 @@ impl Engine {
     }
 }
 
-/// Redirects a client to the leader. If this server is the leader, but isn't established yet or has lent its
-/// state to a call, parks the request instead.
+/// Redirects a client to the leader. If this server is the leader but can't handle the request yet, because
+/// it isn't established or a call is using its state, sets the request aside to retry later.
 fn park_or_redirect(node: &mut Node, id: LinkId, request: ClientRequest) {
     if node.raft.as_ref().is_some_and(|raft| raft.role() == Role::Leader) {
         node.park(id, request);

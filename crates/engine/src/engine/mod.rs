@@ -50,8 +50,8 @@ pub struct Engine {
     autopilot: Autopilot,
     /// The leader's state. It is created and dropped when Raft reports a role change.
     leader: Option<Leader>,
-    /// The term in which this server was elected, if that happened during a call. Creating the `Leader` needs
-    /// the replicated state, so it has to wait for the call to return.
+    /// The term in which this server was elected, if the election happened during a state machine call.
+    /// Creating the `Leader` needs the replicated state, so that has to wait until the call returns.
     elected: Option<Term>,
     calls: Calls,
     postponed: Postponed,
@@ -139,7 +139,7 @@ impl Engine {
     /// must not start before the client sent the input.
     pub fn step(&mut self, now: LocalTime, input: Input) {
         if !self.advance(now) {
-            // A stopped engine still records new limits, because its successor inherits them.
+            // A stopped engine still records new limits, because the engine that replaces it inherits them.
             if let Input::Limits(limits) = input {
                 self.node.options.limits = limits;
             }
@@ -266,7 +266,7 @@ impl Engine {
         deadlines.into_iter().flatten().min()
     }
 
-    /// Returns when [`Engine::on_time_with_state`] or the leader next has work to do.
+    /// Returns the time when [`Engine::on_time_with_state`] or the leader next has work to do.
     fn next_deadline_of_state(&self) -> Option<LocalTime> {
         let node = &self.node;
         let deadlines = [
@@ -360,8 +360,9 @@ impl Engine {
         if self.node.failed().is_some() {
             return;
         }
-        // This server may hold the last copy of committed entries (R9). As a failed server, it would forget
-        // that and advise a restart, after which the leader would overwrite those entries.
+        // This server may hold the last copy of some committed entries (R9), so stop with that reason.
+        // Reporting an ordinary disk failure would advise the operator to restart the server, and the leader
+        // would then overwrite those entries.
         if let Some(reason) = self.contradiction() {
             return self.node.stop(reason);
         }

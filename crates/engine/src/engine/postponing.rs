@@ -50,8 +50,8 @@ impl Postponed {
         self.inputs.push_back(input);
     }
 
-    /// Records an attempt to attach to a session. The attempt then counts as a contact, even if the client
-    /// closes its connection before the call returns.
+    /// Records an attempt to attach to a session. The attempt then keeps the session alive, even if the
+    /// client closes its connection before the running call returns.
     pub(super) fn note_attempt(&mut self, attach: &Attach) {
         if self.attempts.len() < MAX_ATTEMPTS {
             self.attempts.insert((attach.session, attach.key.0));
@@ -162,8 +162,8 @@ impl Engine {
         for input in inputs {
             self.step(self.node.now, input);
         }
-        // A request to open or attach a session counts as a contact, so it must be handled before the leader
-        // checks for expired sessions.
+        // A request to open or attach to a session shows that its client is alive, so it must be handled
+        // before the leader checks for expired sessions.
         self.answer_parked();
         self.follow_state();
     }

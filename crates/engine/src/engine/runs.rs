@@ -49,7 +49,7 @@ impl Engine {
             access::deny(node, id, denial);
             return false;
         }
-        // Every request from an attached session counts as a contact, not just keep-alives.
+        // Every request from an attached session shows that its client is alive, just as a keep-alive does.
         if let Some((leader, session)) = self.leader.as_mut().zip(session) {
             leader.record_contact(node, session, None);
         }

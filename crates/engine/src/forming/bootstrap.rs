@@ -39,10 +39,11 @@ impl Forming {
             recovered.configuration.iter().chain(of_snapshot).max_by_key(|c| c.index).cloned();
         node.roster.committed.clone_from(&configuration);
         match (recovered.identity, configuration) {
-            // A server that joins with a fixed role picks a new incarnation on every start. The cluster may
-            // have accepted an earlier request and then removed that member, and a lagging server could still
-            // offer it the removed membership. A server that starts from seeds keeps its incarnation, because
-            // it can recover from that situation and may already be listed as one of the first voters.
+            // A server that joins with a fixed role picks a new incarnation (the identity of its data
+            // directory) on every start. The cluster may have accepted an earlier join request and then
+            // removed that member, and a lagging server could still send it a configuration from before the
+            // removal. A server that starts from seeds keeps its incarnation, because it can recover from
+            // that situation and may already be listed as one of the first voters.
             (identity, None) if identity.is_none() || (node.joins() && node.options.autopilot.is_none()) => {
                 twins::write_identity(node);
             }
@@ -63,8 +64,8 @@ impl Forming {
                         disk::report_corruption(node);
                         return;
                     }
-                    // A removed server stores no further configurations, so this must be the one that removed
-                    // it.
+                    // A removed server stops storing configurations, so this configuration must be the one
+                    // that removed it.
                     None if configuration.index > Index::ZERO => NonMember::removed(configuration),
                     _ => NonMember {
                         configuration,
@@ -89,8 +90,8 @@ impl Forming {
         self.discover(node);
     }
 
-    /// Continues after a write from before Raft started is durable. The write contained either the
-    /// incarnation or the adopted configuration.
+    /// Continues startup once a write that was issued before Raft started is durable. The write stored either
+    /// the incarnation or the adopted configuration.
     pub(crate) fn on_own_write(&mut self, node: &mut Node) {
         match core::mem::replace(&mut node.membership, Membership::Empty { outside_of: None }) {
             Membership::Fresh => self.find_cluster(node),
@@ -168,15 +169,17 @@ impl Forming {
         if !is_sound(&configuration) {
             return node.notice(Notice::Refused { link: id, detail: "an invalid configuration".into() });
         }
-        // A newer configuration of the same cluster doesn't include this server, so any server ID that this
-        // older one assigns to it is no longer valid.
+        // Ignore this configuration if this server has already seen a newer one of the same cluster that
+        // doesn't include it. Any server ID that the older configuration assigns to this server is no longer
+        // valid.
         if *outside_of == Some(configuration.cluster) && configuration.index < self.absent_from {
             return;
         }
         let asked = node.links.link(id).is_some_and(|link| link.dialed.is_some());
         if node.own_record(&configuration).is_none() {
-            // A member sends its configuration unprompted only to servers that are in it. Ignore any other
-            // unrequested configuration, so that it can't keep this server from forming a cluster.
+            // Act on this configuration only if this server asked for it. Members send unrequested
+            // configurations only to servers that are in them, and a stray one must not keep this server from
+            // forming a cluster.
             if asked {
                 self.stay_outside(node, &configuration);
             }
@@ -201,8 +204,8 @@ impl Forming {
         let cluster = configuration.cluster;
         let presence = |cluster| {
             let (count, is_connected) = node.peers.presence(cluster, &node.options);
-            // A rejoining server prefers its former cluster above all, because its clients still use that
-            // cluster.
+            // A server that is rejoining always prefers its former cluster, because its clients still use
+            // that cluster.
             (is_connected && self.former_cluster == Some(cluster), count, is_connected)
         };
         if outside_of.is_some_and(|met| met != cluster && presence(met) >= presence(cluster)) {
@@ -378,7 +381,7 @@ fn first_configuration(node: &Node, voters: Vec<(Address, Incarnation)>) -> Conf
 }
 
 /// Closes the connections whose handshakes are out of date now that this server is a member. If this server
-/// formed the cluster, it keeps those that it needs for sending the first configuration.
+/// formed the cluster, it keeps the connections on which it has to send the first configuration.
 fn renew_handshakes(node: &mut Node, formed_here: bool) {
     let waits_for_form = |link: &Link| link.dialed.is_some() && matches!(link.stage, LinkStage::Forming(_));
     for id in node.links.ids() {
@@ -406,8 +409,8 @@ fn become_member(node: &mut Node, configuration: Configuration, recovered: Recov
     let config = node.options.raft.clone();
     let mut raft =
         atomix_raft::Raft::with_older(config, server, recovered, older, node.options.seed, node.now);
-    // Put the random boot nonce in each no-op entry, to distinguish this server's leadership from one that
-    // starts at the same index in a different history of the log (S12).
+    // Put this process's random boot nonce in each no-op entry. If the cluster is restored from older data,
+    // another leader's term can start at the same log index, and the nonce tells the two apart (S12).
     raft.set_no_op(Bytes::copy_from_slice(&node.options.boot_nonce.0.to_le_bytes()));
     node.raft = Some(raft);
     node.consensus(atomix_raft::Input::Room(!node.disk.full));

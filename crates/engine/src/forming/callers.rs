@@ -16,8 +16,8 @@ use crate::node::membership::Membership;
 const CALL_TIME: Duration = Duration::from_secs(10);
 
 impl Forming {
-    /// Records the cluster of a server whose handshake this server accepted. If this server has a cluster
-    /// name, the caller can't be from an unrelated cluster, so the record doesn't expire.
+    /// Records which cluster another server belongs to, after accepting its handshake. If this server has a
+    /// cluster name, the other server can't be from an unrelated cluster, so the record doesn't expire.
     pub(crate) fn note_handshake(&mut self, node: &Node, id: LinkId, cluster: Option<ClusterId>) {
         if node.options.cluster_name.is_some() {
             self.met_cluster = self.met_cluster.or(cluster);
@@ -26,8 +26,8 @@ impl Forming {
         }
     }
 
-    /// Records the cluster of a server that dialed this one. The caller may be from an unrelated cluster and
-    /// have a stale address, so the record expires unless it keeps dialing.
+    /// Records the cluster of a server that dialed this one. The caller may belong to an unrelated cluster
+    /// and be using a stale address, so the record expires unless the caller keeps dialing.
     pub(crate) fn note_caller(&mut self, node: &Node, id: LinkId, cluster: Option<ClusterId>) {
         let is_from_server =
             node.links.link(id).is_some_and(|link| link.dialed.is_none() && link.origin.fits(None, None));
@@ -39,14 +39,16 @@ impl Forming {
         }
     }
 
-    /// Forgets an expired caller, and tries again to form a cluster.
+    /// Forgets the cluster that dialed this server once that record has expired, and tries again to form a
+    /// cluster.
     pub(crate) fn forget_caller(&mut self, node: &mut Node) {
         let is_over = self.caller.take_if(|(_, until)| *until <= node.now).is_some();
         if !is_over || !matches!(node.membership, Membership::Empty { outside_of: None }) {
             return;
         }
-        // An open connection proves nothing, because a member keeps one even when it no longer needs it.
-        // Close it and wait once more. If the member still knows this address, it will redial.
+        // An open connection doesn't prove that the member still wants this server, because members keep
+        // connections that they no longer need. Close the connection and wait once more. If the member still
+        // knows this address, it will redial.
         for id in node.links.ids() {
             if let Some(link) = node.links.link(id).filter(|link| link.dialed.is_none())
                 && let LinkStage::Forming(hello) = &link.stage

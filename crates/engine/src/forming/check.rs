@@ -46,8 +46,8 @@ impl Forming {
         }
         let Some(until) = self.check_until else { return };
         let alone = node.is_majority_alone();
-        // A server that needs other votes waits for the full timeout, unless a successful election proves
-        // first that it is in the right cluster.
+        // A server that can't elect itself waits for the full timeout, unless a successful election first
+        // proves that it is in the right cluster.
         let is_known = self.is_confirmed || (alone && node.peers.were_all_asked(&node.options));
         if node.now < until && !is_known {
             return;
@@ -89,7 +89,8 @@ impl Forming {
         // If an address resolves to several servers, the others may belong to this server's cluster. Waiting
         // for them is safe as long as this server can't elect itself.
         let is_shared = |address| node.options.shared_addresses.contains(address);
-        // While the other members are down, the seeds may resolve to nothing but one stale address.
+        // While the other members are down, the seeds may resolve only to a single stale address that now
+        // belongs to another cluster.
         let may_be_stale = node.options.autopilot.is_some() && node.peers.foreign().count() == 1;
         let may_meet_own = !node.is_majority_alone() && (may_be_stale || node.peers.foreign().any(is_shared));
         if self.is_confirmed || may_meet_own || !node.peers.is_misplaced(&node.options) {

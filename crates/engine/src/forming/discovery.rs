@@ -20,7 +20,7 @@ use crate::node::Node;
 use crate::node::links::LinkStage;
 use crate::node::membership::Membership;
 
-/// How long a server remembers a requester with a higher address after that requester's last query.
+/// How long a server remembers a discovery request from a server whose address is higher than its own.
 const REQUESTER_TIMEOUT: Duration = Duration::from_secs(3);
 /// The maximum number of missing servers to list in a notice.
 const MAX_NAMED: usize = 8;
@@ -58,7 +58,8 @@ impl Forming {
         let (Some(settings), Membership::Empty { .. }) = (&node.options.autopilot, &node.membership) else {
             return;
         };
-        // The requester may form a cluster based on our response, so respond only if we can remember it.
+        // The requester may form a cluster based on our response, so respond only if there is space to record
+        // the requester.
         if self.requesters.len() >= SEEDS && !self.requesters.contains_key(&requester) {
             return;
         }
@@ -83,8 +84,8 @@ impl Forming {
         {
             target.advertised = Some(discovery.address.clone());
             let answer = Some((hello.incarnation, discovery));
-            // Servers keep repeating their responses, and evaluating all of them is slow when there are many.
-            // Limit how often an unchanged response triggers that.
+            // Servers keep repeating their responses, and reevaluating all responses is slow if there are
+            // many servers. If this response is unchanged, reevaluate at most once per `REPEAT`.
             let is_new = target.discovered != answer;
             target.discovered = answer;
             if is_new || node.now.since(self.discovered_at) >= REPEAT {

@@ -15,8 +15,8 @@ use crate::node::Node;
 use crate::node::membership::Membership;
 use crate::output::Notice;
 
-/// How long a joining server waits before it redials a listed address that didn't get it into the cluster. A
-/// seed's reported configuration counts as recent for the same time.
+/// How long a joining server waits to be admitted through a listed address before it redials that address.
+/// This is also how long a configuration that a seed reported counts as recent.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a rejection because of a full member list remains valid. This is long enough to span an election.
 pub(crate) const FULL_LIST_TIME: Duration = Duration::from_secs(3);
@@ -37,15 +37,15 @@ impl Forming {
         self.full_list = Some((leader, node.now));
     }
 
-    /// Returns the leader's ID if a full member list is all that keeps this server from joining.
+    /// Returns the leader's ID if this server can't join only because the cluster's member list is full.
     pub(crate) fn leader_of_full_list(&self, node: &Node) -> Option<ServerId> {
         let (leader, heard) = self.full_list?;
         let is_outside = matches!(node.membership, Membership::Empty { outside_of: Some(_) });
         (is_outside && node.now.since(heard) < FULL_LIST_TIME).then_some(leader)
     }
 
-    /// Returns the newest known configuration of the cluster whose member list is too full for this server.
-    /// This server's clients use that cluster in the meantime.
+    /// If this server can't join because the member list is full, returns that cluster's newest known
+    /// configuration. This server's clients use that cluster in the meantime.
     pub(crate) fn full_configuration<'a>(&self, node: &'a Node) -> Option<&'a Configuration> {
         self.leader_of_full_list(node)?;
         let Membership::Empty { outside_of } = node.membership else { return None };
@@ -71,8 +71,8 @@ impl Forming {
         }
     }
 
-    /// Resumes join requests after a restart if joining was interrupted. Otherwise, if this server has a
-    /// lower role than it was started with, logs that it won't request a promotion.
+    /// Resumes sending join requests if a restart interrupted them. Otherwise, if this server has a lower
+    /// role than its settings ask for, logs that it won't request a promotion.
     pub(crate) fn resume_joining(&mut self, node: &mut Node, interrupted: bool) {
         self.next_join = interrupted.then_some(node.now);
         if !interrupted && lacks_wanted_role(node) {
@@ -95,8 +95,9 @@ impl Forming {
             return;
         }
         self.next_join = Some(node.now + REPEAT);
-        // Wait until the latest configuration is known to be committed. That configuration may already give
-        // this server the role, or one before it may show that the server had the role and was demoted.
+        // Don't ask until the latest configuration is known to be committed. That configuration may already
+        // give this server the role that it wants. An earlier one may also show that the server had the role
+        // and was then demoted.
         let used = node.configuration().map(|configuration| configuration.index);
         if used != node.roster.committed.as_ref().map(|committed| committed.index) {
             return;
@@ -128,8 +129,8 @@ pub(super) fn may_join_at(node: &Node, address: &Address) -> bool {
     margin >= 0
 }
 
-/// Compares `configuration` with each seed's recent report for the same cluster ID. Yields whether the two
-/// have a member in common at the same address.
+/// Compares `configuration` with the configurations that the seeds recently reported for the same cluster ID.
+/// For each one, yields whether the two configurations list a common member at the same address.
 fn agreements<'a>(node: &'a Node, configuration: &'a Configuration) -> impl Iterator<Item = bool> + 'a {
     let is_common = move |member: &Member| {
         let record = configuration.member_by_incarnation(member.incarnation);
@@ -153,8 +154,8 @@ pub(crate) fn ask_members(node: &mut Node, configuration: &Configuration) {
     }
 }
 
-/// Returns whether a connection to a listed address has been open for too long without getting this server
-/// into the cluster.
+/// Returns whether a connection to a listed address has been open for too long without this server being
+/// admitted to the cluster.
 ///
 /// The address may resolve to several servers. If the one that responded is also empty, or is frozen,
 /// redialing can reach a different one.

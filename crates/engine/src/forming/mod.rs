@@ -25,18 +25,19 @@ pub(crate) const REPEAT: Duration = Duration::from_millis(500);
 /// This server's progress in forming, joining or checking its cluster.
 #[derive(Debug, Default)]
 pub(crate) struct Forming {
-    /// The index of the newest configuration of the cluster to join that didn't include this server.
+    /// The index of the newest configuration that this server has seen from the cluster it wants to join, and
+    /// that didn't include this server.
     absent_from: Index,
     /// The cluster that removed this server, if the server is now rejoining.
     pub(crate) former_cluster: Option<ClusterId>,
-    /// A cluster that is known to exist, so that this server must not form a new one. Either a member with
-    /// the same cluster name dialed this server, or this server found the cluster under its previous
-    /// identity.
+    /// A cluster that is known to exist, which means that this server must not form a new one. Either a
+    /// member with the same cluster name dialed this server, or this server found the cluster before it took
+    /// a new identity.
     met_cluster: Option<ClusterId>,
-    /// A cluster whose member recently dialed this empty server, and when that stops preventing a new
-    /// cluster.
+    /// A cluster whose member recently dialed this empty server, and the time until which that keeps this
+    /// server from forming a new cluster.
     caller: Option<(ClusterId, LocalTime)>,
-    /// When to send the next join request.
+    /// The time to send the next join request.
     next_join: Option<LocalTime>,
     /// The deadline for the listed servers to report which cluster they belong to. `None` unless that check
     /// is in progress.
@@ -51,7 +52,7 @@ pub(crate) struct Forming {
     awaits_listed: bool,
     /// The servers that sent this empty server a discovery request, and when each last did so.
     requesters: BTreeMap<Address, LocalTime>,
-    /// When this empty server last evaluated all discovery responses.
+    /// The time when this empty server last evaluated all discovery responses.
     discovered_at: LocalTime,
     /// The last leader that turned this server away because the member list was full, and when it did so.
     full_list: Option<(ServerId, LocalTime)>,

@@ -1,5 +1,5 @@
-//! Finds a successor for a stopping last voter by inviting empty servers that have the same cluster name
-//! (U3).
+//! When the last voter is stopping, finds a successor for it by inviting empty servers that have the same
+//! cluster name (U3).
 //!
 //! A platform removes a server from DNS when it asks that server to stop, so new servers can't find it
 //! through their seeds. The stopping server contacts them instead. It sends a handshake only to a seed whose

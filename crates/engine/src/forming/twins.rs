@@ -1,4 +1,5 @@
-//! Handles copies of a data directory that has an identity but no data, as in a machine image (I1).
+//! Handles servers that start from copies of the same empty data directory, for example from a machine image,
+//! and therefore have the same identity (I1).
 //!
 //! Servers that started from such copies are *twins*. An empty directory has never voted, so it can safely
 //! take a new identity. It does so only after it learns of a twin, because the cluster's first configuration

@@ -17,8 +17,8 @@ use crate::disk;
 use crate::node::Node;
 use crate::node::traffic::Traffic;
 
-/// Sessions that may not have a description in the log yet. The leader checks each session once it has
-/// applied the associated index.
+/// The sessions whose client description may not be in the log yet. Each session maps to a log index, and the
+/// leader checks the session once that index is applied.
 pub(super) type Undescribed = BTreeMap<SessionId, Index>;
 
 /// Builds a description of the client on connection `id`.
@@ -70,7 +70,7 @@ impl Leader {
         description(node, id, session)
     }
 
-    /// Returns when an idle cluster with open sessions should next log a time entry.
+    /// Returns the time when an idle cluster with open sessions should next log a time entry.
     ///
     /// After all servers restart, cluster time continues from the last entry. Without these entries, the ages
     /// that operators see would omit the whole idle period.
@@ -95,7 +95,8 @@ impl Leader {
         Some(node.links.client(self.link_of(session)?)?.traffic)
     }
 
-    /// Returns the index of the oldest confirmed event (E6) that the session hasn't acknowledged.
+    /// Returns the index of the oldest event that the session hasn't acknowledged, among the events that
+    /// writers wait for (E6).
     pub(crate) fn owed_event(&self, node: &Node, session: SessionId) -> Option<Index> {
         self.deliveries.first_atomic(&node.table, session)
     }

@@ -47,8 +47,9 @@ impl Leader {
     pub(super) fn log_or_answer(&mut self, node: &mut Node, conditions: &Conditions, command: Command) {
         let Command { header, body, payload } = command;
         let session = header.session;
-        // If the client is retrying a command that needs restricting (see `confined`), a previous leader may
-        // have logged the original in restricted form. Remember that for the response.
+        // If the client is retrying a command that has to be restricted to its permissions (see `confined`),
+        // a previous leader may already have logged the restricted form. Record that, because it affects the
+        // response.
         if conditions.has_rules
             && let Some(attachment) = self.attachments.get_mut(&session)
             && header.sequence <= attachment.logged
@@ -93,8 +94,8 @@ impl Leader {
             return;
         }
         if sequence > expected {
-            // An earlier command is missing. Report the gap only once each time the client resends its
-            // commands, rather than for every command after the gap.
+            // An earlier command is missing. Report the gap only once per attempt by the client to resend its
+            // commands, rather than for every command that follows the gap.
             let newest = attachment.since_gap.replace(sequence);
             let begins_attempt = newest.is_none_or(|newest| sequence <= newest);
             if begins_attempt {
@@ -294,8 +295,8 @@ fn check_space(
     if is_backlogged && has_data { Err(NotLogged::Busy) } else { Ok(()) }
 }
 
-/// Rejects a command that opens a resource whose type isn't enabled, or that uses an operation that would
-/// stop too many servers (see `stops_majority`).
+/// Rejects a command that opens a resource whose type isn't enabled. Also rejects an operation that too many
+/// servers don't support, because they would stop when they reach it (see `stops_majority`).
 fn check_kind_levels(node: &Node, session: SessionId, command: &Bytes) -> Option<NotLogged> {
     if node.levels.own.is_empty() {
         return None;
@@ -307,8 +308,8 @@ fn check_kind_levels(node: &Node, session: SessionId, command: &Bytes) -> Option
     (has_no_level || is_fatal).then_some(NotLogged::Level)
 }
 
-/// Returns whether a connected server doesn't support an operation, and the servers that do aren't a
-/// majority.
+/// Returns whether an operation is unsafe to log, because a connected server doesn't support it and the
+/// servers that do support it aren't a majority.
 ///
 /// A server that was rolled back to a binary without the operation stops when it reaches the entry (M2). That
 /// is acceptable as long as a majority keeps running.

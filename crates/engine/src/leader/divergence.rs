@@ -19,15 +19,16 @@ use crate::node::differences::Split;
 const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum number of differing hashes that the leader examines for one resource in one check.
 const MAX_DIFFERENCES: usize = 1_000;
-/// The minimum number of sides for stopping a resource. A single faulty member can cause two sides of any
-/// size, because its snapshot may have been copied to other members.
+/// The minimum number of different hashes, or *sides*, before the leader stops a resource. Two aren't enough,
+/// because a single faulty member can split the cluster in two if its snapshot was copied to other members.
 const SIDES_FOR_STOP: usize = 3;
 
 /// The hashes that the leader received from its followers, and the differences that it found in them.
 #[derive(Debug, Default)]
 pub(crate) struct DivergenceDetector {
     others: BTreeMap<ServerId, FollowerDigests>,
-    /// For each resource with an undecided difference, when that difference was first found.
+    /// For each resource with a difference that the leader hasn't acted on yet, the time when that difference
+    /// was first found.
     found: BTreeMap<ResourceId, LocalTime>,
     /// The index of the last entry that this leader proposed to stop a diverged resource.
     pub(crate) last_stop: Index,
@@ -46,7 +47,8 @@ struct FollowerDigests {
     new: BTreeSet<DigestKey>,
     /// The hashes that differ from the leader's, and that the leader hasn't acted on yet.
     differ: BTreeSet<DigestKey>,
-    /// The resources for which this follower was already reported to differ from the leader.
+    /// The resources for which the leader has already reported that this follower's copy differs from its
+    /// own.
     named: BTreeSet<ResourceId>,
 }
 
@@ -65,27 +67,28 @@ pub(crate) struct Divergence {
     /// The first hash that differs.
     pub(crate) key: DigestKey,
     pub(crate) split: Split,
-    /// Whether there are so many sides that the resource's code is the likely cause, in which case the
-    /// resource must be stopped.
+    /// Whether the resource must be stopped. This is the case if the servers have so many different copies
+    /// that the resource's code is the likely cause.
     pub(crate) must_stop: bool,
     /// Whether the divergence involves a follower that wasn't reported for this resource before.
     pub(crate) is_new: bool,
 }
 
 impl LeaderView<'_> {
-    /// Returns whether `side` would be a majority of the voters if `more` additional voters joined it.
+    /// Returns whether the servers in `side`, plus `more` additional voters, would be a majority of the
+    /// voters.
     fn is_majority(&self, side: &[ServerId], more: usize) -> bool {
         self.voters.iter().filter(|voter| side.contains(voter)).count() + more > self.voters.len() / 2
     }
 
-    /// Returns the number of voters that aren't on any side, because the leader has no comparable hash from
-    /// them.
+    /// Returns the number of voters that are missing from `split` because the leader has no comparable hash
+    /// from them.
     fn silent(&self, split: &Split) -> usize {
         self.voters.iter().filter(|voter| !split.sides.iter().any(|side| side.contains(voter))).count()
     }
 
-    /// Returns whether there are enough sides to stop the resource, and none of them could become a majority
-    /// even if all remaining voters joined it.
+    /// Returns whether the resource must be stopped. That requires at least `SIDES_FOR_STOP` different
+    /// hashes, none of which could be shared by a majority even if all remaining voters reported it.
     fn must_stop(&self, split: &Split) -> bool {
         let silent = self.silent(split);
         split.sides.len() >= SIDES_FOR_STOP && !split.sides.iter().any(|side| self.is_majority(side, silent))
@@ -160,7 +163,8 @@ impl DivergenceDetector {
         (must_stop || is_new).then_some(Divergence { key, split, must_stop, is_new })
     }
 
-    /// Groups the servers that run the leader's executable into sides, according to their hashes for `key`.
+    /// Groups the servers by their hash for `key`. Includes only the leader and the followers that are
+    /// running the same executable as the leader.
     fn split(&self, view: &LeaderView<'_>, key: &DigestKey) -> Split {
         let followers = self.others.iter().filter(|(_, follower)| follower.program == view.program);
         let all = followers
@@ -176,8 +180,9 @@ impl DivergenceDetector {
         self.others.retain(|server, _| is_member(*server));
     }
 
-    /// Compares the responses, events and timers of followers that run a different executable (M10). Returns
-    /// the first difference for each resource, and only once.
+    /// For followers that are running a different executable, compares their responses, events and timers
+    /// with the leader's (M10). Returns only the first difference for each resource, and never returns it
+    /// twice.
     ///
     /// States aren't compared, because another release may have different fields.
     pub(crate) fn compare_releases(
@@ -197,8 +202,9 @@ impl DivergenceDetector {
         differences
     }
 
-    /// Returns whether some follower differs at `key` and was never seen to have the same state of that
-    /// resource as the leader. If so, the divergence probably predates the running processes.
+    /// Returns whether the divergence probably predates the running processes. This is the case if some
+    /// follower differs at `key`, and none of its earlier state hashes for that resource matched the
+    /// leader's.
     pub(crate) fn is_inherited(&self, hashes: &DigestMap, key: &DigestKey) -> bool {
         let is_state = |earlier: &DigestKey| earlier.resource == key.resource && earlier.part == Part::State;
         let differs = |follower: &&FollowerDigests| {

@@ -42,8 +42,9 @@ impl Leader {
         }
     }
 
-    /// Returns the waiters for the events at `index`, so that the caller can add to them. Returns `None` if
-    /// all live sessions have already acknowledged those events (E6).
+    /// Returns the response and queries that are waiting for the events at `index` to be acknowledged, so
+    /// that the caller can add to them. Returns `None` if all live sessions have already acknowledged those
+    /// events (E6).
     pub(crate) fn hold(&mut self, table: &Table, index: Index) -> Option<&mut Waiters> {
         self.held.hold(index, self.deliveries.holding(table, index))
     }
@@ -59,8 +60,8 @@ impl Leader {
             let body = ReplyTooLarge::limit(body, node.options.reply_bytes);
             return node.send_reply(id, header, body);
         }
-        // The restricted command had no effect. Report it as forbidden and then as skipped, a sequence that
-        // clients of every release understand.
+        // The command was logged in restricted form and had no effect. Report it as forbidden and then as
+        // skipped, because clients of every release understand that sequence of responses.
         node.stats.denied += 1;
         node.respond(
             id,
@@ -113,7 +114,8 @@ impl Leader {
         self.has_unsent_atomic &= !self.unsent.is_empty();
     }
 
-    /// Returns whether the next state machine call must wait because confirmed events are still unsent.
+    /// Returns whether the next state machine call must wait, because some events that writers wait for
+    /// haven't been sent yet.
     ///
     /// No events are sent during a call, so a slow call would keep sessions from acknowledging those events,
     /// and their keep-alives would go unconfirmed (W1).
@@ -203,7 +205,8 @@ impl Leader {
         }
     }
 
-    /// Stops counting a session's contacts, no matter what it acknowledges, so that the session expires.
+    /// Makes a session expire by ignoring any further keep-alives and requests from it, no matter what it
+    /// acknowledges.
     fn withhold(&mut self, node: &Node, session: SessionId) {
         self.liveness.withhold(node.now, session);
         if let Some(attachment) = self.attachments.get_mut(&session) {
@@ -228,8 +231,8 @@ impl Leader {
                 self.unsent.push_back(session);
             }
         }
-        // Slow down the time entries if this client has a backlog, so that timers don't publish events faster
-        // than the client can receive them.
+        // If this client has a backlog of events, propose time entries more slowly, so that timers don't
+        // publish events faster than the client can receive them.
         if self.housekeeping.time_entry.is_some() {
             let unacknowledged = node.table.backlog(session, self.deliveries.last_acknowledged(session));
             self.housekeeping.pace.note_outbox(unacknowledged.bytes);
@@ -242,8 +245,8 @@ impl Leader {
         }
     }
 
-    /// Handles a session that was abandoned because an operator expelled it, its outbox overflowed, or it was
-    /// too slow as a reader (A5).
+    /// Handles a session that the cluster has abandoned. That happens if an operator expelled it, if its
+    /// outbox overflowed, or if its client has only read permissions and acknowledged an event too late (A5).
     ///
     /// The session's contacts no longer count, so it will expire. Writers stop waiting for its
     /// acknowledgments.

@@ -19,7 +19,8 @@ pub(super) const TIME_ENTRY_EVERY: Duration = Duration::from_secs(60);
 
 impl Leader {
     pub(crate) fn keep_alive(&mut self, node: &mut Node, session: SessionId, alive: KeepAlive) {
-        // Process the acknowledgment first, because the keep-alive doesn't count while the session owes one.
+        // Process the acknowledgment first, because a keep-alive doesn't count while the session has
+        // unacknowledged events that writers are waiting for.
         self.acknowledge(node, session, alive.acknowledged_event, Some(alive.lowest_unanswered));
         self.record_contact(node, session, Some(alive.contact));
     }
@@ -59,8 +60,8 @@ impl Leader {
     /// tries again one heartbeat interval later.
     pub(crate) fn lead(&mut self, node: &mut Node) {
         if node.is_lent() {
-            // Keep the liveness clock running during a state machine call. Contacts still count, so the call
-            // must not be mistaken for a stall of the process.
+            // Keep the clock for session timeouts running during a state machine call. The leader still hears
+            // from clients during a call, so the call must not be mistaken for a stall of the whole process.
             if node.is_established() {
                 self.liveness.read_clock(node.now);
             }
@@ -69,8 +70,9 @@ impl Leader {
         self.announce(node);
         self.log_queued(node);
         self.push_unsent(node);
-        // Contacts don't count until the term's no-op entry is applied, which can take long on slow disks.
-        // Leave the liveness clock alone until then, so that it treats the wait as a stall.
+        // Clients can't keep their sessions alive until this term's no-op entry is applied, which can take a
+        // long time on slow disks. Don't read the clock for session timeouts until then, so that the wait is
+        // treated as a stall and isn't counted against the sessions.
         if node.is_established() {
             self.housekeeping.silent.extend(self.liveness.due(node.now));
         }
@@ -99,7 +101,8 @@ impl Leader {
     /// only if the entry was logged in this leader's term (S7).
     fn expire_silent(&mut self, node: &mut Node) -> Result<(), Refused> {
         while let Some(&session) = self.housekeeping.silent.front() {
-            // A delegated session has no client to send keep-alives. The state machine ends it instead.
+            // A delegated session, which a gateway opens for a caller, has no client to send keep-alives. The
+            // state machine ends such a session instead.
             if node.machine.last_delegated_request(session).is_none() {
                 self.propose_in_term(node, &SessionEntry::Expire(Expire { session, decided_in: self.term }))?;
             }
@@ -122,7 +125,7 @@ impl Leader {
         Ok(())
     }
 
-    /// Returns when the next time entry is due.
+    /// Returns the time when the leader should next log a `Time` entry.
     fn next_time_entry(&self, node: &Node) -> Option<LocalTime> {
         if self.housekeeping.time_entry.is_some() || !node.is_established() {
             return None;
@@ -130,8 +133,8 @@ impl Leader {
         self.next_timer_entry(node).into_iter().chain(self.next_entry_for_readers(node)).min()
     }
 
-    /// Returns when a time entry is next needed to fire a timer or end an upgrade hold. If neither is
-    /// pending, returns when an idle cluster should log its time.
+    /// Returns the deadline for logging a `Time` entry in order to fire a timer or end an upgrade hold. If
+    /// neither is pending, returns the deadline for an idle cluster to log its time.
     fn next_timer_entry(&self, node: &Node) -> Option<LocalTime> {
         let deadlines = node.table.next_deadline().into_iter().chain(Leader::end_of_hold(node));
         let Some(deadline) = deadlines.min() else { return self.next_idle_entry(node) };

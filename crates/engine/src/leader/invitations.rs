@@ -12,13 +12,13 @@ use crate::node::Node;
 use crate::node::links::LinkStage;
 use crate::output::Output;
 
-/// The number of sessions at which clients start keeping spare connections. With fewer clients, reconnecting
-/// takes only about as long as an election.
+/// Clients start keeping spare connections once the cluster has this many sessions. With fewer clients,
+/// reconnecting takes only about as long as an election.
 ///
 /// Clients keep their spares until the number of sessions falls below half of this threshold.
 const MIN_SESSIONS_FOR_SPARES: usize = 64;
 
-/// The current invitation, which the leader sends to every client that can use it.
+/// The current invitation to keep spare connections, which the leader sends to every client that can use it.
 #[derive(Debug, Default)]
 pub(super) struct Invitations {
     /// The sessions whose clients connect to the cluster. This excludes the delegated sessions that a gateway

@@ -13,10 +13,11 @@ use atomix_session::KindLevel;
 
 use crate::node::{Node, holds};
 
-/// The new levels that are supported by the members that hold a copy of the state.
+/// Describes which feature versions (*levels*) the members support beyond those that the cluster has enabled.
+/// Only members that hold a copy of the state are considered.
 #[derive(Debug, Default)]
 pub(super) struct Comparison {
-    /// The new levels that all of these members support, in the order in which the leader must log them.
+    /// The new levels that every member supports, in the order in which the leader must log them.
     pub(super) common: Vec<KindLevel>,
     /// Whether some new level is supported by all connected members. The disconnected ones may just be
     /// restarting.
@@ -35,9 +36,10 @@ pub(super) fn compare(node: &Node) -> Comparison {
     let Some(raft) = &node.raft else { return Comparison::default() };
     let own = raft.server();
     let members = &raft.configuration().members;
-    // A server that was wiped rejoins with a new ID, leaving an old member record with the same address. That
-    // member's state is gone, so upgrades don't wait for it. Any process could claim to be the new server, so
-    // require that the leader reaches the new member and can't reach the old one.
+    // A server whose data directory was wiped rejoins with a new ID, and leaves behind an old member record
+    // with the same address. The old member's state is gone, so upgrades don't wait for it. Because any
+    // process could claim to be the new server, the leader must be able to reach the new member and unable to
+    // reach the old one.
     let is_there = |member: &Member| node.peers.reaches(member.id);
     let is_replaced = |member: &&Member| {
         let address = &member.peer_address;
@@ -45,8 +47,8 @@ pub(super) fn compare(node: &Node) -> Comparison {
             && members.iter().any(|m| m.id > member.id && m.peer_address == *address && is_there(m))
     };
     let announced = |member: &Member| node.levels.others.get(&member.id);
-    // A member that stopped gracefully may never return, so upgrades don't wait for it. A member that may
-    // have a vote is the exception, because it must be able to come back with its current binary.
+    // A member that stopped gracefully may never return, so upgrades don't wait for it. They do wait for one
+    // that is or may become a voter, because it must be able to restart with its current binary.
     let has_stopped = |member: &Member| {
         let may_vote = member.kind == MemberKind::Voter || raft.is_change_pending();
         !may_vote && node.intent_of(member.id) != Intent::Stay && member.id != own
@@ -101,8 +103,9 @@ fn shared_by(node: &Node, others: &BTreeSet<ServerId>) -> Vec<KindLevel> {
             shared.push(KindLevel { kind: kind.clone(), level });
         }
     }
-    // The leader may fail after logging only some of the levels, so the order matters. The version mark must
-    // precede all other levels (M13), and a release's code revisions must precede its new operations (M10).
+    // The leader may fail after logging only some of the levels, so the order matters. `Feature::Mark`, which
+    // locks out versions older than 0.1.3, must come first (M13). A release's code revisions must precede its
+    // new operations (M10).
     shared.sort_by_key(|level| (level.kind != Feature::Mark.name(), !node.levels.is_revision(&level.kind)));
     shared
 }

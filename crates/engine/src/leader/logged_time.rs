@@ -13,8 +13,8 @@ use crate::node::Node;
 
 /// The maximum age of the cluster time that a query normally sees.
 pub(crate) const MAX_AGE: Duration = Duration::from_secs(1);
-/// The age of the logged time at which the leader proposes a time entry. This leaves the rest of [`MAX_AGE`]
-/// for the entry to commit.
+/// The leader proposes a time entry once the cluster time in the log is this old. That leaves the rest of
+/// [`MAX_AGE`] for the entry to commit.
 const REFRESH_AGE: Duration = Duration::from_millis(500);
 /// How long the leader keeps logging time entries after a read. This must be longer than the one-second
 /// interval at which followers report their reads.
@@ -25,7 +25,8 @@ const READER_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) struct Readers {
     /// The time until which the leader expects more reads.
     until: LocalTime,
-    /// When reads started to find the logged time too old. `None` once a read finds it recent enough.
+    /// The time when a read first found that the cluster time in the log was too old. `None` once a read
+    /// finds it recent enough.
     stale_since: Option<LocalTime>,
 }
 
@@ -40,8 +41,8 @@ impl Leader {
     /// Records that a client is reading, either from the leader or from a follower.
     pub(crate) fn expect_readers(&mut self, now: LocalTime) {
         let readers = &mut self.housekeeping.readers;
-        // After a pause in reading, let reads wait for a time entry again. Don't do so if the previous time
-        // entry still hasn't been applied.
+        // If clients resume reading after a pause, reset `stale_since` so that their reads wait for a new
+        // time entry. Skip the reset if the previous time entry still hasn't been applied.
         if readers.until <= now && self.housekeeping.time_entry.is_none() {
             readers.stale_since = None;
         }
@@ -63,8 +64,8 @@ impl Leader {
         node.now < *stale_since.get_or_insert(node.now) + MAX_AGE && !disk::refuses_for_full_disk(node)
     }
 
-    /// Returns when readers next need a time entry. Returns `None` if the disks are full, because these
-    /// entries must not use the reserved space.
+    /// Returns the deadline for logging a time entry for clients that are reading. Returns `None` if the
+    /// disks are full, because these entries must not use the reserved space.
     pub(super) fn next_entry_for_readers(&self, node: &Node) -> Option<LocalTime> {
         let until = Some(self.housekeeping.readers.until).filter(|until| node.now < *until)?;
         let due = node.now + REFRESH_AGE.saturating_sub(age(node));

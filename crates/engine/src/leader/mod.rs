@@ -57,19 +57,19 @@ pub(crate) struct Leader {
     since: Index,
     /// The sessions whose clients attached to this leader.
     attachments: BTreeMap<SessionId, Attachment>,
-    /// The unapplied `Open` entries, by client ID and attempt, each with the connection that awaits the
-    /// response and the key that it presented.
+    /// The `Open` entries that haven't been applied yet, keyed by client ID and attempt. Each value is the
+    /// connection that is waiting for the response, and the session key that the client presented.
     opening: BTreeMap<(ClientId, u64), (LinkId, SessionKey)>,
     /// Whether commands were dropped during a leadership transfer.
     dropped: bool,
-    /// The amounts that unapplied entries count against their clients' limits, in log order (A4).
+    /// What each unapplied entry counts toward its client's limits, in log order (A4).
     charges: VecDeque<(Index, Arc<str>, Amounts)>,
     queueing: Queueing,
     payloads: PayloadArena,
     /// The acknowledgments that arrived during the running call: each session's last acknowledged event, and
     /// the lowest sequence number for which it still needs a response.
     acknowledgements: BTreeMap<SessionId, (Index, Option<Sequence>)>,
-    /// When the leader last heard from each session.
+    /// Tracks the last time that the leader heard from each session.
     liveness: Liveness,
     /// Which events were sent to each session, and which of those it acknowledged.
     deliveries: Deliveries,
@@ -112,7 +112,7 @@ struct Housekeeping {
     /// When an entry was last applied.
     last_entry: LocalTime,
     upgrade: upgrades::Upgrade,
-    /// When to try again after a rejected proposal.
+    /// The time to try again after a rejected proposal.
     retry_at: Option<LocalTime>,
 }
 
@@ -120,11 +120,11 @@ struct Housekeeping {
 #[derive(Debug, Default)]
 struct Attachment {
     link: Option<LinkId>,
-    /// The session's last sequence number in this leader's log. Invariant: all earlier commands are also in
-    /// the log, or were applied.
+    /// The sequence number of the session's last command in this leader's log. Invariant: all earlier
+    /// commands are also in the log, or were applied.
     logged: Sequence,
-    /// The last sequence number received since the leader reported a gap. A number that isn't higher shows
-    /// that the client has started resending its commands.
+    /// The last sequence number received since the leader reported a gap. If the next command's number is the
+    /// same or lower, the client has started resending its commands.
     since_gap: Option<Sequence>,
     /// Whether one of the session's commands was dropped during a leadership transfer. If so, later commands
     /// are dropped too until the transfer ends.
@@ -135,16 +135,17 @@ struct Attachment {
     client: Option<Box<str>>,
     /// The session timeout that the client was last told, which may be shorter than the one in the log (A5).
     timeout: Duration,
-    /// Whether the client asked to open a resource that it can only read, and whose writers may have to wait
-    /// for its acknowledgments (A5).
+    /// Whether the client asked to open a resource that it may only read, and whose writers may have to wait
+    /// for this client to acknowledge their events (A5).
     opens_to_read: bool,
     /// The unanswered commands that were logged in restricted form so that they can't exceed the client's
     /// permissions (A1).
     confined: BTreeSet<Sequence>,
     /// The commands that are waiting to be logged.
     queue: CommandQueue,
-    /// If the session owes acknowledgments for confirmed events, the index of its last event. Acknowledging
-    /// that event makes its contacts count again, even during a call.
+    /// The index of the session's last event, if writers are waiting for the session to acknowledge any
+    /// events. Once the client acknowledges this index, its keep-alives count again, even during a state
+    /// machine call.
     owed: Option<Index>,
     /// Whether the session is in [`Leader::unsent`].
     has_unsent: bool,
@@ -212,8 +213,8 @@ impl Leader {
             }
             redirect_reads(node, id);
             node.respond(id, response.clone());
-            // An invited client keeps this connection as a spare without sending a frame to say so. Mark the
-            // connection on the client's behalf.
+            // A client that was invited to keep spare connections keeps this one as a spare without telling
+            // the server. Mark the connection as a spare on the client's behalf.
             if attachment.invitation != 0 {
                 crate::connections::spares::keep_or_close(node, id);
             }

@@ -5,12 +5,12 @@
 
 use atomix_protocol::limits;
 
-/// The maximum number of entries in a batch. At 8 deadlines per entry, one batch expires as many keys as a
-/// session can have writes in flight.
+/// The maximum number of entries in a batch. Each entry handles 8 deadlines, so a full batch can expire as
+/// many keys as one session can have writes in flight.
 const MAX_ENTRIES: u32 = 128;
-/// The unacknowledged bytes in an outbox at which batches start to shrink. This is well below the limit at
-/// which watchers are dropped, because events that are acknowledged but not yet trimmed can use up to half of
-/// that limit.
+/// Batches start to shrink once an outbox holds this many unacknowledged bytes. This is well below the limit
+/// at which watchers are dropped, because up to half of that limit can be taken up by events that were
+/// acknowledged but not yet trimmed.
 const BACKLOG_BYTES: u64 = limits::OPTIONAL_EVENTS_BYTES / 8;
 
 /// Doubles the batch size while timers are overdue, and halves it instead while a client has a backlog of

@@ -21,15 +21,15 @@ use crate::admission::conditions::Conditions;
 use crate::admission::limits;
 use crate::node::Node;
 
-/// How much unapplied work a session may have in the log. If the state machine is otherwise idle, the session
-/// also gets the duration of two commits.
+/// The maximum estimated time to apply one session's unapplied commands in the log. If the state machine is
+/// otherwise idle, the limit is extended by the time that two commits take.
 const WORK_AHEAD: Duration = Duration::from_millis(10);
 /// The assumed cost of a timed operation that this leader hasn't measured yet.
 const UNKNOWN_COST: Duration = Duration::from_millis(4);
-/// The minimum cost assumed during a slow start. The first applied commands correct the estimate, so a burst
-/// of cheap commands is delayed by only one commit.
+/// The minimum cost assumed for the commands of a session that is new or was idle. The first applied commands
+/// correct the estimate, so a burst of cheap commands is delayed by only one commit.
 const START_COST: Duration = Duration::from_micros(500);
-/// How long a session must go without commands to get a slow start again.
+/// If a session sends no commands for this long, its cost estimate is raised to at least `START_COST` again.
 const IDLE: Duration = Duration::from_secs(1);
 /// The size at which a command for built-in resources is decoded, in case it is a transaction worth timing.
 const LARGE_BYTES: usize = 4 << 10;
@@ -117,7 +117,8 @@ impl Queueing {
         let cost = typical.max(of_operation.unwrap_or_default()).as_nanos();
         let max = WORK_AHEAD.as_nanos() + self.commit_time.as_nanos() * 2;
         let fits = |ahead: u64| cost.saturating_mul(ahead.into()) <= max;
-        // Usually even a full window of commands would fit, which saves a lookup in the session table.
+        // Usually, even the maximum number of commands in flight would fit. Checking that first saves a
+        // lookup in the session table.
         fits(node.options.window)
             || node
                 .table
@@ -172,8 +173,8 @@ impl Leader {
             && let Some(first) = attachment.queue.commands.front()
         {
             let operation = attachment.queue.first_operation.take().or_else(|| timed_operation(node, first));
-            // Only the next command in sequence waits. One that follows a gap needs a response now, because
-            // applying the log would never bring it within the limit.
+            // Make a command wait only if it is the next in sequence. A command that follows a gap needs a
+            // response now, because it would still exceed the limit after the whole log was applied.
             let is_next = first.header.sequence == attachment.logged.next();
             let queue = &mut attachment.queue;
             if is_next

@@ -28,8 +28,8 @@ use super::Leader;
 use crate::admission::access;
 use crate::node::Node;
 
-/// The log indexes of events that writers may be waiting for, oldest first. Each has the time at which its
-/// wait started, on the liveness clock, which excludes stalls of this process.
+/// The log indexes of the events that writers may be waiting for, oldest first, each with the time when the
+/// wait started. The times come from the clock for session timeouts, which excludes stalls of this process.
 #[derive(Debug, Default)]
 pub(super) struct AwaitedEvents(VecDeque<(LocalTime, Index)>);
 
@@ -64,8 +64,8 @@ pub(super) fn max_timeout(node: &Node, id: LinkId) -> Duration {
     }
 }
 
-/// Tells the client of an abandoned session that the session has expired, if the cluster has ACL rules and
-/// the real expiry could take longer than the reader timeout.
+/// Tells the client of an abandoned session that the session has already expired. This is done only if the
+/// cluster has ACL rules and the session's timeout is longer than the timeout for read-only clients.
 ///
 /// Returns whether the client was told and its connection closed. The session keeps its locks until it really
 /// expires.
@@ -79,8 +79,8 @@ pub(super) fn dismiss(node: &mut Node, id: LinkId, session: SessionId) -> bool {
     is_dismissed
 }
 
-/// Forces a client to attach again, which is the only way to change its timeout that works with every
-/// release.
+/// Forces a client to attach to its session again, so that it learns its new timeout. This is the only way to
+/// change the timeout that clients of every release support.
 fn reattach(node: &mut Node, id: LinkId) {
     node.respond(id, node.not_leader());
     node.close(id);
@@ -103,8 +103,9 @@ impl Leader {
         attachment.timeout
     }
 
-    /// If `command` would make the client a reader of a resource whose writers may wait for it, forces the
-    /// client to attach again so that it first learns the reader timeout.
+    /// Forces a client to attach again if `command` opens a resource that it may only read, and whose writers
+    /// may have to wait for it. The client must first learn the shorter timeout that applies to read-only
+    /// clients.
     ///
     /// Returns `true` if the connection was closed for this reason. The client then resends the command.
     pub(super) fn lower_timeout_for(

@@ -24,8 +24,8 @@ impl Leader {
         // Mark a difference as resolved once the members whose copies differed have left the cluster. The
         // background comparison does this too, but it may be disabled.
         node.differences.settle(node.now, |member| raft.configuration().member(member).is_none());
-        // Act only once this leader has applied all entries of earlier terms and its own last stop, because
-        // those entries may stop or resume a resource.
+        // Act only once this leader has applied all entries from earlier terms, as well as the last `Stop`
+        // entry that it proposed. Those entries may stop or resume a resource.
         let applied = raft.applied_index();
         let is_current = raft.entry_term(applied) == Some(self.term) && self.divergence.last_stop <= applied;
         self.compare_releases(node, digests);

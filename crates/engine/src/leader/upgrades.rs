@@ -20,10 +20,11 @@ use crate::node::holds::{self, BEGUN, ENDED, LoggedHold};
 use crate::output::{Notice, Output};
 use crate::reports::audit;
 
-/// The length, in milliseconds, of the special hold that records a decision to finish the upgrade.
+/// A hold with this length, in milliseconds, isn't a real hold. It records in the log that the leader decided
+/// to finish the upgrade.
 const FINISHING: Option<u64> = Some(0);
-/// A leader that supports holds finishes the upgrade well within this time after a hold runs out. A hold that
-/// ran out longer ago counts as stale.
+/// A hold is stale if it ran out more than this long ago. A leader that supports holds would have finished
+/// the upgrade well before then.
 const OVERDUE: Duration = Duration::from_secs(120);
 
 /// The leader's progress with upgrades during its term.
@@ -59,8 +60,8 @@ impl Leader {
     /// Handles operators' upgrade requests, and enables the levels that all members with a copy of the state
     /// now support, unless the upgrade is held.
     pub(super) fn raise_levels(&mut self, node: &mut Node) -> Result<(), Refused> {
-        // Wait until the entries of earlier leaders are applied, because they may contain a hold. A cluster's
-        // first leader has no such entries.
+        // Wait until the entries of earlier leaders are applied, because they may contain an upgrade hold. A
+        // cluster's first leader has no such entries.
         if !node.is_established() && self.since > Index(1) {
             return Ok(());
         }
@@ -87,13 +88,14 @@ impl Leader {
         Ok(())
     }
 
-    /// Returns when the current hold runs out, unless the applied log has already reached that time.
+    /// Returns the cluster time when the current upgrade hold runs out, or `None` if the applied log has
+    /// already reached that time.
     pub(super) fn end_of_hold(node: &Node) -> Option<ClusterTime> {
         node.levels.hold?.end().filter(|end| *end > node.table.applied().1)
     }
 
-    /// Reports the outcome of the last decision, now that its entries are applied, as a notice and to any
-    /// waiting operator.
+    /// Reports the outcome of the last upgrade decision once its entries are applied. Logs a notice and
+    /// responds to the waiting operator, if there is one.
     fn report(&mut self, node: &mut Node) {
         let notice = self.housekeeping.upgrade.notice.take();
         if let Some(link) =
@@ -130,8 +132,8 @@ impl Leader {
                     self.finish(node, &comparison)?;
                     "begun"
                 } else {
-                    // Enable what all members support, but keep the hold for the release that only some of
-                    // them run.
+                    // Enable the levels that all members support. Keep the hold in place for the newer
+                    // release that only some members are running.
                     self.raise(node, &comparison)?;
                     "begun, but the upgrade is still on hold because some members aren't running the new \
                      release or aren't responding"
@@ -147,13 +149,15 @@ impl Leader {
     /// says whether the current hold has run out.
     fn decide(&mut self, node: &mut Node, comparison: &Comparison, is_over: bool) -> Result<(), Refused> {
         let has_levels = has_levels(node);
-        // The sum of the new levels identifies the upgrade that an automatic hold applies to.
+        // An automatic hold applies to one particular upgrade, which is identified by the sum of its new
+        // levels.
         let upgrade = comparison.common.iter().map(|level| u64::from(level.level)).sum();
         let setting = comparison.setting.map(holds::millis);
         let Some(hold) = node.levels.hold else {
             return match setting {
                 _ if comparison.common.is_empty() => Ok(()),
-                // Don't hold a new cluster, which has no earlier release to roll back to.
+                // Hold the upgrade unless the cluster is new, in which case there is no earlier release to
+                // roll back to.
                 Some(millis) if has_levels => self.begin_hold(node, millis, Some(upgrade)),
                 _ => self.finish(node, comparison),
             };
@@ -167,14 +171,14 @@ impl Leader {
                 // All connected members support a new level, and the others may just be restarting.
                 true => Ok(()),
                 false if is_over => self.finish(node, comparison),
-                // A member was rolled back. Record that in a new hold, so that the next attempt counts as a
-                // different upgrade and is held for the full time.
+                // A member was rolled back. Log a new hold to record that, so that the next attempt to
+                // upgrade counts as a different upgrade and is held for the full time.
                 false if is_of_other_upgrade => self.begin_hold(node, hold.millis, Some(upgrade)),
                 false => Ok(()),
             };
         }
-        // If the hold ran out long ago, an older release that ignores holds may have been running in the
-        // meantime. The elapsed time then says nothing about the new release.
+        // If the hold ran out long ago, the servers may have been running an older release that ignores holds
+        // in the meantime. The elapsed time then doesn't show that the new release works.
         let is_stale = hold.millis != FINISHING && node.table.applied().1.since(end) > OVERDUE;
         let renewal = setting.or(hold.upgrade.map(|_| hold.millis));
         match renewal {
@@ -242,7 +246,7 @@ impl Leader {
     }
 }
 
-/// Returns whether the cluster has enabled any level yet, which a new cluster hasn't.
+/// Returns whether the cluster has enabled any feature version yet. This is `false` for a new cluster.
 fn has_levels(node: &Node) -> bool {
     node.table.levels().iter().any(|(name, _)| !is_record(name))
 }

@@ -36,7 +36,8 @@ pub(super) fn admits(node: &mut Node, id: LinkId) -> bool {
     false
 }
 
-/// Rejects a member that is too old to stop at an unknown feature, if the cluster has the version mark (M13).
+/// Rejects a member that is too old to stop itself when it encounters an unknown feature. This applies only
+/// once the cluster has enabled `Feature::Mark` (M13).
 ///
 /// The mark counts only once it is applied, because such a member's log could still overwrite an uncommitted
 /// one.

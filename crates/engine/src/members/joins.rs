@@ -68,7 +68,7 @@ fn requested_change(
         node.reject(id, "the address in the join request is too long".into());
         return None;
     }
-    // A server with an ID was admitted when it got that ID.
+    // A server that already has an ID passed the access check when it got that ID.
     if server.is_none() && !access::admits_joiner(node, id, joining) {
         return None;
     }
@@ -129,8 +129,8 @@ pub(super) fn report(
     }
 }
 
-/// Returns the next change toward giving the joining server the role that it wants, or `None` if no change is
-/// needed or possible.
+/// Returns the next membership change that is needed to give the joining server its requested role. Returns
+/// `None` if no change is needed or possible.
 fn step_towards(
     configuration: &Configuration,
     joining: &NewMember,

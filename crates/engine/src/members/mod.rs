@@ -20,8 +20,8 @@ use crate::node::Node;
 use crate::node::membership::{Membership, NonMember};
 use crate::output::Notice;
 
-/// How long a removed server can still connect so that it learns of its removal, as a multiple of the maximum
-/// election timeout.
+/// How long a removed server may still connect, as a multiple of the maximum election timeout. This gives the
+/// server time to learn of its removal.
 const GRACE: u32 = 10;
 
 /// The membership changes and leadership transfers that are in progress.
@@ -36,14 +36,14 @@ pub(crate) struct Members {
     changes: Vec<OperatorRequest<Index>>,
     /// Operators who are waiting for a leadership transfer.
     transfers: Vec<OperatorRequest<()>>,
-    /// When this server, which is shutting down, stops waiting for the next leader.
+    /// During a shutdown, the time when this server stops waiting for the next leader.
     shutdown_until: Option<LocalTime>,
     /// Whether this server was removed and must close its connections as soon as it is no longer the leader.
     leaving: bool,
     /// The configurations that the connections were last checked against: the term and index of the current
     /// one, and the index of the committed one.
     linked_for: Option<((Option<Term>, Index), Index)>,
-    /// When to report this server's own new address again.
+    /// The time when this server next reports its own new address.
     next_report: Option<LocalTime>,
     /// Whether this server already transferred leadership so that another leader could record its new
     /// address.

@@ -61,8 +61,9 @@ impl Members {
         }
     }
 
-    /// Records this leader's own new address. If the voters don't confirm it and the old one is gone, transfers
-    /// leadership once so that another leader can record it.
+    /// Records this leader's own new address. If the voters can't confirm the new address and the old one no
+    /// longer works, transfers leadership so that another leader can record it. The transfer happens at most
+    /// once.
     fn move_leader(&mut self, node: &mut Node, own: ServerId, new: &NewMember) {
         if !node.is_established() {
             return;
@@ -76,8 +77,8 @@ impl Members {
             Decision::Wait => return,
             Decision::LeaveToSuccessor => {}
         }
-        // Wait while another connected member has moved too. As the next leader, it might just transfer
-        // leadership again.
+        // Don't transfer leadership while another connected member also has an unrecorded address. If that
+        // member became the leader, it might just transfer leadership again.
         let mut moved = node.roster.moved.keys();
         let waits = moved.any(|server| node.peers.reaches(*server));
         if !waits

@@ -14,13 +14,16 @@ use crate::connections::address_checks::{AddressCheck, checks_addresses};
 use crate::node::Node;
 use crate::output::Notice;
 
-/// How long a check runs before the leader explains what it is waiting for. A check that succeeds is over sooner.
+/// How long an address check runs before the leader tells the operator what it is waiting for. A successful
+/// check finishes sooner than this.
 const EXPLAIN_AFTER: Duration = Duration::from_secs(4);
-/// How long the leader waits before it overrules a voter that can check. A voter that depends on the recorded address
-/// needs this time to reconnect to the restarted member and to tell the leader.
+/// How long the leader waits for a voter's report before it records a new address without that voter's
+/// confirmation. A voter that depends on the old address needs this time to reconnect to the restarted member
+/// and tell the leader.
 const OVERRULE_AFTER: Duration = Duration::from_secs(2);
-/// How many attempts at the recorded address must fail in a row while the leader still has a connection through it.
-/// That connection outlives a deleted DNS name, but it also outlives a DNS server's brief failure.
+/// How many consecutive attempts to reach the old address must fail before the leader considers it gone, if
+/// the leader still has a connection through it. An open connection survives the deletion of a DNS name, but
+/// one failed attempt may only mean that a DNS server was briefly down.
 const FAILURES_WHILE_CONNECTED: u32 = 5;
 
 /// What the leader does about a new address for now.
@@ -84,7 +87,8 @@ fn decide(
     let Some(objection) = objections.iter().min_by_key(|objection| objection.reach == Some(Reach::Pending))
     else {
         check.explanation = None;
-        // A leader that just lost all other voters has no objections to its own address, but no confirmation either.
+        // For the leader's own address, require a confirmation too. If the leader just lost all other voters,
+        // there are no objections, but nobody has reached the new address either.
         let is_confirmed = link.is_some() || check.has_confirmation(node.now);
         return if is_confirmed { Decision::Record } else { Decision::Wait };
     };
@@ -120,7 +124,8 @@ fn voters(node: &Node) -> Vec<ServerId> {
 fn objections(node: &Node, presences: &Presences, check: &AddressCheck) -> Vec<Objection> {
     let own_report = check.own_report(node);
     let is_leader = |voter| node.server() == Some(voter);
-    // A voter whose connection just broke still counts, or a brief interruption would overrule it.
+    // Count a voter whose connection only just broke. Otherwise, a brief interruption would make the leader
+    // record the address without that voter's confirmation.
     let responds = |voter| is_leader(voter) || node.peers.reaches(voter) || presences.of(node, voter).is_up();
     let voters = voters(node).into_iter().filter(|voter| *voter != check.server && responds(*voter));
     let findings = voters.map(|voter| {
@@ -135,8 +140,9 @@ fn objections(node: &Node, presences: &Presences, check: &AddressCheck) -> Vec<O
     findings.filter(|finding| finding.reach != Some(Reach::Confirmed)).collect()
 }
 
-/// Returns whether this server's own connection to the member behind `link` goes through `advertised`, and the
-/// member's certificate is valid there. A seed counts too, because it may be another name for that address.
+/// Returns whether this server's outgoing connection to the member on `link` was dialed at `advertised`, and
+/// the member's certificate is valid for that address. A connection to a seed also counts, because the seed
+/// may be an alias for that address.
 pub(super) fn is_connected_at(node: &Node, link: LinkId, advertised: &Address) -> bool {
     let Some(record) = node.links.peer(link).and_then(|peer| node.record(peer.server)) else { return false };
     let dialed = node.peers.outgoing.get(&record.id).and_then(|id| node.links.link(*id)?.dialed.as_ref());
@@ -188,7 +194,7 @@ fn explain(node: &Node, check: &AddressCheck, link: Option<LinkId>, objection: &
     )
 }
 
-/// Returns the parts of this server's status that are about addresses that aren't recorded yet.
+/// Returns this server's status notices about new addresses that the configuration doesn't record yet.
 pub(crate) fn notices(node: &Node) -> Vec<String> {
     let checks =
         node.roster.address_checks.values().filter(|check| node.leads() && check.is_active(node.now));

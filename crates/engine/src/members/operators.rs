@@ -60,7 +60,8 @@ impl Members {
     /// Transfers leadership before this server shuts down, so that the cluster doesn't have to wait for an
     /// election timeout.
     pub(crate) fn on_hand_over(&mut self, node: &mut Node) {
-        // If another voter is stopping too, name a successor that isn't, to avoid a second transfer.
+        // If another voter is also stopping, choose a successor that will keep running, to avoid a second
+        // transfer.
         let others = node.configuration().into_iter().flat_map(|configuration| configuration.voters());
         let (staying, stopping): (Vec<_>, Vec<_>) = others
             .filter(|voter| node.peers.reaches(*voter))

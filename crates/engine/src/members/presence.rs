@@ -13,7 +13,8 @@ use crate::output::Notice;
 /// has no leader.
 pub(crate) const REPORT_AFTER: Duration = Duration::from_secs(5);
 
-/// Whether a member is responding to the leader. Durations never reach back before the leader's election.
+/// Whether a member is responding to the leader. The durations include only the time since this leader was
+/// elected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Presence {
     /// The member has been responding for this long, with no gap as long as the maximum election timeout.

@@ -23,9 +23,10 @@ use crate::reports::vacancies;
 pub(super) struct ChangeRequest {
     change: Change,
     pub(super) purpose: Purpose,
-    /// The first heartbeat round after the request arrived, and its term.
+    /// The term and number of the first heartbeat round that started after the request arrived.
     round: (Term, Round),
-    /// When the leader stops waiting for responses to the round and decides without them.
+    /// The deadline for responses to the heartbeat round. After it, the leader decides without the missing
+    /// responses.
     deadline: LocalTime,
 }
 
@@ -73,7 +74,8 @@ impl ChangeRequest {
             presumed.refused,
             Some(ChangeRefused::NoQuorum { .. } | ChangeRefused::NotCaughtUp { .. })
         );
-        // Right after an election, the leader hasn't heard from enough followers to reject a change.
+        // Don't reject a change right after an election, when the leader simply hasn't heard from enough
+        // followers yet.
         let is_early =
             (lacks_answers && raft.awaits_first_answers(node.now)) || node.unnoted_configuration().is_some();
         match self.purpose {
@@ -179,8 +181,8 @@ impl Members {
     }
 }
 
-/// Starts a step of the role policy. This retires no address, because an automatically removed member may
-/// rejoin.
+/// Starts a membership change that the role policy proposed. Unlike an operator's change, this doesn't retire
+/// a removed member's address, because an automatically removed member may rejoin.
 fn start_step(node: &mut Node, change: &Change, step: Step) {
     let address_of = |server| node.record(server).map(|member| member.peer_address.clone());
     let promoted = step.promote.and_then(|(server, _)| address_of(server));

@@ -31,7 +31,8 @@ pub(crate) fn is_retired(node: &Node, name: &str) -> bool {
     }
 }
 
-/// Starts a membership change, after logging which addresses it retires and which it admits again.
+/// Starts a membership change. First logs the addresses of the removed members as retired, and those of the
+/// added members as allowed again.
 pub(super) fn change(node: &mut Node, change: &Change) -> Result<EntryId, ChangeRefused> {
     let not_leader = ChangeRefused::NotLeader { leader: None };
     if uses_certificates(node)
@@ -55,8 +56,8 @@ pub(super) fn change(node: &mut Node, change: &Change) -> Result<EntryId, Change
     node.raft.as_mut().ok_or(not_leader)?.change(node.now, change)
 }
 
-/// Retires a member's current address before it moves, and admits the new one. The member's old certificate
-/// may name only the old address.
+/// Before a member's address changes, retires the old address and allows the new one. This is needed because
+/// the member's old certificate may name only the old address.
 pub(super) fn before_move(node: &mut Node, server: ServerId, to: &Address) -> Result<(), ChangeRefused> {
     let Some(from) = node.record(server).map(|record| record.peer_address.clone()) else { return Ok(()) };
     if from == *to || !uses_certificates(node) {
@@ -73,7 +74,7 @@ fn uses_certificates(node: &Node) -> bool {
     node.options.certificate.has_role() || node.links.ids().into_iter().any(has_role)
 }
 
-/// Logs that `address` is retired or admitted again, unless the applied level already says so.
+/// Logs that `address` is retired or is allowed again, unless the applied state already says so.
 fn record(node: &mut Node, address: &Address, has_left: bool) -> Result<(), ChangeRefused> {
     let kind = kind_of(address.as_str());
     let level = node.levels.agreed(&kind);

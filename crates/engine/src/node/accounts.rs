@@ -9,7 +9,8 @@ use std::sync::Arc;
 use atomix_protocol::LocalTime;
 use atomix_protocol::access::Limit;
 
-/// A client that was idle may send a burst of as many bytes as its rate allows in this time.
+/// Limits the burst that a previously idle client may send. The burst can be as large as what the client's
+/// rate limit allows over this period.
 const BURST: Duration = Duration::from_secs(1);
 
 /// A client's usage of each limited quantity.
@@ -58,7 +59,7 @@ pub(crate) enum Rate {
 #[derive(Debug, Default)]
 struct Account {
     used: Amounts,
-    /// For each `Rate`, the time at which the bytes written so far will be paid off.
+    /// For each `Rate`, the time when the rate limit will have caught up with the bytes written so far.
     paid_at: [LocalTime; 2],
 }
 

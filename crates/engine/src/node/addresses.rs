@@ -62,8 +62,8 @@ impl Node {
     /// keeps dialing it there until the configuration is updated.
     pub(crate) fn note_address(&mut self, server: ServerId, address: &Address) {
         self.peers.note_server(address, server);
-        // If this server's configuration is too old to contain the member, the address counts as unrecorded
-        // too.
+        // Treat the address as new unless the configuration records it. That includes the case where this
+        // server's configuration is too old to contain the member.
         if self.record(server).is_some_and(|record| record.peer_address == *address) {
             if self.roster.moved.remove(&server).is_some() {
                 self.update_targets();

@@ -17,7 +17,8 @@ const MAX_KEPT: usize = 32;
 pub struct Split {
     /// The groups of members whose copies are equal, in ascending order.
     pub sides: Vec<Vec<ServerId>>,
-    /// The members that disagree with the majority or, if no side has a majority, with the leader.
+    /// The members whose copies differ from the majority's. If no majority agrees, these are the members
+    /// whose copies differ from the leader's.
     pub odd: Vec<ServerId>,
     /// Whether one side has a majority of the voters.
     pub has_majority: bool,
@@ -66,8 +67,8 @@ impl Differences {
         known.is_none_or(|known| !known.is_current || known.split != *split)
     }
 
-    /// Marks a difference as no longer current if it was last found before `since`, and `is_settled` returns
-    /// `true` for every member in its `Split::odd`.
+    /// Marks as resolved each difference that was last found before `since`, provided that `is_settled`
+    /// returns `true` for every member whose copy differed.
     pub(crate) fn settle(&mut self, since: LocalTime, is_settled: impl Fn(ServerId) -> bool) {
         for record in self.0.iter_mut().filter(|record| record.found < since) {
             record.is_current &= !record.split.odd.iter().all(|member| is_settled(*member));

@@ -11,12 +11,13 @@ use atomix_protocol::{ClusterTime, Index};
 
 /// The level of an active hold.
 pub(crate) const BEGUN: u16 = 1;
-/// The level of a hold that has ended.
+/// The level value that marks an upgrade hold as ended.
 pub(crate) const ENDED: u16 = 2;
 /// The placeholder for an absent number in a name.
 const NONE: &str = "-";
 
-/// A hold that is recorded in the replicated levels. Only the hold with the highest index applies.
+/// An upgrade hold, as recorded among the replicated feature versions. Only the hold with the highest index
+/// applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LoggedHold {
     /// The leader's last log index when it decided on the hold.
@@ -24,8 +25,8 @@ pub(crate) struct LoggedHold {
     pub(crate) since: ClusterTime,
     /// The length of the hold, or `None` if it lasts until an operator finishes the upgrade.
     pub(crate) millis: Option<u64>,
-    /// Identifies the upgrade, if a server's setting started this hold automatically. A different upgrade
-    /// gets a new hold.
+    /// Identifies the upgrade that this hold applies to, if a server's setting started the hold
+    /// automatically. A different upgrade gets a new hold.
     pub(crate) upgrade: Option<u64>,
 }
 

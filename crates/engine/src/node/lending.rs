@@ -56,7 +56,8 @@ pub(crate) struct Outline {
     state_bytes: Option<u64>,
     state_memory: Option<u64>,
     has_rules: bool,
-    /// The version of the ACL rules in `stand_in`, or `None` if no stand-in has been requested yet.
+    /// The version of the ACL rules that were copied into `stand_in` for use during a call, or `None` if no
+    /// copy has been requested yet.
     rules_version: Option<Index>,
     pub(crate) stand_in: Option<Box<dyn StandIn>>,
 }

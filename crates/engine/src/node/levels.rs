@@ -40,15 +40,16 @@ pub(crate) struct MemberLevels {
     /// Increases whenever a member or its binary may have changed, which makes the leader compare the levels
     /// again.
     pub(crate) changes: u64,
-    /// The active upgrade hold, according to the agreed levels.
+    /// The active upgrade hold, as recorded in the replicated levels.
     pub(crate) hold: Option<LoggedHold>,
-    /// The time of the last backup, according to the agreed levels.
+    /// The time of the last backup, as recorded in the replicated levels.
     pub(crate) last_backup: Option<atomix_protocol::ClusterTime>,
-    /// The features that this binary supports, but that didn't fit in `own`.
+    /// The features that this binary supports but doesn't announce, because `own` would exceed the limit on
+    /// the number of levels.
     unannounced: Vec<Feature>,
     /// The resource types in `own` that have a code revision, each with the name of the revision's level.
     revisions: Vec<(String, String)>,
-    /// The agreed levels as of the last call to [`follow`](MemberLevels::follow).
+    /// The levels that the cluster has enabled, as of the last call to [`follow`](MemberLevels::follow).
     agreed: atomix_session::Levels,
     /// Whether the agreed levels include a resource type or operation that this binary doesn't support.
     has_gaps: bool,
@@ -70,8 +71,8 @@ impl MemberLevels {
             _ => own.contains_key(feature.name()),
         };
         let mut features: Vec<Feature> = Feature::ALL.iter().filter(is_offered).copied().collect();
-        // Other servers reject an announcement with too many levels, so features get only the slots that the
-        // state machine's own levels leave free.
+        // Other servers reject an announcement that has too many levels. The state machine's own levels take
+        // priority, and features get only the remaining slots.
         own.retain(|name, _| Feature::named(name).is_none());
         let unannounced = features.split_off(limits::KINDS.saturating_sub(own.len()).min(features.len()));
         own.extend(features.iter().map(|feature| (feature.name().into(), 1)));
@@ -92,7 +93,8 @@ impl MemberLevels {
         Frame::Kinds(levels.into_iter().collect())
     }
 
-    /// Returns the levels that every server with the same executable and resource types announces.
+    /// Returns the levels that this server announces and that depend only on its executable and resource
+    /// types.
     fn of_program(&self, program: u64) -> BTreeMap<String, u16> {
         let mut levels = self.own.clone();
         if !self.revisions.is_empty() && levels.len() + 2 <= limits::KINDS {
@@ -189,8 +191,8 @@ impl MemberLevels {
         used.try_for_each(|used| check_operation(&used.kind, used.level, self.known(&used.kind)))
     }
 
-    /// Returns the resource types and operations that a command uses. Omits those above the agreed levels,
-    /// because every binary rejects them in the same way.
+    /// Returns the resource types and operations that a command uses. Omits those that the cluster hasn't
+    /// enabled, because every binary rejects them in the same way.
     pub(crate) fn used_by(
         &self,
         machine: &dyn StateMachine,

@@ -109,8 +109,8 @@ pub(crate) enum RelayStage {
     /// A connection to a voter that is checking a client's access token and handshake. The client's
     /// connection is still `Waiting`.
     Checking { server: RelayTarget, client: LinkId },
-    /// At the destination, a connection from a relay that hasn't introduced its client yet. `by` has the same
-    /// meaning as in [`Relayed`].
+    /// On the destination server, a connection from a relay that hasn't yet said who its client is. `by` has
+    /// the same meaning as in [`Relayed`].
     AwaitingIntroduction { by: Option<ServerId> },
 }
 
@@ -158,8 +158,9 @@ pub enum LinkUse {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PeerLink {
     pub(crate) server: ServerId,
-    /// The incarnation from the handshake, which identifies the other server's data directory. Invariant:
-    /// once the record for `server` has a different incarnation, no frame from this connection is acted on.
+    /// The incarnation from the handshake, which identifies the other server's data directory. Invariant: if
+    /// the member record for `server` has a different incarnation, the engine acts on no more frames from
+    /// this connection.
     pub(crate) incarnation: Incarnation,
     pub(crate) boot_nonce: BootNonce,
 }

@@ -19,7 +19,7 @@ use super::Node;
 use super::traffic::Traffic;
 
 const ROUND: Duration = Duration::from_secs(1);
-/// The distance between samples roughly doubles after every this many samples in a round.
+/// Each time a round has taken this many samples, the number of requests between samples roughly doubles.
 const SAMPLES_PER_DISTANCE: u32 = 16;
 /// The maximum number of clients in a report, and also the maximum number of resources.
 const MAX_REPORTED: usize = 16;

@@ -1,4 +1,4 @@
-//! This server's membership status, and what it knows about the other members in addition to Raft's
+//! This server's membership status, and information about the other members that isn't in Raft's
 //! configuration.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -109,10 +109,10 @@ pub(crate) struct Roster {
     /// The latest process of each member that was started from seeds.
     pub(crate) processes: BTreeMap<ServerId, Process>,
     pub(crate) arrival: Arrival,
-    /// The term and the time at which this server last kept up with a leader. This is set only once a server
-    /// that was started from seeds has been ready.
+    /// The term and the time when this server was last keeping up with a leader. This is set only on a server
+    /// that was started from seeds, and only after it first becomes ready.
     pub(crate) kept_up: Option<(Term, LocalTime)>,
-    /// When this leader last told a joining server that the member list is full.
+    /// The time when this leader last told a joining server that the member list is full.
     pub(crate) last_full_rejection: Option<LocalTime>,
     /// Whether this server intends to keep running, to stop, or to leave permanently.
     pub(crate) intent: Intent,

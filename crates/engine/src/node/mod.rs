@@ -240,8 +240,8 @@ impl Node {
         self.options.autopilot.is_some() && own().is_some_and(|own| own.kind == MemberKind::Reserve)
     }
 
-    /// Returns the current leader, if known. A reserve member doesn't receive regular heartbeats. If it has
-    /// an automatic role, it returns the leader that contacted it recently and is still connected.
+    /// Returns the current leader, if known. A reserve member doesn't receive regular heartbeats, so on one
+    /// with an automatic role, this is the leader that contacted it recently and is still connected.
     pub(crate) fn known_leader(&self) -> Option<ServerId> {
         if !self.is_managed_reserve() {
             return self.raft.as_ref()?.leader();
@@ -294,8 +294,8 @@ impl Node {
         self.raft.as_ref().is_some_and(|raft| raft.is_majority(|server| server == raft.server()))
     }
 
-    /// Returns the index of the current configuration if it is committed, but this leader hasn't recorded its
-    /// removed servers in the roster yet.
+    /// Returns the index of the current configuration if it is committed, but this leader hasn't yet updated
+    /// the roster with the servers that the configuration removed.
     ///
     /// No membership change may start in that state. Otherwise, a removed server could be added again while
     /// its data directory keeps its former ID.

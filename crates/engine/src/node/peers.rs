@@ -26,14 +26,15 @@ pub(crate) struct Target {
     /// Whether a member is expected at this address, as opposed to a server that is only listed.
     pub(crate) member: bool,
     pub(crate) link: Option<LinkId>,
-    /// When to dial next. This is `None` while there is a connection, or if none is needed anymore.
+    /// The time of the next attempt to dial. This is `None` while there is a connection, or if none is needed
+    /// anymore.
     next_dial: Option<LocalTime>,
     backoff: Duration,
     open_since: Option<LocalTime>,
     /// Whether at least one attempt to connect has finished, successfully or not.
     asked: bool,
-    /// The cluster ID from the last handshake at this address with a server that didn't share a cluster with
-    /// this one.
+    /// The cluster ID that the server at this address reported, as of the last handshake in which it didn't
+    /// share a cluster with this server.
     cluster: Option<ClusterId>,
     /// Whether the last server that responded at this address belongs to another cluster.
     foreign: bool,
@@ -72,8 +73,8 @@ pub(crate) struct Target {
 #[derive(Debug)]
 pub(crate) struct Peers {
     pub(crate) targets: BTreeMap<Address, Target>,
-    /// The connections that this server dialed, on which it sends its messages. A server that has no
-    /// connection of its own to this one also responds on them.
+    /// The connections that this server dialed and uses to send its messages. If the other server hasn't
+    /// dialed a connection of its own, it responds on the same connection.
     pub(crate) outgoing: BTreeMap<ServerId, LinkId>,
     /// The connections that other servers dialed, on which their messages arrive.
     pub(crate) incoming: BTreeMap<ServerId, LinkId>,
@@ -111,7 +112,7 @@ impl Peers {
         self.targets.get(address).is_some_and(|target| target.member)
     }
 
-    /// Returns when the current connection to an address completed its handshake.
+    /// Returns the time when the current connection to an address completed its handshake.
     pub(crate) fn open_since(&self, address: &Address) -> Option<LocalTime> {
         self.targets.get(address)?.open_since
     }
@@ -143,7 +144,7 @@ impl Peers {
     }
 
     /// Records that a server of this cluster responded at a dialed address, and returns whether a member is
-    /// expected there. An address that is only listed isn't dialed again.
+    /// expected there. If the address is only listed in the settings, it isn't dialed again.
     pub(crate) fn met_member(&mut self, address: &Address, now: LocalTime) -> bool {
         let Some(target) = self.targets.get_mut(address) else { return false };
         target.asked = true;

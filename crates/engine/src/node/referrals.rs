@@ -22,8 +22,9 @@ impl Node {
                 if is_moving { &self.options.client_address } else { &member.client_address }.clone(),
             );
         }
-        // A server that moved may be a clone. If either server moved, refer clients to the member's recorded
-        // address only while a handshake with that address is in place.
+        // A server whose address changed may be a clone. If this server or the member changed its address,
+        // refer clients to the member only while this server has a connection to the member's recorded
+        // address.
         let is_doubtful = is_moving || self.roster.moved.contains_key(&member.id);
         let is_unconfirmed = is_doubtful && self.peers.open_since(&member.peer_address).is_none();
         let is_usable = !is_unconfirmed
@@ -103,7 +104,8 @@ impl Node {
             self.raft.as_ref().filter(|raft| raft.began_by_transfer() && raft.leader().is_none())
             && let Some(successor) =
                 raft.hard_state().voted_for.and_then(|vote| raft.configuration().member(vote))
-            // A leader that lost its quorum is still in the term in which it voted for itself.
+            // Don't refer clients back to this server. A leader that stepped down because it lost its quorum
+            // is still in the term in which it voted for itself.
             && successor.id != raft.server()
         {
             return ClientResponse::NotLeader { leader: self.referral_to(successor), term: raft.term() };

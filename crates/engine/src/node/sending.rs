@@ -77,7 +77,8 @@ impl Node {
     /// `CONTEST`.
     pub(crate) fn challenge(&mut self, id: LinkId) {
         let Some(link) = self.links.link_mut(id) else { return };
-        // With a nonzero count, the next liveness check closes the connection. Any frame resets the count.
+        // Make the count nonzero, so that the next liveness check closes the connection unless a frame
+        // arrives first and resets the count.
         link.unanswered = link.unanswered.max(1);
         let probe = self.peers.next_probe();
         self.send(id, &Frame::Ping(probe));

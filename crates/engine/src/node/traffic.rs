@@ -18,9 +18,9 @@ const REPORT_EVERY: Duration = Duration::from_secs(1);
 /// The recent request counts of one connection, client or resource.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Traffic {
-    /// When the last request of any type arrived, including keep-alives.
+    /// The time when the last request of any type arrived, including keep-alives.
     pub(crate) heard: LocalTime,
-    /// When the current period started, or `None` before the first request.
+    /// The time when the current period started, or `None` before the first request.
     began: Option<LocalTime>,
     present: u64,
     /// The number of requests in the previous period, if there was one.

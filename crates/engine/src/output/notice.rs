@@ -124,7 +124,7 @@ pub enum Notice {
     StopTakesMajority,
     /// This server is stopping, and is still a voter.
     KeepsVote {
-        /// Why no other server took over the vote.
+        /// Why no other member replaced this server as a voter.
         cause: KeptVote,
         /// Whether the voters that keep running are too few for a majority.
         is_needed: bool,
@@ -136,7 +136,7 @@ pub enum Notice {
     Leaving {
         /// Whether the server is no longer a member.
         has_left: bool,
-        /// Whether the server remains a member because no other member can take over its vote.
+        /// Whether the server remains a member because no other member can replace it as a voter.
         is_last: bool,
     },
     /// This server was removed from the cluster.
@@ -172,7 +172,8 @@ pub enum Notice {
     },
     /// The given client's session expired.
     Expired(SessionId, Box<ClientInfo>),
-    /// An operator revoked a lock or another grant or ended a session, or a holder ignored a revocation.
+    /// An operator ended a session or revoked something that a client held, such as a lock, or a holder
+    /// ignored a revocation.
     Intervention(Box<InterventionReport>),
     /// A client made a request that belongs in the audit log.
     Audit(Box<crate::AuditRecord>),
@@ -239,7 +240,7 @@ pub enum Notice {
     },
     /// A snapshot replaced the corrupt files.
     FilesReplaced,
-    /// A follower lost entries that it had acknowledged, without reporting any corruption. Its data directory
+    /// A follower lost entries that it had acknowledged, but didn't report any corruption. Its data directory
     /// may have been replaced by an older copy.
     Forgetful {
         /// The follower.

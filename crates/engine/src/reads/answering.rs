@@ -108,10 +108,11 @@ impl Reads {
                 }
                 None
             }
-            // For weaker reads, `is_fresh` already checked the age of the logged time when they arrived.
+            // A read that isn't linearizable can proceed, because `is_fresh` already checked the age of the
+            // logged time when the read arrived.
             (None, None) if header.consistency != Consistency::Linearizable || is_time_fresh(node) => None,
-            // Only the leader has the information for the remaining engine queries, and only the leader can
-            // log a time entry.
+            // Redirect everything else. Only the leader has the information to answer the remaining engine
+            // queries, and only the leader can log a time entry.
             (_, None) => {
                 self.redirect(node, waiting);
                 return None;

@@ -37,8 +37,8 @@ const FRESH_HEARTBEATS: u32 = 2;
 #[derive(Debug, Default)]
 pub(crate) struct Reads {
     waiting: WaitingReads,
-    /// Whether the lease expired before one of the open reads was answered, in which case the next round must
-    /// use heartbeats.
+    /// Whether the leader's lease expired before a read that relied on it was answered. If so, the next round
+    /// must confirm leadership with heartbeats.
     has_missed_lease: bool,
     /// The followers' requests for a read index that haven't been assigned to a round yet.
     index_requests: Vec<(LinkId, ReadIndexRequest)>,
@@ -247,8 +247,8 @@ fn is_fresh(node: &Node) -> bool {
     let Some(left) = logged_time::MAX_AGE.checked_sub(logged_time::age(node)) else {
         return raft.is_established();
     };
-    // A follower learns the cluster time from heartbeats, so the logged time is older than it appears by the
-    // age of the last heartbeat.
+    // A follower learns the cluster time from heartbeats, so it underestimates the age of the logged time by
+    // however long ago the last heartbeat arrived.
     raft.is_fresh(node.now, left.min(node.options.raft.heartbeat * FRESH_HEARTBEATS))
 }
 

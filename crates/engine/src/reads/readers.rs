@@ -1,5 +1,5 @@
-//! Handles two kinds of `Attach` request: those for read-only connections, and those from clients that are
-//! ahead.
+//! Handles two kinds of `Attach` request: those for read-only connections, and those from clients that have
+//! seen newer entries than this server has.
 //!
 //! A client is *ahead* if it has seen entries that this server doesn't have. Either this server is out of
 //! date, or the cluster was restored from older data and lost those entries (S12).
@@ -18,8 +18,9 @@ use crate::node::Node;
 const ATTACH_WAIT: Duration = Duration::from_millis(500);
 
 impl Reads {
-    /// Starts a quorum round for a client that is ahead. A deposed leader is also missing entries, so this
-    /// server must confirm its leadership before it concludes that the cluster lost them.
+    /// Starts a round of heartbeats for a client that has seen entries that this server doesn't have. This
+    /// server may simply have been deposed, so it must confirm its leadership before it concludes that the
+    /// cluster lost those entries.
     pub(crate) fn confirm_before_attaching(&mut self, node: &mut Node, id: LinkId, attach: Attach) {
         let read = self.waiting.next_number();
         match node.raft.as_mut().map(|raft| raft.read_by_round(node.now, read)) {
@@ -30,8 +31,9 @@ impl Reads {
         }
     }
 
-    /// Advances the `Attach` requests whose quorum round succeeded. This server was still the leader after
-    /// they arrived, so it has every entry of its cluster's history that their clients could have seen.
+    /// Advances the `Attach` requests for which a quorum confirmed this server's leadership. This server was
+    /// still the leader after the requests arrived, so any entry that their clients saw is either in its log
+    /// or was lost by the cluster.
     pub(crate) fn confirm_attachments(&mut self, reads: &[u64], index: Index) {
         if !self.attachments.is_empty() {
             let confirmed = reads.iter().filter_map(|read| self.attachments.remove(read));
@@ -39,8 +41,8 @@ impl Reads {
         }
     }
 
-    /// Decides the confirmed `Attach` requests, and returns the next one that may proceed. Clients that are
-    /// still ahead are told that their session ended because of a restore (S12).
+    /// Returns the next confirmed `Attach` request that may proceed. If a client has seen entries that this
+    /// server still doesn't have, tells it that its session ended because of a restore (S12).
     pub(crate) fn next_attachment(&mut self, node: &mut Node) -> Option<(LinkId, Attach)> {
         // The session table can be compared with what the client saw only once the confirmed index is
         // applied.

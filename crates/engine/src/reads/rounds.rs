@@ -44,8 +44,8 @@ impl Reads {
             let needs_heartbeat = mem::take(&mut self.has_missed_lease);
             self.ask_consensus(node, round, needs_heartbeat);
         }
-        // A follower can't log a time entry, so delay its request until the read index covers a recent one
-        // (Q5).
+        // A follower can't log a time entry itself, so delay its request until the read index includes a
+        // recent time entry (Q5).
         if !self.index_requests.is_empty() && !leader.delays_reads(node) {
             // Force a heartbeat if a follower's commit index is behind. Otherwise, it might not learn that
             // the read index is committed until the next entry is sent.

@@ -64,8 +64,8 @@ pub(super) struct WaitingReads {
     last: u64,
     /// The memory used by all waiting reads.
     pub(super) bytes: usize,
-    /// When to next sweep for expired reads. This is no later than the earliest deadline, unless the pause
-    /// after the previous sweep delays it.
+    /// The time of the next sweep for expired reads. This is no later than the earliest deadline, unless the
+    /// pause after the previous sweep delays it.
     sweep_at: Option<LocalTime>,
     /// Linearizable reads whose round hasn't started yet.
     pub(super) open: Vec<WaitingRead>,

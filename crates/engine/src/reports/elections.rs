@@ -20,8 +20,8 @@ use crate::output::Output;
 const RECENT: Duration = Duration::from_mins(10);
 /// The maximum number of elections to remember.
 const MAX_KEPT: usize = 1_024;
-/// The time after which a leadership transfer has certainly failed, so that its resignation no longer
-/// explains an election.
+/// A leadership transfer that hasn't succeeded within this time has certainly failed. After that, the
+/// leader's resignation is no longer treated as the cause of an election.
 const HAND_OVER: Duration = Duration::from_secs(30);
 
 /// The elections that this server has seen.
@@ -31,8 +31,8 @@ pub(crate) struct Elections {
     term: Term,
     /// Whether this server knew of a leader in `term`.
     had_leader: bool,
-    /// Whether this server has seen neither a leader nor a new term since it started. A new term in this
-    /// state isn't counted as an election.
+    /// Whether this server has yet to see a leader or a new term since it started. While this is `true`, a
+    /// new term isn't counted as an election.
     is_starting: bool,
     /// The most recent resignation, and when this server learned of it.
     resignation: Option<(Resignation, LocalTime)>,
@@ -75,8 +75,8 @@ impl Elections {
     /// Returns the reason that the leader of the latest term gave for resigning, if it still applies.
     fn announced_cause(&self, now: LocalTime) -> Option<ElectionCause> {
         let (Resignation { term, cause, .. }, at) = self.resignation?;
-        // A lost quorum remains the cause indefinitely, because a leader that stepped down for that reason
-        // may not learn of the next term until much later.
+        // A resignation because of a lost quorum never expires, because a leader that stepped down for that
+        // reason may not learn of the next term until much later.
         let is_current = cause == ElectionCause::QuorumLost || now.since(at) < HAND_OVER;
         (term == self.term && is_current).then_some(cause)
     }

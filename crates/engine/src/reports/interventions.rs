@@ -11,8 +11,8 @@ use crate::node::Node;
 use crate::output::Notice;
 use crate::reports::audit::AuditRecord;
 
-/// The maximum age, in milliseconds, at which an entry arriving at a follower still counts as new. Reports
-/// are timestamped when the entry is applied, which would be misleading for an older entry.
+/// An entry counts as new if it is at most this many milliseconds old when it reaches a follower. Reports are
+/// timestamped when the entry is applied, which would be misleading for an older entry.
 const MAX_AGE_MS: u64 = 2_000;
 
 /// One step of an operator's intervention, and the clients involved.

@@ -28,8 +28,8 @@ const PAGE_BYTES: usize = 1 << 20;
 const ROW_BYTES: usize = 100;
 /// The maximum number of resources in a page, so that building one doesn't delay other requests for long.
 const PAGE_RESOURCES: usize = 4_096;
-/// How long a watcher must owe an acknowledgment before it is listed as late. Every watcher of a busy topic
-/// owes one briefly.
+/// How long an event must go unacknowledged before its watcher is listed as late. On a busy topic, every
+/// watcher briefly has unacknowledged events.
 const LATE: Duration = Duration::from_millis(300);
 
 /// A query that this module answers.
@@ -174,8 +174,8 @@ impl Viewer<'_> {
         page
     }
 
-    /// Lists what the viewer is waiting behind at `path`: the first few holders and waiters from other
-    /// sessions, followed by the viewer's own request.
+    /// Lists who is ahead of the querying client in the queue for the resource at `path`. The list contains
+    /// the first few holders and waiters from other sessions, followed by the client's own request.
     fn awaited(&self, path: &str) -> Option<Vec<Participant>> {
         let found = &self.resource_at(path)?;
         let is_own = |entry: &Participation| entry.session == self.session;

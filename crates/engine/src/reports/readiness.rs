@@ -1,5 +1,5 @@
-//! The readiness checks for whether this member has caught up with the leader and received the vote that it
-//! joined for.
+//! Readiness checks that determine whether this member has caught up with the leader and, if it joined to
+//! become a voter, whether it has been promoted.
 //!
 //! A follower in a busy cluster is always a few entries behind, so lag is measured in time: how long the
 //! follower takes to reach a commit index that the leader announced. Catching up and falling behind have
@@ -14,9 +14,11 @@ use atomix_raft::Raft;
 use crate::node::Node;
 use crate::node::membership::Membership;
 
-/// A follower counts as caught up once it reaches an announced commit index within this time.
+/// A follower is considered caught up if it reaches the commit index that the leader announced within this
+/// time.
 const CLOSE: Duration = Duration::from_secs(1);
-/// A follower counts as behind once it fails to reach an announced commit index within this time.
+/// A follower is considered behind if it takes longer than this to reach the commit index that the leader
+/// announced.
 const FAR: Duration = Duration::from_secs(3);
 
 /// Tracks whether this member is keeping up with the leader.
@@ -111,14 +113,16 @@ pub(crate) fn is_being_promoted(node: &Node) -> bool {
     used.is_voter(own) && !has_voted
 }
 
-/// Returns whether this server has to take over the vote of a lost data directory that had its address.
+/// Returns whether this server has to replace a voter that had the same address and whose data directory was
+/// lost.
 ///
 /// Sharing an address with a voter's record isn't enough, because intact members can swap their addresses, and the
 /// leader records those one at a time.
 pub(crate) fn replaces_voter(node: &Node) -> bool {
     let (Some(own), Some(configuration)) = (node.server(), node.configuration()) else { return false };
     let address = &node.options.address;
-    // A server that started empty can't have moved, so even with a vote it waits until the lost voter is removed.
+    // A server that started with an empty data directory can't be an existing member that changed its
+    // address. It therefore waits until the lost voter is removed, even if it is already a voter itself.
     let is_intact = matches!(node.membership, Membership::Member { recovered: true })
         && configuration
             .member(own)

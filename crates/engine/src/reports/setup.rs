@@ -29,14 +29,14 @@ pub(crate) fn on_request(node: &mut Node, presences: &Presences, id: LinkId) {
     setup.load = node.sampler.report(node.now);
     setup.outlooks = autopilot::outlooks(node, presences);
     setup.held_votes = autopilot::held_votes(node, presences);
-    // Reserve members and non-members don't have the ACL rules, so they can't check that permission and must
-    // omit the settings.
+    // Reserve members and non-members don't have the ACL rules, so they can't check the `manage` permission
+    // and must omit the settings.
     let own = node.server().and_then(|server| node.configuration()?.member(server));
     if own.is_some_and(|own| own.kind != MemberKind::Reserve) {
         setup.settings = shared_settings(&node.options);
     }
-    // A new member may not have received the rules yet either. Omitting the superusers loses nothing if there
-    // really are no rules, because the setting then has no effect.
+    // A new member may not have received the ACL rules yet either, so omit the superusers if there are no
+    // rules. If the cluster really has none, nothing is lost, because the setting then has no effect.
     if node.rules().is_none() {
         setup.settings.remove("superuser");
     }

@@ -58,8 +58,8 @@ pub struct Stats {
     pub time_entries: u64,
     /// Event frames sent to sessions. Each contains one session's events from one log entry.
     pub events_sent: u64,
-    /// Event frames whose events were published before their connection was attached, and which may therefore
-    /// have been sent before.
+    /// Event frames that may have been sent before, because their events were published before the session
+    /// attached to its current connection.
     pub events_resent: u64,
     /// `Acknowledge` entries that discarded events or stored responses while this server was the leader.
     pub acknowledge_entries: u64,

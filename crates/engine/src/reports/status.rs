@@ -222,7 +222,7 @@ fn notice_of_role(node: &Node, forming: &Forming) -> Option<String> {
         && matches!(node.membership, Membership::Member { recovered: false });
     match own {
         _ if !heard => forming.why_restored_waits(node).or_else(|| Some(why_no_leader(node, reserve))),
-        // Once a standby has reported that it is ready, its promotion doesn't change that.
+        // A standby that has already reported that it is ready remains ready while it is being promoted.
         _ if !node.roster.arrival.has_been_ready() && readiness::is_being_promoted(node) => {
             Some(format!("{NO_VOTE_YET}: this server's promotion to voter is still in progress"))
         }

@@ -13,14 +13,15 @@ use atomix_protocol::session::{RaiseLevel, SessionEntry};
 use crate::autopilot::wanted_voters;
 use crate::node::Node;
 
-/// Returns the name of the record. The name includes the cluster ID, because a restored cluster starts
-/// growing from scratch.
+/// Returns the name under which the log records the former number of voters. The name includes the cluster
+/// ID, so that a restored cluster, which has to grow again from scratch, doesn't inherit the record.
 fn name_of(cluster: ClusterId) -> String {
     // Logs store this name and other versions match on it, so never reword it.
     format!("(voters) {:x}", cluster.0)
 }
 
-/// Logs the current number of voters if `change` would reduce it and leave fewer than the configured number.
+/// Records the current number of voters in the log if `change` would reduce it to fewer than the configured
+/// number.
 pub(crate) fn before_change(node: &mut Node, change: &Change) {
     let (Some(raft), Some(decided_in), Some(wanted)) = (&node.raft, node.leads_in, wanted_voters(node))
     else {

@@ -24,10 +24,10 @@ const RETENTION: Duration = Duration::from_secs(30);
 /// Tracks the backups in progress (D9).
 #[derive(Debug, Default)]
 pub(super) struct Backups {
-    /// When a client last started a backup or requested a chunk.
+    /// The time when a client last started a backup or requested a chunk.
     last_read: Option<LocalTime>,
     is_encoding: bool,
-    /// A snapshot that couldn't be stored on the disk, and when it will be dropped.
+    /// A snapshot that couldn't be stored on the disk, and the time when it will be dropped.
     in_memory: Option<(SnapshotMeta, Bytes, LocalTime)>,
 }
 

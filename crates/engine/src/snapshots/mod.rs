@@ -25,7 +25,8 @@ use crate::node::Node;
 use crate::output::{Notice, Output, StopReason};
 use crate::snapshots::restore::{LoadedState, RetiredState, StateLoader};
 
-/// On a full disk, the log size that triggers a snapshot is divided by this number.
+/// While the disk is full, the server takes snapshots more often: the usual log size threshold is divided by
+/// this number.
 const FULL_SHARE: u64 = 8;
 /// The pause after a snapshot ran out of disk space. Each failed attempt temporarily uses all the free space,
 /// which the log may need.
@@ -40,8 +41,8 @@ enum Work {
     Taking(EntryId),
     /// A local snapshot is being published. Chunks from the leader have to wait until that is done.
     Publishing(SnapshotMeta),
-    /// A received snapshot is waiting for the running state machine call to return, so that its history can
-    /// be checked against the state.
+    /// A received snapshot is waiting for the running state machine call to return. Only then can the
+    /// snapshot's history of leaders be checked against this server's state.
     Received(SnapshotMeta),
     /// A received snapshot is being published.
     Installing(SnapshotMeta),
@@ -64,15 +65,16 @@ pub(crate) struct Snapshots {
     /// The last index of a received snapshot that was published but couldn't be read back. No local snapshot
     /// is taken before this index, because storage may reject an older snapshot.
     unreadable: Index,
-    /// The index that a snapshot must reach for a client's backup, and when that request expires.
+    /// Set while a client is waiting for a backup. Holds the log index that the snapshot must include, and
+    /// the time when the client's request expires.
     wanted: Option<(Index, LocalTime)>,
     /// If the state couldn't be encoded for the last snapshot, the log size at which to try again. Otherwise
     /// zero.
     failed: u64,
-    /// Whether the leader already had its chance to log event acknowledgments before the snapshot that is due
-    /// (E2).
+    /// Whether the leader has already been asked to log pending event acknowledgments ahead of the next
+    /// snapshot (E2).
     folded: bool,
-    /// If the last snapshot ran out of disk space, when to try again.
+    /// The time to try again, if the last snapshot ran out of disk space.
     retry_at: Option<LocalTime>,
     reclaiming: Reclaiming,
     backups: Backups,
@@ -156,8 +158,8 @@ impl Snapshots {
             return;
         }
         let first = !core::mem::replace(&mut self.folded, true);
-        // Don't wait for acknowledgments to be logged on a full disk or during a repair. That entry may not
-        // be able to commit until the snapshot is done, so the wait could last forever.
+        // On a full disk or during a repair, don't wait for pending acknowledgments to be logged. Their entry
+        // may be unable to commit until the snapshot is done, so the wait could last forever.
         if !node.disk.full
             && !repairs
             && let Some(leader) = leader

@@ -18,16 +18,18 @@ use crate::output::{Output, SpaceTask};
 /// How long the state must remain smaller before space is reclaimed, so that a queue that keeps filling and
 /// draining doesn't cause a snapshot each time.
 const SHRUNK_FOR: Duration = Duration::from_secs(3);
-/// The minimum pause after a reclaiming snapshot before another one is triggered to free space.
+/// The minimum pause between two snapshots that are taken to free disk space.
 const PAUSE: Duration = Duration::from_secs(1);
 /// The maximum wait for the entries in the old segments to be applied. The wait must be limited, because
 /// those entries may not commit until the snapshot frees space.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(1);
-/// The state counts as having shrunk once it has lost more than its peak size divided by this number.
+/// The state has shrunk if its size dropped by more than its peak size divided by this number.
 const SHRUNK_SHARE: u64 = 4;
-/// The state must also have lost more than `snapshot_log_bytes` divided by this number.
+/// For the state to count as shrunk, its size must also have dropped by more than `snapshot_log_bytes`
+/// divided by this number.
 const SHRUNK_LOG_SHARE: u64 = 16;
-/// The divisor for the lower thresholds that apply when the disk is full or nearly full.
+/// When the disk is full or nearly full, the thresholds for taking a snapshot to free space are divided by
+/// this number.
 const TIGHT_SHARE: u64 = 64;
 /// Storage keeps a margin free on top of the next snapshot's estimated size, so that it doesn't need a new
 /// estimate after every command. The margin is that size divided by this number, plus a small fixed amount.
@@ -47,8 +49,8 @@ pub(super) struct Reclaiming {
     other_bytes: u64,
     /// The number of bytes that storage was last told to keep free.
     kept_free: Option<u64>,
-    /// If a follower kept the log from being compacted all the way to the snapshot, the index that compaction
-    /// reached.
+    /// The index up to which the log was compacted, if a follower kept it from being compacted all the way to
+    /// the snapshot.
     compacted: Option<Index>,
     /// The time until which older snapshots are kept, because a backup may still be reading one.
     read_until: LocalTime,
@@ -125,17 +127,17 @@ impl Reclaiming {
         // snapshot is written.
         let least = node.options.snapshot_log_bytes / TIGHT_SHARE;
         let runs_out = space.is_tight && log_bytes > space.headroom.max(least);
-        // Don't try a snapshot that clearly won't fit, as when other files have filled the volume, because
-        // each attempt would use up the last free bytes. Storage can take space from the log for a small
-        // snapshot.
+        // Don't try a snapshot that clearly won't fit, for example because other files have filled the
+        // volume. Each attempt would use up the last free bytes. A small snapshot is always worth trying,
+        // because storage can take the space for it from the log.
         let state = sizes::state_bytes(node);
         let may_fit = space.free >= state / 2 || state <= least;
         has_shrunk || (may_fit && (runs_out || node.disk.needs_snapshot))
     }
 
-    /// Returns whether a new snapshot may cancel the transfer of the current one, which has `size` bytes.
-    /// Otherwise, a follower without space for that snapshot would keep the leader from writing a smaller
-    /// one.
+    /// Returns whether a new snapshot may cancel sending the current one, of `size` bytes, to a follower.
+    /// Without this, a follower that has no space for the current snapshot would keep the leader from writing
+    /// a smaller one.
     pub(super) fn may_end_transfer(&self, node: &Node, size: u64) -> bool {
         self.shrunk_since.is_some() && (node.disk.full || sizes::state_bytes(node) <= size / 2)
     }
@@ -187,8 +189,8 @@ impl Reclaiming {
                 node.disk.taken = Taken::default();
             }
             self.reclaim(node);
-            // Until now, the in-memory log or the state captured for an earlier snapshot may have kept the
-            // deleted data alive.
+            // Return memory to the operating system if the state shrank. Until now, the in-memory log or the
+            // state captured for an earlier snapshot may have kept the deleted data alive.
             if peak.saturating_sub(self.state_at_begin) > peak / SHRUNK_SHARE {
                 node.push(Output::ReleaseMemory);
             }

@@ -17,9 +17,9 @@ use super::{MemberView, Reason, Step, View};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Disk {
     Persistent,
-    /// The member hasn't connected yet, or its version doesn't report its disk. Such a disk counts toward the
-    /// persistent majority, because persistent is the default. However, a stopped voter with an unknown disk
-    /// doesn't keep its vote to protect that majority (see `Margin::needs`).
+    /// The member hasn't connected yet, or is too old to report its disk type. An unknown disk is counted as
+    /// persistent, because that is the default. However, unlike a voter whose disk is known to be persistent,
+    /// a stopped voter with an unknown disk may be replaced by an ephemeral one (see `Margin::needs`).
     Unknown,
     Ephemeral,
 }
@@ -33,8 +33,8 @@ impl Margin {
         Margin(voters.map(|disk| if disk == Disk::Ephemeral { -1 } else { 1 }).sum())
     }
 
-    /// Returns whether `disk` is known to be persistent, and moving its vote to an ephemeral disk would cost
-    /// persistent disks their majority.
+    /// Returns whether `disk` is known to be persistent, and persistent disks would lose their majority if an
+    /// ephemeral voter replaced the voter with this disk.
     pub(crate) fn needs(self, disk: Disk) -> bool {
         disk == Disk::Persistent && matches!(self.0, 1 | 2)
     }
@@ -69,7 +69,7 @@ impl View<'_> {
         Margin::of(disks.map(|disk| if disk == Disk::Unknown { Disk::Ephemeral } else { disk }))
     }
 
-    /// Returns whether `member`'s type of disk allows it to take over `voter`'s vote.
+    /// Returns whether `member`'s disk type allows it to replace `voter`.
     ///
     /// Only a voter that may have stopped gracefully restricts the choice. After a failure, any successor is
     /// better than a missing vote.
@@ -78,15 +78,16 @@ impl View<'_> {
         let takes_majority = match member.disk {
             Disk::Persistent => false,
             Disk::Ephemeral if self.margin().needs(voter.disk) => true,
-            // The majority is at risk only if unknown disks turn out to be ephemeral. That risk justifies
-            // waiting for a persistent candidate to copy the state, but not leaving the vote unfilled.
+            // In this case, persistent disks lose their majority only if some unknown disks turn out to be
+            // ephemeral. That risk is worth waiting for a persistent candidate to copy the state. If there is
+            // no such candidate, it is better to replace the voter anyway.
             _ => self.worst_margin().needs(voter.disk) && self.has_persistent_candidate(),
         };
         !(takes_majority && voter.may_have_stopped())
     }
 
-    /// Returns the stopped voters that keep their votes because only a persistent disk may replace them and
-    /// there is no candidate.
+    /// Returns the stopped voters that can't be replaced, because the replacement must have a persistent disk
+    /// and no such member is available.
     pub(crate) fn held_votes(&self) -> Vec<ServerId> {
         let is_held = |voter: &&MemberView| {
             voter.may_have_stopped() && self.margin().needs(voter.disk) && !self.has_candidate_for(voter)
@@ -129,7 +130,7 @@ impl View<'_> {
         !(standby.is_ephemeral() && self.margin().is_majority_of_one() && are_enough)
     }
 
-    /// Returns whether a reliable member with a persistent disk should take over an ephemeral voter's vote.
+    /// Returns whether a reliable member with a persistent disk should replace a voter with an ephemeral one.
     pub(super) fn owes_vote(&self) -> bool {
         self.of_kind(Voter).any(MemberView::is_ephemeral)
             && self.non_voters().any(|member| member.disk == Disk::Persistent && self.is_reliable(member))
@@ -142,7 +143,8 @@ impl View<'_> {
     pub(super) fn return_vote(&self) -> Option<Step> {
         self.move_vote(Reason::PersistentDisk, |standby, voter| match (standby.disk, voter.disk) {
             (Disk::Persistent, Disk::Ephemeral) => true,
-            // The voter's disk may be persistent too, so the move isn't worth a worse spread across zones.
+            // This voter's disk may already be persistent, so replace the voter only if that doesn't spread
+            // the voters less evenly across zones.
             (Disk::Persistent, Disk::Unknown) if self.is_reliable(voter) => {
                 standby.zone == voter.zone || self.voters_in(standby.zone) < self.voters_in(voter.zone)
             }

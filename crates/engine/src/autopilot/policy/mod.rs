@@ -5,7 +5,7 @@
 //!
 //! - A *standby* is a Raft learner, which has a copy of the data but no vote.
 //! - A *vacating* voter should give up its vote, because it is stopping, is leaving or has failed.
-//! - A *successor* is a standby that has caught up and can take over a vote now. A *candidate* may still have
+//! - A *successor* is a standby that has caught up and can replace a voter now. A *candidate* may still have
 //!   to join or copy the data first.
 //! - A member is *available* if it is responding, isn't stopping or leaving, and wasn't superseded. It is
 //!   *healthy* if it also has neither a full disk nor a crash loop.
@@ -257,7 +257,7 @@ impl<'a> View<'a> {
         member.intent == Intent::Stay && member.presence.is_up() && !member.is_superseded
     }
 
-    /// Returns whether any server could take over `voter`'s vote, either now or after joining and copying the
+    /// Returns whether any server could replace `voter`, either now or after joining and copying the
     /// state.
     fn has_candidate_for(&self, voter: &MemberView) -> bool {
         self.has_applicant

@@ -27,8 +27,8 @@ impl<'a> View<'a> {
         let is_disk_first = self.awaits_persistent_copy();
         let mut rest: Vec<_> = self.non_voters().filter(is_suitable).collect();
         let mut chosen: Vec<&MemberView> = Vec::new();
-        // Only a standby can take over an ephemeral voter's vote. Allow one for that purpose even if no
-        // standbys are configured.
+        // A member must become a standby before it can replace a voter with an ephemeral disk. Allow one
+        // standby for that purpose even if none are configured.
         let places = (self.goal.standbys + vacancies).max(self.owes_vote().into());
         while chosen.len() < places && !rest.is_empty() {
             let copies =
@@ -47,8 +47,8 @@ impl<'a> View<'a> {
         chosen
     }
 
-    /// Promotes a reserve member that should be a standby, or else demotes a standby that is unresponsive,
-    /// stopped and replaced, or no longer needed.
+    /// Promotes a reserve member that should be a standby. If there is none, demotes a standby that is
+    /// unresponsive, is no longer needed, or was replaced after it stopped.
     pub(super) fn balance_standbys(&self) -> Option<Step> {
         let standbys = self.standbys();
         let is_full = |member: &MemberView| matches!(member.health, Health::Full(_));
@@ -68,13 +68,14 @@ impl<'a> View<'a> {
             && standbys.iter().all(|member| member.is_caught_up);
         self.non_voters().filter(|member| member.kind == Learner && !self.awaits_disk_of(member)).find_map(
             |learner| {
-                // A reserve member doesn't report a full disk. If this standby were demoted with one, it
+                // Don't demote a standby whose disk is full. Reserve members don't report a full disk, so it
                 // would look healthy and be promoted over and over.
                 let is_surplus = are_complete
                     && !is_full(learner)
                     && standbys.iter().all(|standby| standby.id != learner.id);
-                // The server that joined in its place doesn't know that this standby stopped. If that server
-                // became the leader, it would delay upgrades for the standby.
+                // Demote a stopped standby once a new server has joined in its place. The new server doesn't
+                // know that the standby stopped, so if it became the leader, it would wait for the standby
+                // before finishing an upgrade.
                 let stop =
                     (learner.intent == Intent::Stop && learner.has_replacement).then_some(Reason::Stops);
                 let reason =

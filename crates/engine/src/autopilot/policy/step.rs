@@ -47,8 +47,8 @@ pub enum Reason {
     Superseded,
     /// The member has been unresponsive for this long.
     Gone(Duration),
-    /// The member is leaving, and the remaining voters would have no responding majority unless an
-    /// unresponsive one is demoted too.
+    /// The member is leaving, and an unresponsive voter must be demoted at the same time. Otherwise, fewer
+    /// than a majority of the remaining voters would be responding.
     BlocksLeave,
     /// The member's disk has been full for at least `replace_after`.
     FullDisk,
@@ -62,7 +62,7 @@ pub enum Reason {
     TooManyVoters,
     /// The change spreads the voters more evenly across zones.
     Zones,
-    /// A member that is known to have a persistent disk can take over the vote.
+    /// A member that is known to have a persistent disk can replace this voter.
     PersistentDisk,
     /// The cluster needs this member as a standby.
     NeedsStandby,

@@ -23,20 +23,21 @@ use crate::output::{Notice, Output};
 
 /// The maximum delay between an election and the new leader's first pass.
 const SHORT_INTERVAL: Duration = Duration::from_secs(10);
-/// The pause between two passes is at least this many times the leader's work for one pass.
+/// The minimum pause between two passes, as a multiple of the time that the leader spent on the last pass.
 const PASS_PAUSE_FACTOR: u32 = 100;
-/// The pause between two rounds is at least this many times the leader's work for one round.
+/// The minimum pause between two rounds, as a multiple of the time that the leader spent on the last round.
 const ROUND_PAUSE_FACTOR: u32 = 10;
 const MIN_ROUND_PAUSE: Duration = Duration::from_millis(50);
-/// How long the leader waits for other members' reports after computing its own page, in addition to the time
-/// that its own page took. A member that is slower is left out of the rest of the pass.
+/// How long the leader waits for other members' reports after computing its own checksums. The time that its
+/// own computation took is added to this. A member that misses the deadline is left out of the rest of the
+/// pass.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The progress of the background comparison.
 #[derive(Debug)]
 pub(super) struct Comparison {
-    /// When the next round starts or, during a round, when the leader stops waiting for reports. `None` while
-    /// the leader computes its own page, or if comparisons are disabled.
+    /// The start time of the next round or, during a round, the deadline for the members' reports. `None`
+    /// while the leader computes its own checksums, or if comparisons are disabled.
     pub(super) due: Option<LocalTime>,
     pass: Option<Pass>,
 }
@@ -157,8 +158,9 @@ impl Leader {
         }
     }
 
-    /// Finishes a pass that covered all resources. Earlier differences count as resolved if this pass didn't
-    /// find them again, and the members that differed either took part or left the cluster.
+    /// Finishes a pass that covered all resources. An earlier difference is marked as resolved if this pass
+    /// didn't find it again, provided that each member whose copy differed took part in the pass or left the
+    /// cluster.
     fn conclude(&mut self, node: &mut Node) {
         let Some(Pass { begun, members, work: (_, work), .. }) = self.comparison.pass.take() else {
             return;

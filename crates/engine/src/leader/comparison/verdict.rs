@@ -50,7 +50,7 @@ impl Verdict {
             if reports.keys().all(|member| values.get(member) == values.get(&leader)) {
                 continue;
             }
-            // Members that don't have the resource at all form a side of their own.
+            // Members that don't have the resource at all are grouped together, as if they had the same hash.
             let hashes = BTreeMap::from_iter(reports.keys().map(|member| (*member, values.get(member))));
             let split = Split::of(&hashes, leader, is_majority);
             if split.odd.iter().any(|member| self.named.get(member).is_none_or(|named| *named < MAX_NAMED)) {

@@ -3,13 +3,14 @@
 use super::super::tests::view;
 use super::*;
 
-/// The pairs of disk and intent that can occur. A server with an ephemeral disk leaves instead of stopping, so a
-/// server that announces a stop is known to have a persistent disk.
+/// The possible combinations of disk type and intent. A server with an ephemeral disk leaves instead of
+/// stopping, so a server that announces a stop is known to have a persistent disk.
 pub(super) const ALL_DISKS: &[&str] = &["", "stop", "leave", "E", "E:leave", "?", "?:leave"];
-/// The same without servers older than 0.1.5, which don't report their disks.
+/// Like `ALL_DISKS`, but without servers older than 0.1.5, which don't report their disk type.
 pub(super) const KNOWN_DISKS: &[&str] = &["", "stop", "leave", "E", "E:leave"];
 
-/// Everything else that the leader can observe, with a value on each side of every timeout.
+/// The conditions, other than disk type and intent, that the leader can observe in a member. For each
+/// timeout, the list includes a duration below it and one above it.
 pub(super) const ALL_CONDITIONS: &[&str] = &[
     "",
     "new",
@@ -88,7 +89,7 @@ impl<'a> Cluster<'a> {
         let mut members = Vec::with_capacity(self.size());
         for (index, (Traits { member, .. }, zone)) in self.members.iter().enumerate() {
             let Some(kind) = roles.kinds[index] else { continue };
-            // A member without a copy writes nothing, so it doesn't report a full disk.
+            // A reserve member has no copy of the data and writes nothing, so it doesn't report a full disk.
             let hides_full_disk = kind == Reserve && matches!(member.health, Health::Full(_));
             members.push(MemberView {
                 id: ServerId(index as u64 + 1),
@@ -100,9 +101,9 @@ impl<'a> Cluster<'a> {
                 ..*member
             });
         }
-        // A server only has to wait for room when the member list is full (`limits::MEMBERS`), and these
-        // clusters are far smaller. The search therefore doesn't cover a stopping voter that waits for such a
-        // server.
+        // A new server has to wait to join only if the member list is full (`limits::MEMBERS`), and these
+        // clusters are far smaller than that. The search therefore doesn't cover a stopping voter whose
+        // successor is waiting to join.
         View { goal: self.goal, members, has_applicant: false }
     }
 

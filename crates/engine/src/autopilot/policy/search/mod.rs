@@ -42,7 +42,8 @@ fn u2_every_mix_of_role_disk_zone_health_and_intent() {
     search(&Scope {
         members: test_sizes::pick(3, 4),
         disks: test_sizes::pick(KNOWN_DISKS, ALL_DISKS),
-        // Well, silent for a moment, silent for longer than `replace_after`, and out of disk space.
+        // These are: healthy, briefly unresponsive, unresponsive for longer than `replace_after`, and out of
+        // disk space.
         conditions: &["", "5", "40", "full"],
         zones: test_sizes::pick(2, 3),
         goals: test_sizes::pick(&[(1, 1), (2, 0)], &[(1, 2), (2, 1), (3, 0), (3, 2), (5, 2)]),
@@ -62,7 +63,8 @@ fn u9_usual_settings_with_more_members() {
     });
 }
 
-/// Standbys only compete for copies in clusters that are too large to enumerate, so this test samples those.
+/// Tests a random sample of clusters that are too large to enumerate. Only in such clusters do members
+/// compete to become standbys.
 #[test]
 fn u2_random_larger_clusters() {
     let traits = clusters::traits(ALL_DISKS, ALL_CONDITIONS);

@@ -48,7 +48,8 @@ pub(super) fn fault_of_step(before: &View, step: Step, after: &View) -> Option<&
         return Some("a step reduced the number of voters even though no voter is leaving");
     }
 
-    // U9 lets a stopped voter keep its place ahead of a working voter with an ephemeral disk.
+    // U9 allows the policy to keep a stopped voter and instead demote a working voter that has an ephemeral
+    // disk.
     let yields_place = voters(before, has_stopped) > 0
         && voters(before, |voter| changes(voter) && !is_persistent(voter)) > 0;
     if !yields_place && voters(after, is_working) < voters(before, is_working).min(wanted) {
@@ -85,11 +86,11 @@ pub(super) fn fault_at_rest(view: &View) -> Option<&'static str> {
     let waits = |member: &MemberView| {
         member.intent != Intent::Stay && member.presence.is_up() && !view.may_go(member.id)
     };
-    // With too many voters, a stopping voter has to wait if the rest would have no responding majority and
-    // the policy can't demote a silent voter instead, because that voter has a fixed role or persistent disks
-    // need its vote. Recognizing exactly that case would repeat the policy's logic, so this exemption is
-    // broader: it excuses every waiting member whenever there are too many voters and one is silent. A
-    // needless wait in such a view goes unnoticed.
+    // If there are too many voters, a stopping voter sometimes has to wait. That happens if the remaining
+    // voters would have no responding majority, and the policy can't demote an unresponsive voter instead
+    // because it has a fixed role or is needed for the majority of persistent disks. Detecting exactly that
+    // case would duplicate the policy's logic, so this check allows any member to wait whenever there are too
+    // many voters and one is unresponsive. It therefore misses unnecessary waits in such views.
     let awaits_voter =
         voters(view, |_| true) > view.goal.voters && voters(view, |voter| !voter.presence.is_up()) > 0;
     if count(view, waits) > 0 && !awaits_voter {
@@ -102,7 +103,8 @@ pub(super) fn fault_at_rest(view: &View) -> Option<&'static str> {
         return None;
     }
     let (all_voters, possible) = (voters(view, |_| true), view.goal.voters.min(view.members.len()));
-    // The leader doesn't add a voter that only makes the number even.
+    // The leader doesn't add a voter if that would leave an even number of voters that is still below the
+    // goal.
     let skips_even = all_voters + 1 == possible && possible.is_multiple_of(2) && possible < view.goal.voters;
     if all_voters != possible && !skips_even {
         return Some("a healthy cluster ended up with the wrong number of voters");

@@ -15,7 +15,8 @@ pub(super) struct Walk {
     seen: BTreeSet<u64>,
     /// The steps that led to the current view.
     path: Vec<(Roles, Step)>,
-    /// An exhaustive search has already covered the smaller cluster that a removal leaves behind.
+    /// Whether to continue after a step that removes a member. An exhaustive search doesn't, because it has
+    /// already covered the resulting smaller cluster.
     follows_removals: bool,
 }
 
