@@ -28,7 +28,7 @@ struct Table {
     last_number: u64,
     /// Wakes the alarm thread. `None` until the thread has started.
     thread: Option<Waker>,
-    /// When the alarm thread is next due to run, or `None` if it sleeps until it is woken.
+    /// The time when the alarm thread is next due to run, or `None` if it sleeps until it is woken.
     next_step: Option<LocalTime>,
     has_warned: bool,
     is_closed: bool,
@@ -106,8 +106,8 @@ impl Alarm<'_> {
 
 impl Drop for Alarm<'_> {
     fn drop(&mut self) {
-        // The removed waker is dropped with the table locked. This can't free a task, because `self.waker`
-        // still refers to the same one.
+        // This drops the table's copy of the waker while the table is locked. That is safe because
+        // `self.waker` still refers to the same task, so the task can't be freed here.
         self.table.lock().wakers.remove(&self.key);
     }
 }

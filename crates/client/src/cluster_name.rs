@@ -15,8 +15,8 @@ use bytes::Bytes;
 
 use crate::connector::Connector;
 
-/// The error message used when we skipped the nameplate request because the server seemed too old for it, but
-/// the handshake shows that the server does support it.
+/// The error message for a server that was mistaken for an older version. The client didn't ask the server
+/// for its cluster name, but the handshake then showed that the server could have reported it.
 pub(crate) const NAME_NOT_REPORTED: &str = "the server didn't report its cluster name";
 
 /// The cluster name that a client requires of the servers that it connects to.
@@ -78,7 +78,7 @@ impl Connector for WithName {
     }
 }
 
-/// Connects without requesting the nameplate, for a server that appears to be older than 0.1.4.
+/// Connects without asking for the cluster name, because the server appears to be older than 0.1.4.
 pub(crate) async fn connect_to_earlier_release(
     transport: &dyn Transport,
     address: &str,

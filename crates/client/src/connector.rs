@@ -1,4 +1,4 @@
-//! The shared part of the transports that wrap another transport and only change how it connects.
+//! Common code for transport wrappers that only change how a connection is opened.
 
 use std::sync::Arc;
 

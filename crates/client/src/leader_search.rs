@@ -103,8 +103,8 @@ struct Search<R: Request> {
     /// The expected cluster. If the caller didn't specify one, this is the first cluster that a server
     /// reported.
     cluster: Option<ClusterId>,
-    /// Whether any address led to a different cluster. If so, the addresses that members advertise may belong
-    /// to other servers on the client's network, so the search prefers a relay to following a redirect.
+    /// Whether any address led to a different cluster. If so, the leader's address may also lead to the wrong
+    /// server from the client's network, so the search asks for a relay instead of following a redirect.
     reached_other_cluster: bool,
     /// The outcome to report if the response never arrives. This is set only while a request that isn't safe
     /// to resend is waiting for its response.
@@ -188,8 +188,9 @@ impl<R: Request> Search<R> {
         }
         let answer = self.send(&mut rpc, &hello).await?;
         let Answer::NotLeader(leader) = &answer else { return Ok(answer) };
-        // Ask this server for a relay if we can't follow its redirect. A reserve member doesn't know the
-        // leader, and the leader's address may lead to a different server on the client's network.
+        // Ask this server to relay the connection if we can't follow its redirect. That happens if the server
+        // doesn't know the leader (a reserve member doesn't), or if the leader's address may lead to the
+        // wrong server from the client's network.
         let is_dead_end =
             self.reached_other_cluster || leader.as_ref().is_none_or(|leader| leader == address);
         if is_dead_end

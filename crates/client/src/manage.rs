@@ -83,8 +83,8 @@ impl Request for ManageAction {
         (!matches!(self, ManageAction::Plan(_))).then_some(ManageOutcome::Unknown)
     }
 
-    /// Callers typically get `NotEstablished` right after a leadership transfer, and `Changing` right after a
-    /// new member reports that it is a voter.
+    /// Two rejections are transient. `NotEstablished` is typical right after a leadership transfer, and
+    /// `Changing` is typical right after a new member reports that it is a voter.
     fn is_transient(outcome: &ManageOutcome) -> bool {
         match outcome {
             ManageOutcome::Planned(plan) => plan.refused == Some(ChangeRefused::NotEstablished),

@@ -1,4 +1,4 @@
-//! Requests a server's nameplate, which contains its cluster name, without an extra round trip.
+//! Asks a server for its *nameplate*, a frame that contains its cluster name, without an extra round trip.
 //!
 //! The request goes out in the same write as the caller's handshake. A server older than 0.1.4 responds by
 //! closing the connection, so this module then reconnects and resends the handshake alone. The caller sees a
@@ -17,11 +17,12 @@ use tokio::sync::oneshot;
 use crate::cluster_name::{NAME_NOT_REPORTED, connect_to_earlier_release};
 
 type Pending<'a, T> = Pin<Box<dyn Future<Output = Result<T, TransportError>> + Send + 'a>>;
-/// A connection's receiver, and the first frames that arrived after the nameplate. There are no frames if the
-/// connection closed.
+/// A connection's receiver, and the first frames that it received after the server's cluster name. The list
+/// is empty if the connection closed.
 type Answer = (Box<dyn FrameReceiver>, Vec<Bytes>);
 
-/// Connects to a server and arranges for `check` to inspect its nameplate and data directory ID.
+/// Connects to a server, and arranges for `check` to be called with the server's nameplate (the frame that
+/// contains its cluster name) and the ID of its data directory.
 ///
 /// The caller must send its handshake and then wait for the response. If `check` rejects the server, the
 /// caller receives an error instead of the response. `check` isn't called if no nameplate arrives.
@@ -37,14 +38,15 @@ pub(crate) async fn connect(
     let answer = async move {
         let mut frames = Vec::new();
         let received = receiver.receive(&mut frames).await;
-        // A server older than 0.1.4 closes the connection when it sees the nameplate request, so reconnect
+        // A server older than 0.1.4 closes the connection when it is asked for its cluster name, so reconnect
         // and send only the handshake.
         if matches!(received, Ok(false) | Err(TransportError::Lost(_)))
             && let Ok(handshake) = recorded.try_recv()
         {
             let greeted = match greet_earlier_release(&*transport, &address, &handshake).await {
-                // Servers that share an address are tried in rotation. During an upgrade, the second
-                // connection may therefore have reached a newer server, so try once more.
+                // If several servers share this address, each connection goes to the next one. During an
+                // upgrade, the reconnect may therefore have reached a newer server instead of the old one, so
+                // try once more.
                 Err(TransportError::Lost(why)) if why == NAME_NOT_REPORTED => {
                     greet_earlier_release(&*transport, &address, &handshake).await
                 }
@@ -56,8 +58,9 @@ pub(crate) async fn connect(
             }
         }
         received?;
-        // A server sends its nameplate only once. If the nameplate is missing because an inner transport
-        // consumed it, that transport already checked the name.
+        // The first frame is normally the nameplate, which contains the server's cluster name. A server sends
+        // it only once, so it is missing if an inner transport already read it. In that case, the inner
+        // transport also checked the name.
         if let Some(plate) = frames.first().and_then(Nameplate::decode) {
             frames.remove(0);
             if frames.is_empty() {
@@ -87,7 +90,7 @@ async fn greet_earlier_release(
     Ok((sender, (receiver, frames)))
 }
 
-/// A sender that adds the nameplate request to the first write.
+/// A sender that adds a request for the server's cluster name to the first write.
 struct Sender {
     inner: Box<dyn FrameSender>,
     /// Passes a copy of the handshake to the receiver, in case it has to be resent. `None` after the first
@@ -107,7 +110,8 @@ impl FrameSender for Sender {
         'f: 'a,
     {
         if let Some(record) = self.record.take() {
-            // Remove any nameplate request that an outer transport added, so that we send exactly one.
+            // An outer transport may also have asked for the cluster name. Remove its request, so that we
+            // send exactly one.
             frames.retain(|frame| Nameplate::decode(frame).is_none());
             _ = record.send(frames.clone());
             frames.insert(0, Nameplate::default().encode());
@@ -118,7 +122,8 @@ impl FrameSender for Sender {
     }
 }
 
-/// A receiver that checks and removes the nameplate before it passes on any frames.
+/// A receiver that checks the server's cluster name before it passes on any frames. The caller never sees the
+/// frame that contains the name.
 enum Receiver {
     /// Waiting for the server's first response. Storing the future here makes `receive` cancel safe.
     Waiting(Pending<'static, Answer>),

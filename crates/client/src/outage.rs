@@ -36,9 +36,9 @@ pub(crate) struct OutageLog {
     shared: Arc<Shared>,
     host: Arc<dyn Host>,
     own_server: Option<OwnServer>,
-    /// How long the client must be without a leader before it warns. The client doesn't know how long
-    /// elections take, so this is based on the session timeout, which is a pause that the application already
-    /// expects.
+    /// How long the client must be without a leader before it logs a warning. The client doesn't know how
+    /// long elections take, so the delay is based on the session timeout. The application already expects
+    /// pauses of that length.
     warning_delay: Duration,
 }
 
@@ -60,8 +60,8 @@ impl OutageLog {
             if state == ClientState::Ended {
                 return;
             }
-            // Recovery that is blocked by guards isn't an outage. The client is waiting for the application
-            // to drop them, and logs a separate warning about that.
+            // Don't report an outage while recovery is waiting for the application to drop its guards. The
+            // client logs a separate warning about that.
             if !matches!(state, ClientState::Suspended | ClientState::Recovering { guards: 0 }) {
                 let _ = states.changed().await;
                 continue;
@@ -70,7 +70,8 @@ impl OutageLog {
             if timeout(self.warning_delay, states.changed()).await.is_ok() || self.belongs_to_member() {
                 continue;
             }
-            // After a restore, new sessions are suspended for a while even though they have a leader (S13).
+            // After the cluster is restored from a backup, new sessions are suspended for a while even though
+            // there is a leader (S13). That isn't an outage.
             if self.shared.core().with(|core| core.is_settling()) {
                 continue;
             }
@@ -114,8 +115,8 @@ impl OutageLog {
         outage
     }
 
-    /// Logs the end of an outage if this client is the first to reconnect, or if it is the last to shut down
-    /// and none reconnected.
+    /// Logs the end of an outage, once for all the clients that share it. The first client to reconnect logs
+    /// the message. If none of them reconnects, the last one to shut down does.
     fn leave_outage(&self, outage: Arc<Outage>, is_connected: bool) {
         let time = outage.since.elapsed();
         if is_connected {

@@ -35,8 +35,8 @@ pub struct OwnServer {
     pub is_stopping: Arc<AtomicBool>,
 }
 
-// `ClientOptions` implements these traits in released versions, so its fields must too. A panic can't leave
-// anything inconsistent here, because reading the status has no side effects.
+// Released versions of `ClientOptions` are `UnwindSafe` and `RefUnwindSafe`, so its fields must be too. A
+// panic can't leave this type inconsistent, because reading the status has no side effects.
 impl UnwindSafe for OwnServer {}
 impl RefUnwindSafe for OwnServer {}
 
@@ -70,8 +70,9 @@ impl ClientOptions {
     pub(crate) fn own_members(&self, last_known: &[Address]) -> Vec<Address> {
         let Some(OwnServer { read_status, .. }) = &self.own_server else { return Vec::new() };
         let status = read_status();
-        // A server at a new address may be a clone, whose configuration still lists the members of the
-        // original cluster (I7). Don't use those addresses until the server has a leader.
+        // A server whose address changed may be running on a copy of another server's data directory. Its
+        // configuration would then still list the members of the original cluster (I7), so don't use those
+        // addresses until the server has a leader.
         let own = status.members.iter().find(|member| Some(member.id) == status.server);
         let may_be_clone =
             status.leader.is_none() && own.is_some_and(|own| own.peer_address != status.address);
@@ -105,8 +106,9 @@ impl ClientOptions {
                 let reason = format!("this replica doesn't belong to a cluster: {}", read_status().notice);
                 return Err(ClientError::Unreachable { tried: self.servers.clone(), reason });
             }
-            // A bootstrap server that lost its data directory never rejoins automatically. Use the cluster
-            // that a majority of the bootstrap servers report instead.
+            // If the embedded server is one of the bootstrap servers and lost its data directory, it never
+            // rejoins automatically. Instead of waiting for it, use the cluster that a majority of the
+            // bootstrap servers report.
             let stays_outside = !bootstrap.is_empty() && read_status().role == "joiner";
             if stays_outside {
                 let majority = timeout(time_left, ClusterCheck::ask(transport, bootstrap).majority()).await;

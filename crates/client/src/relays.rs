@@ -173,8 +173,8 @@ impl WithRelays {
         }
         match self.verified(connection, address).await {
             Some(connection) => Ok(connection),
-            // Verification was inconclusive and consumed the connection. Connect again, and let the caller
-            // find out what is at this address.
+            // The check was inconclusive, and it used up the connection. Connect again, and let the caller
+            // find out which server is at this address.
             None => self.inner.connect(address).await,
         }
     }
@@ -195,8 +195,9 @@ impl WithRelays {
         if !rpc.offers_relay() {
             return None;
         }
-        // The check used up the handshake, but the caller will send its own. Ask the member for a relay to
-        // itself, which it grants immediately and which makes it expect another handshake.
+        // The check already exchanged handshakes on this connection, but the caller will send a handshake
+        // too. Ask the server to relay the connection to itself. The server agrees immediately, and then
+        // expects a new handshake.
         rpc.relay(Destination::Member(address.into())).await.ok()?;
         Some(rpc.into_connection())
     }

@@ -19,14 +19,14 @@ use crate::name_request;
 /// Part of the error message for a rejected address. The `relays` module matches on this text.
 pub(crate) const OTHER_NAME: &str = "this client was sent to the cluster";
 
-/// Wraps a transport so that it accepts any cluster name at the `given` addresses, but rejects other
-/// addresses whose cluster name differs from that of the last accepted server.
+/// Wraps a transport so that it rejects a server whose cluster name differs from that of the most recently
+/// accepted server. The servers at the `given` addresses may have any cluster name.
 pub(crate) fn with_same_name(inner: Arc<dyn Transport>, given: Vec<Address>) -> Arc<dyn Transport> {
     let informants = Arc::new(Mutex::new(Informants { given, accepted: VecDeque::new() }));
     WithSameName { inner, informants }.into_transport()
 }
 
-/// A server that the client accepted, and may therefore have learned addresses from.
+/// A server that the client accepted. The client may have learned other servers' addresses from it.
 struct Informant {
     address: Address,
     directory: Incarnation,
@@ -42,7 +42,8 @@ struct Informants {
 }
 
 impl Informants {
-    /// Checks the server at `address` and records it as an informant, or returns the reason for rejecting it.
+    /// Checks the cluster name of the server at `address`. Adds the server to `accepted` if it passes the
+    /// check, and otherwise returns the reason for rejecting it.
     ///
     /// `directory` is the ID of the server's data directory, or `None` if the server rejected our handshake.
     fn check(
@@ -52,13 +53,14 @@ impl Informants {
         directory: Option<Incarnation>,
     ) -> Result<(), String> {
         let Nameplate { name, cluster: Some(cluster), .. } = plate else { return Ok(()) };
-        // Only compare names within one cluster ID. The handshake already distinguishes clusters with
-        // different IDs.
+        // Compare names only between servers with the same cluster ID. The handshake already distinguishes
+        // clusters with different IDs.
         let latest = self.accepted.iter().find(|informant| informant.cluster == cluster);
-        // A known data directory at the same address can't be a clone, so a different name there means that
-        // the cluster was renamed.
+        // If we already accepted this data directory at this address, the server can't be a clone. A
+        // different name then means that the cluster was renamed.
         let is_known = |known: &Informant| known.address == address && Some(known.directory) == directory;
-        // Allow a missing name on either side, because names are set or removed in a rolling restart.
+        // Accept the server if either name is missing. That is normal during a rolling restart that adds or
+        // removes the cluster's name.
         if let Some((ours, theirs)) = latest.and_then(|latest| latest.name.as_ref()).zip(name.as_ref())
             && ours != theirs
             && !self.given.contains(&address)

@@ -15,8 +15,8 @@ use crate::{ClientError, DifferentClusters};
 
 /// The base time to wait for the remaining servers to report their cluster ID after the session opens.
 const MIN_WAIT: Duration = Duration::from_millis(50);
-/// The most that is added to `MIN_WAIT` to allow for a slow network. Up to this limit, the client waits
-/// longer by the time that connecting has taken so far.
+/// The maximum extra wait on a slow network. The client adds the time that it has spent connecting to
+/// `MIN_WAIT`, but never adds more than this.
 const MAX_EXTRA_WAIT: Duration = Duration::from_millis(200);
 
 /// Parses server addresses using the transport's address format. See [`Transport::addresses`] for details.

@@ -46,8 +46,8 @@ impl RunningSession {
             flushed.await;
             drop(done);
         });
-        // A timeout isn't an error. At worst, whatever the session holds is released when the session
-        // expires.
+        // A timeout isn't an error. At worst, the session keeps its locks and anything else that it holds
+        // until it expires.
         let _ = is_done.recv_timeout(MAX_FLUSH);
     }
 }
@@ -91,8 +91,8 @@ impl Session for RunningSession {
 
     fn submit_detached(&self, command: Bytes) {
         self.inner.submit_detached(command);
-        // Submitting woke the driver before this task was spawned, and the driver yields at most once before
-        // it sends the command. Yielding twice therefore lets the driver go first.
+        // Give the driver time to send the command. `submit_detached` already woke the driver, which yields
+        // at most once before it sends, so yielding twice here is enough.
         self.flush(async {
             yield_now().await;
             yield_now().await;

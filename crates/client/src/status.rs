@@ -51,7 +51,8 @@ pub(crate) async fn connect_to_best(
     while !best.1.is_serving() && is_name(address) && seen.len() < limits::MEMBERS {
         let until = until.min(Instant::now() + BETTER_ANSWER_TIMEOUT);
         let Ok(Ok(next)) = timeout_at(until, ask_status(transport, address)).await else { break };
-        // Connections rotate through a host name's servers, so a repeat means that we have seen them all.
+        // Each connection goes to the next server behind the host name. Once we see a server for the second
+        // time, we have seen them all.
         if seen.contains(&next.1.incarnation) {
             break;
         }

@@ -28,8 +28,8 @@ use atomix_session::{SharedCore, Task};
 use parking_lot::Mutex;
 use tokio::runtime::{Handle, RuntimeFlavor};
 
-/// The interval between rounds. Detecting a starved driver takes two rounds, which must be much shorter than
-/// the time that a client waits for a response.
+/// The interval between the watchdog's checks, which are called rounds. Detecting a starved driver takes two
+/// rounds, and that must be much shorter than the client's response timeout.
 const ROUND: Duration = Duration::from_millis(50);
 /// A runtime is considered stalled if the watchdog's task hasn't run on it after this many rounds.
 const STALL_ROUNDS: u64 = 4;
@@ -40,8 +40,9 @@ static WATCHED: Mutex<Option<HashMap<tokio::runtime::Id, Runtime>>> = Mutex::new
 struct Runtime {
     handle: Handle,
     drivers: Vec<WatchedDriver>,
-    /// The task that the watchdog spawned last holds a clone of this until it runs. No more tasks are spawned
-    /// in the meantime, so they don't pile up on a stalled runtime.
+    /// Tracks whether the watchdog's most recent task is still waiting to run. The task holds a clone of this
+    /// `Arc` until it runs. The watchdog spawns no other task in the meantime, so tasks don't pile up on a
+    /// stalled runtime.
     unfinished: Arc<()>,
     /// The number of rounds for which the watchdog's most recently spawned task has been waiting to run.
     missed_rounds: u64,
@@ -53,8 +54,8 @@ struct WatchedDriver {
     driver: Weak<Driver>,
     core: Weak<SharedCore>,
     relay: Arc<Relay>,
-    /// The driver's poll count in the previous round, if the driver had been woken and was waiting to run
-    /// then.
+    /// The number of times that the driver had been polled at the watchdog's previous check. `None` unless
+    /// the driver was waiting to run at that time.
     ready_at: Option<u64>,
 }
 
@@ -175,7 +176,8 @@ fn run() {
 }
 
 impl Runtime {
-    /// Runs one round for this runtime. Returns whether the runtime still has any drivers.
+    /// Checks this runtime once for stalls and starved drivers. Returns whether the runtime still has any
+    /// drivers.
     fn round(&mut self) -> bool {
         self.drivers.retain(|watched| watched.driver.strong_count() > 0);
         let has_last_round_run = Arc::strong_count(&self.unfinished) == 1;
@@ -200,8 +202,8 @@ impl Runtime {
 }
 
 impl WatchedDriver {
-    /// Returns the driver if it was already waiting to run in the previous round and hasn't been polled
-    /// since.
+    /// Returns the driver if it is starved, meaning that it was already waiting to run at the previous check
+    /// and hasn't been polled since.
     fn starved(&mut self) -> Option<Weak<Driver>> {
         let relay = &self.relay;
         let ready_at = relay.is_woken.load(Ordering::Acquire).then(|| relay.polls.load(Ordering::Relaxed));

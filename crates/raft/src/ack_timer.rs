@@ -10,7 +10,7 @@ use atomix_protocol::{Index, LocalTime};
 /// Times the acknowledgments of one follower.
 #[derive(Debug, Default)]
 pub(crate) struct AckTimer {
-    /// The index whose acknowledgment is being timed, and when that measurement started.
+    /// The index whose acknowledgment is being timed, and the start time of that measurement.
     running: Option<(Index, LocalTime)>,
     /// The duration of the last completed measurement.
     last: Option<Duration>,
@@ -24,8 +24,8 @@ impl AckTimer {
         self.running.get_or_insert((index, now));
     }
 
-    /// Completes the running measurement if `durable` covers it. If more entries are in flight, starts timing
-    /// those through `sent`.
+    /// Completes the running measurement if the follower acknowledged the entry that is being timed. If more
+    /// entries are in flight, starts a new measurement for the entry at `sent`.
     pub(crate) fn on_durable(&mut self, now: LocalTime, durable: Index, sent: Index) {
         let Some((_, since)) = self.running.filter(|(index, _)| *index <= durable) else { return };
         let took = now.since(since);
@@ -57,8 +57,8 @@ impl AckTimer {
         self.last().max(self.running_for(now))
     }
 
-    /// Like `lag`, but disregards a single slow acknowledgment that followed a fast one, because that disk
-    /// only stalled briefly.
+    /// Like `lag`, but ignores a single slow acknowledgment after a fast one, which only indicates a brief
+    /// disk stall.
     pub(crate) fn usual_lag(&self, now: LocalTime) -> Duration {
         self.usual.max(self.running_for(now))
     }

@@ -6,8 +6,8 @@ use core::time::Duration;
 use atomix_protocol::peer::SnapshotMeta;
 use atomix_protocol::{LocalTime, Round};
 
-/// Multiplies the progress timeout while a follower may be installing the snapshot, because it reports no
-/// progress during that time.
+/// The factor by which the progress timeout is extended while a follower may be installing the snapshot. A
+/// follower reports no progress during the installation.
 const INSTALLS: u32 = 10;
 
 /// The state of a snapshot transfer to one follower.
@@ -28,22 +28,22 @@ pub(crate) struct SnapshotSender {
     /// The offset of the chunk that storage is reading. Only one chunk is read at a time, so that other
     /// followers get a fair share of the disk.
     reading: Option<u64>,
-    /// Whether the follower has reported its offset since the last rewind.
+    /// Whether the follower has reported its offset since the transfer started or `rewind` was last called.
     answered: bool,
     /// Whether the follower has reported its offset at any point in this transfer.
     known: bool,
     /// Whether a chunk was resent because the follower reported it missing. Every later chunk in flight
     /// triggers the same report, so only the first report is acted on.
     repeated: bool,
-    /// The latest round from which a response was accepted. Only a response to a later round can prove that
-    /// the follower lost data.
+    /// The latest heartbeat round of any accepted response. Responses can arrive out of order, so only a
+    /// response to a later round can prove that the follower lost data.
     accepted: Round,
-    /// When to resend the first unacknowledged chunk if no response has arrived.
+    /// The time when the first unacknowledged chunk is resent, unless a response arrives first.
     pub(crate) retry: LocalTime,
     /// The highest offset that the follower ever reached in this transfer. Invariant: at least
     /// `acknowledged`.
     furthest: u64,
-    /// When `furthest` last increased, or when the transfer started.
+    /// The time when `furthest` last increased. Initially, this is the start of the transfer.
     moved: LocalTime,
     /// The offset of the last chunk, if it was ever sent.
     last_chunk: Option<u64>,

@@ -31,8 +31,8 @@ impl Clock {
         self.anchor = Some((now, self.stopped(log)));
     }
 
-    /// Stops the clock on a leader that is stepping down. The final reading is used only while the log's last
-    /// entry is from this leader's term.
+    /// Stops the clock when this leader steps down. The clock's final value remains in use only as long as
+    /// the last log entry is from this leader's term.
     pub(crate) fn follow(&mut self, log: &Log, now: LocalTime) {
         self.heard = (log.last().term, self.now(log, now));
         self.anchor = None;
@@ -49,7 +49,8 @@ impl Clock {
         }
     }
 
-    /// Returns the latest known cluster time from the term of the log's last entry.
+    /// Returns the cluster time while the clock is stopped. This is the time of the last log entry, or a
+    /// later time that was reported by the leader of that entry's term.
     fn stopped(&self, log: &Log) -> ClusterTime {
         let (term, heard) = self.heard;
         if term == log.last().term { heard.max(log.last_time()) } else { log.last_time() }

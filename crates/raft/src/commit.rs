@@ -68,16 +68,18 @@ impl Raft {
         self.server.log.compact(compactable);
     }
 
-    /// Like [`Raft::release_compactable`], but also gives up the tail of entries that is normally kept before
-    /// the newest snapshot. A follower that needs those entries then gets the snapshot.
+    /// Like [`Raft::release_compactable`], but also drops the entries that are normally kept for lagging
+    /// followers even though the newest snapshot covers them.
+    ///
+    /// A follower that needs those entries then gets the snapshot instead.
     pub fn release_snapshotted(&mut self) {
         let snapshots = &mut self.server.snapshots;
         snapshots.tail = snapshots.tail.max(snapshots.published_index());
         self.release_compactable();
     }
 
-    /// Gives up the entries through `index`, so that a follower that needs one of them gets the snapshot
-    /// instead. Does nothing unless the newest snapshot covers them all.
+    /// Discards the entries up to and including `index`, so that a follower that needs one of them gets the
+    /// snapshot instead. Does nothing unless the newest snapshot covers them all.
     #[doc(hidden)]
     pub fn release_through(&mut self, index: Index) {
         let snapshots = &mut self.server.snapshots;

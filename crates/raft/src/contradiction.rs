@@ -42,10 +42,10 @@ impl Raft {
         }
         let server = &self.server;
         let Some(index) = server.first_conflict(message.prev, &message.entries) else { return true };
-        // A snapshot can become durable before the term in which it was committed does. After a restart, a
-        // deposed leader can then look like the current one, but it can't commit its conflicting entry. It is
-        // safe to wait until the sender reports that entry as committed, because the snapshot preserves this
-        // commit index across restarts.
+        // A snapshot can become durable before the server's term does. After a restart, the server may
+        // therefore mistake a deposed leader for the current one. A deposed leader can't commit its
+        // conflicting entry, so report a contradiction only once the sender claims that the entry is
+        // committed. Waiting is safe, because the snapshot preserves our commit index across restarts.
         let may_be_deposed =
             server.commit_index == server.snapshots.published_index() && message.leader_commit < index;
         if !may_be_deposed {
@@ -77,8 +77,8 @@ impl Raft {
             && self.server.leader_view.leader.is_some_and(|leader| leader != from)
     }
 
-    /// Rejects a second leader in the current term, which can't have any entries that the first leader
-    /// appended.
+    /// Rejects a message from a second leader in the current term. That leader can't have any of the entries
+    /// that the first leader appended.
     ///
     /// This is a contradiction if one of those entries is committed. However, a server stops only if it has
     /// also lost the first leader, so that the side that has a majority keeps running.
@@ -94,8 +94,8 @@ impl Raft {
 }
 
 impl Server {
-    /// Returns the index of a committed entry that can't be in the same log as `prev` and `entries`, if there
-    /// is one.
+    /// Returns the index of a committed entry that conflicts with the leader's `prev` or `entries`, or `None`
+    /// if there is no conflict.
     fn first_conflict(&self, prev: EntryId, entries: &[Entry]) -> Option<Index> {
         // In the common case, the message simply extends this log.
         if prev == self.log.last() {
@@ -112,8 +112,8 @@ impl Server {
             .map(|entry| entry.id.index)
     }
 
-    /// Whether it is impossible for one log to contain both `id` and the committed entries, given that terms
-    /// never decrease along a log.
+    /// Whether the entry `id` conflicts with the committed entries, meaning that no valid log could contain
+    /// both. This relies on the rule that terms never decrease along a log.
     fn contradicts_committed(&self, id: EntryId) -> bool {
         if id.index > self.commit_index {
             return Some(id.term) < self.log.term(self.commit_index);

@@ -14,8 +14,8 @@ use atomix_protocol::{LocalTime, ServerId};
 
 use crate::server::Server;
 
-/// How long to wait for the other votes, as a multiple of the time that this server's vote took to write.
-/// Another voter may have to finish an earlier write first.
+/// How long to wait for the other votes, as a multiple of the time that this server took to write its own
+/// vote. The factor allows for a voter that has to finish another write first.
 const VOTES: u32 = 2;
 /// Limits the wait for other votes to this multiple of the previous write's duration, because one slow write
 /// doesn't prove that the disk is slow. `await_other_votes` also applies a minimum.
@@ -27,7 +27,7 @@ const MAX_WAIT: u32 = 20;
 /// The state of a server's wait for the current term's election to finish.
 #[derive(Debug, Default)]
 pub(crate) struct ElectionDelay {
-    /// When to stop waiting for the other servers' votes.
+    /// The time when this server stops waiting for the other servers' votes.
     until: LocalTime,
     /// Whether the candidate started another pre-vote while this server was still writing its vote for that
     /// candidate.
@@ -64,9 +64,10 @@ impl Server {
             return;
         }
         if self.leader_view.election_delay.has_candidate_retried {
-            // A candidate that runs an older version ignores late votes, and would keep campaigning forever,
-            // so campaign before its next attempt. A candidate that counts late votes wins first, and its
-            // heartbeat resets this timer.
+            // The candidate timed out while we were writing our vote. If it runs an older version, it ignores
+            // late votes and would keep campaigning forever, so start our own campaign before it tries again.
+            // A newer candidate counts our late vote and wins first, and its heartbeat then resets this
+            // timer.
             return self.timers.shorten_election_timeout(now, &self.config, &mut self.rng);
         }
         let longest = self.config.election_timeout.1;

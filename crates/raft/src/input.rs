@@ -87,8 +87,8 @@ pub enum Input {
         /// The token from [`Output::Write`](crate::Output::Write).
         token: u64,
     },
-    /// Reports whether the disk has free space in addition to its reserved space. A server starts out
-    /// assuming that it does.
+    /// Reports whether the disk has free space, not counting its reserved space. A server initially assumes
+    /// that it does.
     #[doc(alias = "DiskSpace")]
     Room(bool),
 }

@@ -15,10 +15,11 @@ use atomix_protocol::{Index, LocalTime, Round, Term};
 
 use crate::Config;
 
-/// The maximum number of rounds awaiting promises whose start times the leader remembers.
+/// The leader remembers the start times of at most this many heartbeat rounds while it waits for the
+/// followers' promises.
 const MAX_ROUNDS: usize = 1_024;
 
-/// Identifies a round across terms. The rounds of newer leaders have greater IDs.
+/// Identifies a heartbeat round across terms. The rounds of newer leaders have greater IDs.
 pub(crate) type RoundId = (Term, Round);
 
 /// The promises not to vote that a server has made to leaders.
@@ -32,7 +33,7 @@ pub(crate) struct Promise {
     before: PromiseSpan,
 }
 
-/// The extent of a promise, in both time and rounds.
+/// How long a promise not to vote lasts, and which heartbeat rounds it covers.
 #[derive(Clone, Copy, Debug, Default)]
 struct PromiseSpan {
     /// When the promise expires.
@@ -81,15 +82,17 @@ impl Promise {
     }
 }
 
-/// The period during which a leader may serve reads without a round.
+/// The period during which a leader may serve reads without first confirming its leadership with a round of
+/// heartbeats.
 #[derive(Debug)]
 pub(crate) struct Lease {
     /// How long the lease lasts from the start of a round. Zero disables leases.
     length: Duration,
-    /// The start times of the rounds for which no quorum has made promises yet. If a round is missing because
-    /// the list was full, the start of an earlier round is used, which gives a shorter lease.
+    /// The start time of each heartbeat round that is still waiting for promises from a quorum. If a round
+    /// wasn't recorded because the list was full, the leader uses an earlier round's start time, which only
+    /// shortens the lease.
     begun: VecDeque<(Round, LocalTime)>,
-    /// When the lease expires, on the leader's clock.
+    /// The time when the lease expires, on the leader's clock.
     pub(crate) until: Option<LocalTime>,
     /// The index of the configuration whose quorum made the promises.
     pub(crate) configuration: Index,

@@ -128,7 +128,8 @@ fn fits(current: &Configuration, change: &Change) -> Result<(), ChangeRefused> {
     if add.len() > limits::MEMBERS {
         return Err(ChangeRefused::Members(saturated(current.members.len().saturating_add(add.len()))));
     }
-    // Each list may mention a member only once, so a longer list must contain duplicates or unknown members.
+    // Each list may mention a member only once, so a list with more than `max` items must contain duplicates
+    // or unknown members.
     let max = current.members.len().max(limits::MEMBERS);
     if [set_kind.len(), set_priority.len(), remove.len()].into_iter().any(|named| named > max) {
         return Err(ChangeRefused::Malformed);

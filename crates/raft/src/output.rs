@@ -144,7 +144,7 @@ pub enum Refused {
     /// the transfer fails.
     #[error("handing over")]
     HandingOver,
-    /// The proposal results from a decision that the leader made in a different term.
+    /// The proposal is based on a decision that the leader made in a different term.
     #[error("decided in another term")]
     StaleTerm,
 }

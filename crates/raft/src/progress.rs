@@ -10,8 +10,8 @@ use crate::chunks::SnapshotSender;
 use crate::log::Log;
 use crate::pipeline::Pipeline;
 
-/// After a follower installs a snapshot, the leader keeps the entries that the follower still needs until it
-/// has published this many more snapshots of its own.
+/// How long the leader keeps the entries that a follower needs after installing a snapshot, measured in the
+/// number of new snapshots that the leader takes.
 ///
 /// Otherwise, a high write rate could force the follower to install one snapshot after another forever.
 const CATCH_UP_SNAPSHOTS: u8 = 4;
@@ -58,11 +58,12 @@ pub(crate) struct Progress {
     /// Whether storage failed to return the entries at `fetching`, and no snapshot covers them. The read is
     /// retried after the next heartbeat.
     pub(crate) unavailable: bool,
-    /// When the follower last responded in this term, or when the leader started tracking it.
+    /// The time of the follower's last response in this term. Initially, this is the time when the leader
+    /// started tracking the follower.
     pub(crate) contact: LocalTime,
     /// The highest round that the follower responded to.
     pub(crate) round: Round,
-    /// The highest round for which the follower made the requested promise.
+    /// The latest heartbeat round in which the follower promised not to vote, as the leader requested.
     pub(crate) promised: Round,
     /// Whether the follower has responded in this term.
     pub(crate) answered: bool,
@@ -76,15 +77,15 @@ pub(crate) struct Progress {
     pub(crate) removal: Option<Removal>,
 }
 
-/// Tracks the notification of a server that was removed or made a reserve member.
+/// The leader's progress in telling a server that it was removed or demoted to a reserve member.
 #[derive(Debug)]
 pub(crate) struct Removal {
     /// The index of the configuration that made the change.
     pub(crate) index: Index,
     /// When the leader appended that configuration.
     pub(crate) since: LocalTime,
-    /// The first round that started after the server stored the configuration and the leader committed it. A
-    /// response to this round proves that the server knows about the change.
+    /// The first heartbeat round that started after the new configuration was both stored by the server and
+    /// committed. A response to this round proves that the server knows about the change.
     pub(crate) informed_by: Option<Round>,
 }
 
@@ -180,8 +181,9 @@ impl Progress {
         let outstanding = self.heartbeat_prev == Some(prev.index) || self.in_flight.follows(prev.index);
         let plausible = hint.index < prev.index && log.contains(prev);
         let has_less = prev.index <= self.match_index || hint.index < self.match_index;
-        // A response proves a loss only if its round is later than that of every acknowledgment. Any other
-        // response may have been sent before those acknowledgments.
+        // Responses can arrive out of order. A response that reports missing entries may have been sent
+        // before the follower acknowledged them, so believe it only if its round is later than that of every
+        // acknowledgment.
         let late = has_less && round <= self.promised;
         if !outstanding || !plausible || late || matches!(self.mode, Mode::Snapshot(_)) {
             return false;
@@ -275,12 +277,13 @@ impl Progress {
         self.catching_up = 0;
     }
 
-    /// Counts a new snapshot of the leader's own state against `catching_up`.
+    /// Decrements `catching_up` after the leader published a new snapshot of its own state.
     pub(crate) fn on_snapshot_published(&mut self) {
         self.catching_up = self.catching_up.saturating_sub(1);
     }
 
-    /// Returns the index after which the leader must keep its entries for this follower, if there is one.
+    /// Returns the index after which the leader must keep all entries for this follower, or `None` if this
+    /// follower doesn't limit compaction.
     pub(crate) fn held_back(&self) -> Option<Index> {
         match self.sender() {
             Some(sender) => Some(sender.meta.last.index),

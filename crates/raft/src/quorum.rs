@@ -46,7 +46,8 @@ pub(crate) fn reached<T: Ord + Copy>(
 
 /// Whether the servers for which `of` returns `true` form a quorum.
 pub(crate) fn holds(configuration: &Configuration, of: impl Fn(ServerId) -> bool) -> bool {
-    // Since `true > false`, a quorum has "reached" `true` only if `of` is true for all of its members.
+    // `reached` returns the highest value that a whole quorum has reached. Since `true > false`, that value
+    // is `true` exactly when `of` is true for a quorum.
     reached(configuration, of).unwrap_or(false)
 }
 
@@ -88,7 +89,8 @@ fn outgoing(configuration: &Configuration) -> &[ServerId] {
 
 fn majority<T: Ord>(mut values: Vec<T>) -> Option<T> {
     values.sort_unstable_by(|a, b| b.cmp(a));
-    // In descending order, the values up to and including this position form a majority.
+    // The values are sorted in descending order, so a majority of them are at least as high as the one at
+    // this position.
     let place = values.len() / 2;
     values.into_iter().nth(place)
 }

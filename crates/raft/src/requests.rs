@@ -36,7 +36,8 @@ impl Raft {
         if self.is_handing_over() {
             return Err(Refused::HandingOver);
         }
-        // The leader's own entries have a higher memory limit, so that commands can't block them.
+        // Entries that the leader creates itself have a higher memory limit than client commands, so that
+        // commands can't block them.
         let own = decided_in.is_some() || kind != EntryKind::Session;
         let server = &mut self.server;
         let bound = if own { server.own_entries_bound() } else { server.config.log_memory_bytes };

@@ -24,7 +24,8 @@ use crate::snapshot::Snapshots;
 use crate::timer::Timers;
 use crate::{Config, OlderEntries, Output, Stats, quorum};
 
-/// The leader's own entries may exceed `log_memory_bytes` by `1 / RESERVE` of that limit.
+/// Entries that the leader creates itself may exceed the `log_memory_bytes` limit by
+/// `log_memory_bytes / RESERVE`.
 const RESERVE: u64 = 8;
 
 /// The state that a server recovered from its disk at startup.
@@ -104,12 +105,13 @@ pub(crate) struct LeaderView {
     pub(crate) leader: Option<ServerId>,
     /// Whether the leader became unresponsive or stepped down. Clients aren't redirected to a lost leader.
     pub(crate) lost: bool,
-    /// When the last message from the leader arrived.
+    /// The time when the last message from the leader arrived.
     pub(crate) heard: Option<LocalTime>,
-    /// Whether the connection to the leader closed after its last message, which disables leader stickiness.
-    /// Promises remain binding.
+    /// Whether the connection to the leader closed after the leader's last message. If so, this server no
+    /// longer rejects candidates just because it recently heard from the leader. It must still keep any
+    /// promise not to vote.
     pub(crate) lifted: bool,
-    /// When the last `AppendEntries` arrived, and the commit index that it carried.
+    /// The arrival time and commit index of the last `AppendEntries`.
     pub(crate) fresh: Option<(LocalTime, Index)>,
     /// The last index at which this server's log is known to match the leader's.
     pub(crate) matched: Index,
@@ -117,7 +119,7 @@ pub(crate) struct LeaderView {
     pub(crate) leader_last_index: Option<Index>,
     /// The highest round received from the leader.
     pub(crate) round: Round,
-    /// The highest round for which this server made the requested promise.
+    /// The latest heartbeat round in which this server promised not to vote, as the leader requested.
     pub(crate) promised: Round,
     /// The highest round that this server responded to.
     pub(crate) answered: Round,
@@ -146,9 +148,9 @@ impl Server {
         let before = snapshot.as_ref().map_or(&configuration, |meta| &meta.configuration);
         let committed_configuration = later(before.clone(), configuration.clone());
         let mut log = Log::with_older(base, time, before.clone(), older, entries);
-        // A log that contains the committed configuration already tracks it, along with the previous one. Any
-        // other log must be told about it, because the log may end before that configuration or conflict with
-        // it.
+        // If the committed configuration is one of the log's entries, the log already tracks it and the
+        // configuration before it. Otherwise, add it explicitly, because the log may end before that
+        // configuration or conflict with it.
         if !log.carries(&committed_configuration) {
             log.learn_committed(committed_configuration.clone());
         }
@@ -164,16 +166,17 @@ impl Server {
             // snapshot.
             durability.reset(base);
         }
-        // Promises aren't persisted, so assume that the previous process made one. That is unnecessary if the
-        // server is still in term zero, or is the only member that the cluster has ever had.
+        // A promise not to vote isn't stored on disk, so assume that this server made one before it
+        // restarted. That is unnecessary if the server is still in term zero, or is the only member that the
+        // cluster has ever had.
         let alone = log.configuration().members.len() == 1 && log.configuration().next_server_id <= 2;
         let promise = if hard_state.term == Term::ZERO || alone {
             Promise::default()
         } else {
             Promise::unknown(now, hard_state.term, &config)
         };
-        // A configuration that removes this server might never be committed, so it is enough to be a member
-        // of any known configuration.
+        // Check that this server is a member of at least one known configuration. It doesn't have to be in
+        // the latest one, because a configuration that removes it might never be committed.
         let known = [&configuration, &committed_configuration, log.configuration()];
         assert!(
             known.iter().any(|known| known.member(id).is_some()),
@@ -259,7 +262,7 @@ impl Server {
             && self.contradicted_at.is_none()
     }
 
-    /// Whether this server is a voter, or was one until a configuration that may not be committed yet.
+    /// Whether this server is a voter, or stopped being one in a configuration that may not be committed yet.
     ///
     /// In the second case, it may be the only server that can win an election. The other voters may need its
     /// vote, and it won't vote for a candidate whose log is behind its own (§4.2.2).

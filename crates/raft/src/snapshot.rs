@@ -50,7 +50,8 @@ pub(crate) struct SnapshotReceiver {
 /// How far a server has progressed in receiving a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReceiveStage {
-    /// The sender was lost. A leader that sends the same snapshot can resume after the bytes already written.
+    /// The transfer was interrupted because this server lost contact with the sender. A leader that sends the
+    /// same snapshot can resume after the bytes that were already written.
     Left,
     /// Chunks are arriving.
     Gathering,
@@ -94,8 +95,8 @@ impl Snapshots {
         }
     }
 
-    /// Discards a partly received snapshot that ends at or before `index`, through which the log already
-    /// matches the leader's.
+    /// Discards a partly received snapshot that is no longer needed because it ends at or before `index`. The
+    /// log must already match the leader's up to that index.
     ///
     /// The leader may never send the remaining chunks, and this server can't commit anything while it waits
     /// for them.

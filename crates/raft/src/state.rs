@@ -23,13 +23,14 @@ pub(crate) enum State {
 #[derive(Debug, Default)]
 pub(crate) struct Ballot {
     pub(crate) granted: BTreeSet<ServerId>,
-    /// The voters that rejected a pre-vote for a reason other than stickiness, such as having a more
-    /// up-to-date log. Kept across consecutive pre-votes, for `Raft::refused_by`.
+    /// The voters that rejected a pre-vote, for example because their logs are more up to date. This excludes
+    /// voters that rejected it because of leader stickiness. The set is kept across consecutive pre-votes,
+    /// for `Raft::refused_by`.
     pub(crate) refused: BTreeSet<ServerId>,
     /// If a `TimeoutNow` triggered this election, the sender and round of that message (§3.10).
     pub(crate) transfer: Option<(ServerId, Round)>,
-    /// For a pre-candidate whose election in the current term timed out, the votes from that election. Late
-    /// votes from voters with slow disks can still win it.
+    /// The votes from this term's election, if that election timed out and this server is a pre-candidate
+    /// again. Late votes from servers with slow disks can still win that election.
     pub(crate) election: Option<Box<Ballot>>,
 }
 

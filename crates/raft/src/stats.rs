@@ -39,7 +39,8 @@ pub struct Stats {
     pub busy: u64,
     /// A server rejected a vote or pre-vote because of a promise or its own lease.
     pub promise_kept: u64,
-    /// A server declined a promise that it could not keep across a restart.
+    /// A follower declined to promise not to vote, because the requested duration was too long to honor after
+    /// a restart.
     pub promise_too_long: u64,
     /// A linearizable read was confirmed by the lease.
     pub read_by_lease: u64,

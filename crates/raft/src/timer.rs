@@ -16,8 +16,8 @@ const MAX_FAST_DELAY: u64 = 30_000;
 /// The delay for the voter that starts its pre-vote first. It gives the others time to notice that their
 /// connections closed too.
 const FIRST_DELAY: Duration = Duration::from_millis(1);
-/// How long early pre-votes are retried, counting from when the connection closed or any promise expired,
-/// whichever is later.
+/// How long to keep retrying early pre-votes. The period starts when the connection to the leader closes or
+/// when this server's promise not to vote expires, whichever is later.
 const FAST_SPAN: Duration = Duration::from_millis(100);
 /// The maximum number of early pre-votes after a connection closes.
 const MAX_FAST_TRIES: u32 = 4;
@@ -25,9 +25,9 @@ const MAX_FAST_TRIES: u32 = 4;
 /// The deadlines at which a server needs a tick.
 #[derive(Debug)]
 pub(crate) struct Timers {
-    /// When this server campaigns, unless it hears from a leader first.
+    /// The time when this server starts campaigning, unless it hears from a leader first.
     pub(crate) election: LocalTime,
-    /// When the next heartbeat is due, if this server is the leader.
+    /// The time when the next heartbeat is due, if this server is the leader.
     pub(crate) heartbeat: LocalTime,
     fast: Option<EarlyPreVotes>,
 }

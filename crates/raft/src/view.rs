@@ -147,8 +147,8 @@ impl Raft {
         self.server.snapshots.waits
     }
 
-    /// Whether this server may take a snapshot of its own state, which it may not while it is receiving or
-    /// sending one.
+    /// Whether this server may take a snapshot of its own state. This is `false` while it is receiving or
+    /// sending a snapshot.
     ///
     /// A new snapshot would replace the one being sent, so a steady stream of writes could keep every
     /// transfer from finishing.
@@ -224,8 +224,8 @@ impl Raft {
         progress.is_some_and(|progress| progress.answered && !progress.room)
     }
 
-    /// Whether this leader is still waiting for the first response from a follower that doesn't count as
-    /// unresponsive yet.
+    /// Whether this leader is still waiting for any follower's first response. It waits for at most the
+    /// minimum election timeout.
     #[doc(hidden)]
     #[must_use]
     pub fn awaits_first_answers(&self, now: LocalTime) -> bool {
@@ -280,8 +280,8 @@ impl Raft {
         self.server.leader_view.fresh.is_some_and(fresh)
     }
 
-    /// Returns when this leader's lease expires, if it has one. Until then, it may serve linearizable reads
-    /// without a round.
+    /// Returns the time when this leader's lease expires, if it has one. Until then, the leader may serve
+    /// linearizable reads without a round of heartbeats.
     ///
     /// No other server can become the leader before that time, provided that no clock drifts by more than
     /// [`Config::drift_ppm`](crate::Config::drift_ppm).
@@ -290,7 +290,7 @@ impl Raft {
         self.as_leader()?.lease_until(&self.server)
     }
 
-    /// Whether this leader may serve a linearizable read without a round.
+    /// Whether this leader may serve a linearizable read without a round of heartbeats.
     ///
     /// You must read the state first, then read the clock and pass that time as `now`. A process can pause at
     /// any point, so only this order proves that the lease was valid when the state was read. If this returns

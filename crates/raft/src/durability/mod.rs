@@ -14,7 +14,8 @@ use crate::log::Log;
 
 /// The maximum total size of the entries in one write. A larger entry is written alone.
 const WRITE_BYTES: u64 = 4 << 20;
-/// Replaces `WRITE_BYTES` while the disk is full, to conserve its reserved space.
+/// The maximum size of a write while the disk is full. It is smaller than `WRITE_BYTES` in order to conserve
+/// the disk's reserved space.
 const WRITE_BYTES_FULL: u64 = 64 << 10;
 /// The maximum number of messages waiting for the term and vote to become durable. Beyond that, the oldest is
 /// dropped, which is safe because the network could drop it too.
@@ -31,21 +32,22 @@ pub(crate) struct Durability {
     index: Index,
     /// The last index of the current log that was passed to storage.
     written: Index,
-    /// The entry after which the next write must truncate the stored log, because the two logs differ from
-    /// there on.
+    /// If set, the next write must remove all stored entries after this one, because they differ from the
+    /// in-memory log.
     truncate: Option<EntryId>,
     /// The index of the configuration most recently passed to storage.
     configuration: Index,
     /// Whether storage recorded the completion of a log repair since the last call to `take_repaired`.
     repaired: bool,
     in_flight: Option<InFlight>,
-    /// The parts that were rejected because the disk is full. They aren't retried until `allow_retry`.
+    /// The parts of a write that storage rejected because the disk is full. They aren't retried until
+    /// `allow_retry` is called.
     refused: Parts,
     token: u64,
     held: VecDeque<HeldMessage>,
 }
 
-/// The outstanding write, with what is needed to undo its bookkeeping if storage rejects it.
+/// The write that storage is working on, and the values to restore if storage rejects it.
 #[derive(Clone, Copy, Debug)]
 struct InFlight {
     token: u64,
@@ -56,7 +58,7 @@ struct InFlight {
     configuration: Index,
     /// Whether a snapshot replaced the log during this write, which makes `before` obsolete.
     reset: bool,
-    /// The last entry of a snapshot that matches the log and became durable during this write.
+    /// If a snapshot that matches the log became durable during this write, the last entry of that snapshot.
     covered: Option<EntryId>,
     hard_state: HardState,
     entries: u64,
@@ -243,8 +245,8 @@ impl Durability {
             self.written = written;
             self.truncate = truncate;
         }
-        // Without the rejected entries, the stored log may end before a snapshot that arrived during the
-        // write.
+        // A snapshot may have become durable during the write. If the stored log ends before that snapshot
+        // now that the entries were rejected, start a new log after the snapshot.
         if let Some(id) = in_flight.covered
             && self.written < id.index
         {

@@ -20,7 +20,8 @@ const REMOVAL_TIMEOUT: u32 = 10;
 const RESERVE_HEARTBEATS: u32 = 20;
 
 impl Leader {
-    /// Records a heartbeat, and keeps only those from the last `age` plus the one before them.
+    /// Records a heartbeat. Discards the heartbeats that are at least `age` old, except for the newest of
+    /// them.
     fn record_heartbeat(&mut self, heartbeat: Heartbeat, age: Duration) {
         self.recent.push_back(heartbeat);
         while self.recent.get(1).is_some_and(|next| heartbeat.at.since(next.at) >= age) {
@@ -28,14 +29,14 @@ impl Leader {
         }
     }
 
-    /// Returns the log's last index as of at least `age` before the latest heartbeat. If this leader was
-    /// elected more recently than that, returns the index of its no-op.
+    /// Returns the index at which the log ended at least `age` before the latest heartbeat. If this server
+    /// wasn't the leader yet at that time, returns the index of its no-op entry.
     fn last_before(&self, age: Duration) -> Index {
         let newest = self.recent.back().map_or(LocalTime::ZERO, |heartbeat| heartbeat.at);
         let before = self.recent.iter().take_while(|heartbeat| newest.since(heartbeat.at) >= age);
         match before.last().or(self.recent.front()) {
             Some(heartbeat) => heartbeat.last,
-            // Without a record, no server counts as caught up.
+            // No heartbeat was recorded yet, so return an index that no server can have reached.
             None => Index(u64::MAX),
         }
     }
@@ -62,13 +63,14 @@ impl Leader {
         let matched = progress.map_or(Index::ZERO, |progress| progress.match_index());
         let (shortest, longest) = server.config.election_timeout;
         let may_vote = |progress: &Progress| {
-            // A server that is repairing its log would count as a voter without voting. Its last response
-            // must also be recent, because it may have lost its log while this leader was paused or the
-            // connection was stalled.
+            // Don't promote a server that is repairing its log, because it would count toward the size of the
+            // quorum but wouldn't vote. Also require a recent response, because the server may have lost its
+            // log while this leader was paused or the connection was stalled.
             !progress.repairing && progress.round >= since && self.is_recent(now, progress.round, longest)
         };
-        // With slow disks, no server can follow that closely. Having all committed entries is then enough,
-        // because such a server doesn't delay commits.
+        // A server normally has to be within one minimum election timeout of the leader's log, which is
+        // impossible if the disks are slow. In that case, it is enough to have all committed entries, because
+        // such a server doesn't delay commits.
         let keeps_up_with_slow_disks = server.last_write > shortest / 2 && matched >= server.commit_index;
         let holds = matched >= self.last_before(shortest) || keeps_up_with_slow_disks;
         if holds && progress.is_some_and(may_vote) && self.answers(server, now, id) {
@@ -92,7 +94,8 @@ impl LeaderContext<'_> {
         }
         for id in holders.into_iter().filter(|id| *id != self.server.id) {
             let progress = self.leader.progress.entry(id).or_insert_with(|| Progress::new(last, self.now));
-            // A server that an earlier change made a reserve member may be receiving the log again.
+            // This server may have been demoted to a reserve member by an earlier change. It needs the log
+            // again now, so cancel its removal.
             progress.removal = None;
         }
     }

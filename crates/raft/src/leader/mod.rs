@@ -26,8 +26,8 @@ use transfer::Transfer;
 
 /// A disk counts as hung once a write has been pending for this many maximum election timeouts.
 const HUNG: u32 = 8;
-/// For `Leader::is_working` to treat a disk as hung rather than slow, the pending write must also have taken
-/// this many times as long as the previous one.
+/// A disk counts as hung, rather than just slow, only if its pending write has also taken this many times as
+/// long as its previous write. Used by `Leader::is_working`.
 const HUNG_WRITES: u32 = 4;
 
 /// A leader's volatile state (Figure 3.1).
@@ -168,8 +168,8 @@ impl Leader {
     /// A server with a hung disk still responds to heartbeats, but can't help to commit entries.
     pub(crate) fn is_working(&self, server: &Server, now: LocalTime, id: ServerId) -> bool {
         let (waited, before) = match self.progress.get(&id) {
-            // Snapshots, probing and a full disk also delay acknowledgments, so ignore the timing in those
-            // cases.
+            // Time a follower's acknowledgments only during normal replication. Snapshots, probing and a full
+            // disk also delay them, which could be mistaken for a hung disk.
             Some(progress) if matches!(progress.mode, Mode::Replicate) && progress.room => {
                 (progress.acks.running_for(now), progress.acks.last())
             }
@@ -207,16 +207,17 @@ impl Leader {
 impl LeaderContext<'_> {
     /// Performs the leader's periodic work and starts a new round. Returns whether the leader must step down.
     pub(crate) fn on_heartbeat(&mut self) -> bool {
-        // Only heartbeats reset this timer. If rounds started by reads did too, a steady stream of reads
-        // would starve the work below.
+        // Only heartbeats reset this timer. Reads also send messages to the followers, but if they reset the
+        // timer, a steady stream of reads would keep the work below from ever running.
         self.server.timers.heartbeat = self.now + self.server.config.heartbeat;
         for progress in self.leader.progress.values_mut() {
             progress.retry_fetch();
         }
         if self.leader.has_lost_quorum(self.server, self.now) {
             self.server.stats.check_quorum_step_down += 1;
-            // A successor doesn't respond while it writes its vote, which can look like a lost quorum. Keep
-            // the reason that was recorded for the transfer.
+            // During a leadership transfer, the successor doesn't respond while it writes its vote, which can
+            // look like a lost quorum. In that case, keep the transfer as the recorded reason for stepping
+            // down.
             if !self.leader.has_sent_timeout_now() {
                 self.server.resign(ElectionCause::QuorumLost);
             }

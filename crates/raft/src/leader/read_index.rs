@@ -23,9 +23,9 @@ pub(crate) struct Reads {
     confirmed: Round,
     /// Whether the latest round still has to be sent to the followers.
     pub(super) unsent: bool,
-    /// Reads that have no round yet, and that the lease may confirm instead.
+    /// Reads that aren't assigned to a heartbeat round yet. The leader's lease may confirm them without one.
     pub(crate) waiting: Vec<u64>,
-    /// Reads that have no round yet, and that the lease must not confirm.
+    /// Reads that aren't assigned to a heartbeat round yet, and that need one even if the leader has a lease.
     pub(crate) need_round: Vec<u64>,
     /// Reads whose round has started, in round order.
     pending: VecDeque<Batch>,
@@ -88,8 +88,8 @@ impl Leader {
         self.reads.round
     }
 
-    /// Returns when the leader last heard from a quorum, counting itself. This is the oldest contact time
-    /// within the quorum that responded most recently.
+    /// Returns the latest time since which the leader has heard from a whole quorum, counting itself. With
+    /// five voters, for example, this is the second most recent of the followers' contact times.
     pub(crate) fn quorum_contact(&self, server: &Server, now: LocalTime) -> Option<LocalTime> {
         self.reached(server, now, |p| p.contact)
     }

@@ -21,8 +21,9 @@ impl Leader {
         round: Round,
     ) -> Option<&mut Progress> {
         let was_silent = now.since(self.progress.get(&from)?.contact) >= self.silence;
-        // A follower that responds to an old round wasn't absent. It was holding back its responses until its
-        // disk caught up, so that delay should count in its acknowledgment time.
+        // If the follower was unreachable, restart its acknowledgment timer, because its disk didn't cause
+        // the delay. A response to an old round is different: the follower was holding that response back
+        // until its disk caught up, so the delay should count.
         let was_away = was_silent && self.is_recent(now, round, self.silence);
         let progress = self.progress.get_mut(&from)?;
         if was_away {

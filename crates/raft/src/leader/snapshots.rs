@@ -15,8 +15,8 @@ use crate::server::Server;
 
 /// A snapshot transfer is abandoned if the follower is unresponsive for this many maximum election timeouts.
 const MAX_SILENCE: u32 = 10;
-/// A snapshot transfer is abandoned if the follower responds but makes no progress for this multiple of the
-/// `MAX_SILENCE` period.
+/// A snapshot transfer is abandoned if the follower keeps responding, but makes no progress for
+/// `MAX_STALL * MAX_SILENCE` maximum election timeouts.
 const MAX_STALL: u32 = 10;
 
 impl Leader {
@@ -99,7 +99,8 @@ impl LeaderContext<'_> {
         let mut late = Vec::new();
         for (to, progress) in &mut self.leader.progress {
             let silent = self.now.since(progress.contact) > max_silence;
-            // Compare acknowledged entries rather than sent ones, because a follower drops entries when it
+            // A follower has caught up once all the entries that it needs are in memory. Go by the entries
+            // that it acknowledged, not those that were sent, because a follower drops entries when it
             // reaches its memory limit.
             if silent || progress.match_index().next() >= first {
                 progress.caught_up();

@@ -22,16 +22,17 @@ use crate::{Output, quorum};
 ///
 /// This avoids adding more leader changes to a cluster that is already unstable.
 const MIN_TENURE_FACTOR: u32 = 5;
-/// The minimum time between two transfers for priority or for disk space, as a multiple of the maximum
-/// election timeout. Also caps the extra time that a slow successor gets.
+/// The minimum time between two leadership transfers that are triggered by priority or by a full disk, as a
+/// multiple of the maximum election timeout. This also limits how much a transfer's timeout is extended for a
+/// slow successor.
 const PAUSE: u32 = 20;
 /// A disk counts as better than the leader's if it is this many times as fast.
 ///
 /// The margin is wide because write times vary even on identical disks. A write may have to start a new
 /// segment, or wait for a snapshot and a compaction.
 const FASTER_DISK_FACTOR: u32 = 10;
-/// How many of a slow successor's writes a transfer allows time for. The successor must write the rest of the
-/// log, and then its term and vote.
+/// If the successor has a slow disk, the transfer's timeout is extended by the duration of this many writes.
+/// The successor must write the rest of the log, and then its term and vote.
 const SUCCESSOR_WRITES: u32 = 5;
 
 /// A leadership transfer in progress.
@@ -66,7 +67,8 @@ impl Successor {
         (self.room, !self.is_slower, self.priority, self.durable, Reverse(self.id))
     }
 
-    /// Ranks successors for a leader that can't continue, so the longest log matters most. Higher is better.
+    /// Ranks a successor for an urgent transfer, in which the leader can't continue. The length of the
+    /// successor's log matters most. Higher is better.
     fn urgent_rank(&self) -> impl Ord + use<> {
         (self.durable, self.room, !self.is_slower, self.priority, Reverse(self.id))
     }
@@ -110,8 +112,8 @@ impl LeaderContext<'_> {
             let room = progress.room;
             let eligible = self.leader.answers(self.server, self.now, m.id) && !progress.repairing;
             let lag = progress.acks.lag(self.now);
-            // A measurement remains valid until the next one replaces it. If it expired, an idle cluster
-            // would keep returning leadership to a server with a slow disk.
+            // Use the measured disk latency no matter how old it is. If measurements expired, an idle cluster
+            // would keep transferring leadership back to a server with a slow disk.
             let limit = self.server.config.election_timeout.0.max(self.server.last_write * 2);
             let is_slower = progress.acks.usual_lag(self.now) > limit;
             eligible.then_some(Successor { id: m.id, priority: m.priority, durable, room, lag, is_slower })
@@ -150,7 +152,8 @@ impl LeaderContext<'_> {
         }
     }
 
-    /// Gives up the lease and builds a `TimeoutNow`, which cancels the promises up to the current round.
+    /// Gives up the lease and builds a `TimeoutNow`. That message releases the followers from the promises
+    /// not to vote that they made up to the current round.
     fn timeout_now(&mut self) -> PeerMessage {
         let round = self.leader.reads.round;
         self.leader.lease.give_up(round);

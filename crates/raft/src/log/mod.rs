@@ -18,14 +18,14 @@ use configurations::{Configurations, carried};
 pub(crate) use configurations::later;
 pub use older::OlderEntries;
 
-/// `Log::evict` never shrinks an entry buffer whose capacity is at most eight times this number.
+/// `Log::evict` shrinks the entry buffer only if it has capacity for more than `8 * FEW_ENTRIES` entries.
 const FEW_ENTRIES: usize = 4_096;
 
 /// The entries, terms and configurations of one server's log.
 #[derive(Debug)]
 pub(crate) struct Log {
-    /// The oldest entry whose term is still known. The log's contents start just after it. Invariant: covered
-    /// by the snapshot.
+    /// The entry just before the start of the log, which is the oldest one whose term is still known.
+    /// Invariant: the snapshot covers this entry.
     base: EntryId,
     /// The cluster time of the base entry with which this log was created. Compaction doesn't update it.
     base_time: ClusterTime,
@@ -35,10 +35,12 @@ pub(crate) struct Log {
     /// The newest entries. Invariant: consecutive, after `base`, ending with `last`.
     entries: VecDeque<StoredEntry>,
     last: EntryId,
-    /// The running total of bytes before the first entry in memory.
+    /// The cumulative size of the entries before the first one in memory, in bytes.
     start: u64,
-    /// The running total of bytes before each entry that [`Log::evict`] dropped, kept as long as the entry
-    /// would still fit within the memory limit. Invariant: these entries directly precede those in memory.
+    /// For each entry that [`Log::evict`] dropped from memory, the cumulative size of the entries before it.
+    /// A value is kept as long as its entry would still fit within the memory limit.
+    ///
+    /// Invariant: the evicted entries directly precede those in memory.
     evicted: VecDeque<u64>,
     /// Recovered entries that were left on disk and aren't all applied yet. They count as evicted.
     older: OlderEntries,
@@ -55,7 +57,7 @@ pub(crate) struct Log {
 #[derive(Debug)]
 struct StoredEntry {
     entry: Entry,
-    /// The running total of bytes up to and including this entry.
+    /// The cumulative size of the entries up to and including this one, in bytes.
     end: u64,
 }
 
@@ -111,8 +113,8 @@ impl Log {
         self.bytes_after(self.released)
     }
 
-    /// Returns the total size of the entries after `index`, counting only those that are in memory or
-    /// evicted.
+    /// Returns the total size of the entries after `index`. This counts only the entries whose sizes are
+    /// still known, which are those in memory and those that were evicted.
     pub(crate) fn bytes_after(&self, index: Index) -> u64 {
         if index >= self.last.index {
             return 0;
@@ -120,8 +122,8 @@ impl Log {
         self.end() - self.total_through(index)
     }
 
-    /// Finds the longest run of entries that ends at `through` and fits in `bytes`, and returns the index
-    /// just before it. Only entries that are in memory or evicted can be part of the run.
+    /// Counts backward from `through` to find as many entries as fit in `bytes`, and returns the index just
+    /// before the oldest of them. Only entries that are in memory or were evicted are considered.
     pub(crate) fn tail(&self, through: Index, bytes: u64) -> Index {
         if through < self.first_counted() || through > self.last.index {
             return through;
@@ -134,8 +136,9 @@ impl Log {
         self.first_counted().previous().plus(before as u64)
     }
 
-    /// Returns the running total of bytes through `index`, which must not be past the end of the log. For an
-    /// index before `first_counted`, returns the total just before that entry.
+    /// Returns the cumulative size of the entries up to and including `index`, which must not be past the end
+    /// of the log. If `index` is before `first_counted`, returns the cumulative size before `first_counted`
+    /// instead.
     fn total_through(&self, index: Index) -> u64 {
         if let Some(stored) = self.stored(index) {
             return stored.end;
@@ -249,16 +252,17 @@ impl Log {
         *self = Log::new(base, time, configuration, Vec::new());
     }
 
-    /// Marks the entries through `through` as released, and drops the oldest released entries until at most
-    /// `bound` bytes are in memory.
+    /// Marks the entries up to and including `through` as released, which allows them to be dropped from
+    /// memory. Then drops the oldest released entries until at most `bound` bytes remain in memory.
     pub(crate) fn release(&mut self, through: Index, bound: u64) {
         self.released = self.released.max(through.min(self.last.index));
         self.release_older();
         self.drop_oldest(self.released, bound);
     }
 
-    /// Drops the oldest released entries, but none after `through`, until at most `bound` bytes are in
-    /// memory. Also forgets the evicted entries that no longer fit within `bound`.
+    /// Drops the oldest released entries until at most `bound` bytes remain in memory, but never drops an
+    /// entry after `through`. Also forgets the sizes of evicted entries that would no longer fit within
+    /// `bound`.
     pub(crate) fn drop_oldest(&mut self, through: Index, bound: u64) {
         let through = through.min(self.released);
         while let Some(start) = self.evicted.front()
@@ -270,8 +274,8 @@ impl Log {
         while self.drop_first(through, bound).is_some() {}
     }
 
-    /// Drops entries like [`Log::drop_oldest`], but remembers their sizes, so that they still count toward
-    /// the tail and the next snapshot.
+    /// Drops entries like [`Log::drop_oldest`], but remembers their sizes. The sizes are still needed to
+    /// decide how many entries to keep for lagging followers, and when to take the next snapshot.
     pub(crate) fn evict(&mut self, through: Index, bound: u64) {
         while let Some(start) = self.drop_first(through.min(self.released), bound) {
             self.evicted.push_back(start);
@@ -282,8 +286,8 @@ impl Log {
         }
     }
 
-    /// Drops the first entry in memory if it isn't after `through` and more than `bound` bytes are in memory.
-    /// Returns the running total before the dropped entry.
+    /// Drops the oldest entry from memory if more than `bound` bytes are in memory, unless that entry is
+    /// after `through`. Returns the cumulative size of the entries before the dropped one.
     fn drop_first(&mut self, through: Index, bound: u64) -> Option<u64> {
         let is_over = self.end() - self.start > bound;
         let oldest = self.entries.pop_front_if(|oldest| is_over && oldest.entry.id.index <= through)?;
@@ -326,7 +330,7 @@ impl Log {
             }
             end = first.previous();
         }
-        // Every run through `index` has a newer term, so only the base can still match.
+        // All entries up to `index` have a newer term than `id`, so only `base` can still match.
         if self.base.term <= id.term { self.base.index } else { self.base.index.previous() }
     }
 }

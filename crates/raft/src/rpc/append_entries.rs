@@ -52,7 +52,8 @@ impl Server {
         self.acknowledge(prompt);
     }
 
-    /// Makes the promise that the leader requested. Acknowledging the round then confirms the promise (R3).
+    /// Promises not to vote for the duration that the leader requested. The acknowledgment of this round then
+    /// tells the leader that the promise was made (R3).
     ///
     /// A promise longer than the minimum election timeout is declined, because this server wouldn't keep it
     /// after a restart. The follower still responds to the round, so that the leader can confirm its
@@ -100,10 +101,12 @@ impl Server {
                 None => {}
             }
             if index > self.log.last().index {
-                // The limit applies only to entries that are waiting to be written or applied. The leader
-                // already limits uncommitted entries, and dropping those could block their commit forever.
-                // The exception is a server that is waiting for a replacement state. It commits nothing, so
-                // its uncommitted entries count too.
+                // Apply the memory limit only to entries that are waiting to be written or applied.
+                // Uncommitted entries don't count, because the leader already limits them, and dropping them
+                // could keep them from ever being committed.
+                //
+                // The exception is a server that is waiting for a snapshot to replace its state. Such a
+                // server commits nothing, so its uncommitted entries do count.
                 let waiting = if self.snapshots.waits { self.commit_index } else { self.durability.index() };
                 if self.log.bytes_after(waiting).max(self.backlog_bytes()) >= self.config.log_memory_bytes {
                     self.stats.busy += 1;
@@ -158,7 +161,8 @@ impl Server {
         let round = match outcome {
             AppendOutcome::StaleTerm => Round::ZERO,
             AppendOutcome::Unpromised | AppendOutcome::Mismatch { .. } => self.leader_view.round,
-            // The leader treats an acknowledgment as a promise for the round that it reports.
+            // The leader treats an acknowledgment as a promise not to vote, so report only a round for which
+            // this server made that promise.
             AppendOutcome::Durable(_) => self.leader_view.promised,
         };
         self.leader_view.answered = self.leader_view.answered.max(round);

@@ -42,8 +42,8 @@ impl Raft {
         if term < self.server.hard_state.term || self.as_leader().is_some() {
             return;
         }
-        // Use whichever committed configuration is newer. If the log conflicts with it, the log's later
-        // configurations were never committed, and `learn_committed` discards them.
+        // Keep the newer of the two committed configurations. If the log conflicts with that configuration,
+        // any later configurations in the log were never committed, and `learn_committed` discards them.
         self.server.log.learn_committed(later(configuration, self.server.committed_configuration.clone()));
         // A candidate that is no longer a voter stops campaigning.
         if !self.server.is_eligible(now) {

@@ -42,8 +42,8 @@ impl Server {
     /// Declines a snapshot that covers only entries that this server has already committed.
     fn decline_snapshot(&mut self, from: ServerId, term: Term, last: EntryId) {
         self.snapshots.drop_if_covered(self.commit_index);
-        // Don't report success until the entries are durable. Without a response, the leader resends the
-        // chunk, and they may be durable by then.
+        // Don't report success until the entries that the snapshot covers are durable. If we don't respond,
+        // the leader resends the chunk, and the entries may be durable by then.
         if last.index <= self.durability.index() {
             self.leader_view.matched = self.leader_view.matched.max(last.index);
             self.reply_install(from, term, last, InstallOutcome::Installed);
@@ -66,7 +66,8 @@ impl Server {
             return; // Storage is still writing another snapshot. The leader will resend this chunk.
         }
         if let Some(held) = &mut held {
-            // Update the sender even during verification, so that the response goes to the new sender.
+            // A new leader may be continuing the transfer. Record it as the sender even if the snapshot is
+            // already being verified, so that the response goes to that leader.
             self.stats.install_taken_over += u64::from(held.from != from);
             held.from = from;
             held.term = term;

@@ -52,8 +52,8 @@ impl Raft {
     }
 
     pub(crate) fn on_request_vote(&mut self, now: LocalTime, from: ServerId, message: &RequestVote) {
-        // If a `TimeoutNow` from the previous term's leader triggered this election, that leader canceled the
-        // promises up to the given round.
+        // If the previous term's leader triggered this election with a `TimeoutNow`, it also released the
+        // voters from the promises not to vote that they made up to the given round.
         let lifted = message.transfer.map(|round| (message.term.previous(), round));
         let bound = self.is_bound(now, lifted);
         let sticky = bound || (lifted.is_none() && self.is_sticky(now, from));

@@ -15,8 +15,8 @@ pub const BEGIN: &[u8] = &[1];
 /// The body of the marker that follows the events.
 pub const END: &[u8] = &[0];
 
-/// The bit that turns an instance ID into the ID for its markers. Real instance IDs are log indexes, which
-/// never get this high.
+/// The bit that is set in an instance ID to get the ID under which that instance's markers are delivered.
+/// Real instance IDs are log indexes, which never get this high.
 const MARKS: u64 = 1 << 62;
 
 /// Returns the instance ID that a sink must subscribe to in order to receive the markers for `instance`.

@@ -103,7 +103,7 @@ pub trait Session: Send + Sync + 'static {
     /// the session.
     fn valid_until(&self) -> LocalTime;
 
-    /// Returns the local time from which it is safe to rely on an acquired lock.
+    /// Returns the earliest local time at which it is safe to rely on an acquired lock.
     ///
     /// This time is only in the future if the servers may have been restored from a backup. Until then,
     /// another client may still be relying on a lock that it acquired before the restore, and that the
@@ -131,8 +131,8 @@ pub trait Session: Send + Sync + 'static {
     #[doc(hidden)]
     fn set_outlived(&self, _is_outlived: bool) {}
 
-    /// Starts closing the session, without waiting for it to close. An outlived session sends nothing from
-    /// this point on.
+    /// Starts closing the session, without waiting for it to close. If the session was marked with
+    /// `set_outlived`, it sends nothing more to the cluster.
     #[doc(hidden)]
     fn begin_closing(&self) {}
 

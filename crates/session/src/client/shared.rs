@@ -418,8 +418,8 @@ impl Session for CoreSession {
 
     fn submit_detached(&self, command: Bytes) {
         let now = self.shared.clock.now();
-        // There is no caller to report an error to. If the command is rejected, whatever it would have
-        // released is released when the session ends.
+        // There is no caller to report an error to. If the command was meant to release something and is
+        // rejected, the cluster still releases it when the session ends.
         let _ = self.shared.lock().core.submit_detached(now, command);
         self.shared.wake.notify_one();
     }

@@ -35,8 +35,8 @@ pub trait Access {
     /// otherwise.
     fn usage(&self, client: &str, session: SessionId, command: &Bytes) -> Option<Usage>;
 
-    /// Returns a replacement to log instead of an allowed command, if the command could exceed the client's
-    /// permissions by the time it is applied.
+    /// Returns a restricted command to log in place of `command`. This is needed if the command is allowed
+    /// now, but could exceed the client's permissions by the time it is applied.
     ///
     /// The replacement must have the same effect as the original if the client's permissions cover that
     /// effect, and no effect otherwise.
@@ -61,11 +61,11 @@ pub trait Access {
 pub enum Scope<'a> {
     /// All resources.
     Cluster,
-    /// The resource that the given command opens, if writers to that resource may have to wait for events to
-    /// be delivered.
+    /// The resource that the given command opens. This only applies if writes to that resource may have to
+    /// wait for their events to be delivered.
     Opening(&'a Bytes),
-    /// At least one of the resources that the given session has open and whose writers may have to wait for
-    /// events to be delivered.
+    /// At least one of the resources that the given session has open. A resource counts only if writes to it
+    /// may have to wait for their events to be delivered.
     Session(SessionId),
     /// The resource of the given instance. If the instance is closed, the client can't change anything
     /// through it.

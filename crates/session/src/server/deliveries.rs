@@ -11,10 +11,11 @@ use bytes::Bytes;
 
 use crate::server::table::{Backlog, SessionInfo, StoredEvent, Table};
 
-/// The number of unacknowledged event frames on a connection at which further frames wait, unless a response
-/// depends on them.
+/// The maximum number of unacknowledged event frames on a connection. Additional frames wait, unless a
+/// response depends on them.
 const EVENTS_IN_FLIGHT: u64 = 256;
-/// The size of the unacknowledged events on a connection at which further frames wait, in bytes.
+/// The limit on the total size of the unacknowledged events on a connection, in bytes. Once it is reached,
+/// additional frames wait.
 const BYTES_IN_FLIGHT: u64 = 1 << 20;
 /// For large events, the byte limit grows to allow this many frames, up to [`LARGE_BYTES_IN_FLIGHT`].
 ///
@@ -22,10 +23,10 @@ const BYTES_IN_FLIGHT: u64 = 1 << 20;
 /// values in flight.
 const LARGE_EVENTS_IN_FLIGHT: u64 = 16;
 const LARGE_BYTES_IN_FLIGHT: u64 = 16 << 20;
-/// A session's unlogged acknowledgments are written to the log once they cover more than `1 / FOLD_PART` of
-/// its limit on unacknowledged events.
+/// The leader logs a session's acknowledgments once they cover more than `limit / FOLD_PART`, where `limit`
+/// is the session's limit on unacknowledged events.
 const FOLD_PART: u64 = 4;
-/// Acknowledgments are also logged once those of all sessions together cover more than this many events.
+/// The leader also logs acknowledgments once they cover more than this many events across all sessions.
 ///
 /// Otherwise, a thousand watchers could keep millions of acknowledged events in memory on every server.
 const FOLD_EVENTS: u64 = 32_768;
@@ -44,8 +45,8 @@ pub struct Deliveries {
     max: Backlog,
     /// The sessions that contacted this leader during the current term.
     sessions: BTreeMap<SessionId, Delivery>,
-    /// The sessions that have acknowledged events or responses that are still stored in the table. The set
-    /// may also contain sessions that no longer have any.
+    /// The sessions for which the table still stores events or responses that the client already
+    /// acknowledged. The set may also contain sessions for which that is no longer true.
     untrimmed: BTreeSet<SessionId>,
     /// The sessions in `untrimmed` that may have acknowledged enough events to justify a log entry.
     worth_logging: BTreeSet<SessionId>,
@@ -283,8 +284,9 @@ impl Deliveries {
             self.untrimmed.remove(&session);
             self.worth_logging.remove(&session);
         }
-        // If the entry is full, some sessions have to wait for the next one, so don't reset the count. Halve
-        // it instead, because busy sessions can fill every entry and the count would otherwise never fall.
+        // If the entry is full, some sessions have to wait for the next entry, so don't reset the count of
+        // unlogged acknowledgments to zero. Halve it instead. If it were left unchanged, it would never fall
+        // while busy sessions keep filling every entry.
         (self.unfolded, self.last_folded) = match list.get(FOLDED - 1) {
             Some(last) => (self.unfolded / 2, last.session),
             None => (0, SessionId(0)),
@@ -305,8 +307,8 @@ impl Deliveries {
         table.awaited(index).filter(move |session| self.last_acknowledged(*session) < index)
     }
 
-    /// Returns the index of the first event that a session must acknowledge immediately but hasn't
-    /// acknowledged yet.
+    /// Returns the index of the session's first unacknowledged event that requires an immediate
+    /// acknowledgment.
     ///
     /// Until the session acknowledges that event, its keep-alives don't extend its lifetime.
     #[must_use]
@@ -360,8 +362,8 @@ fn untrimmed(table: &Table, session: SessionId, acknowledged: Index) -> Backlog 
 }
 
 fn is_worth_logging(untrimmed: Backlog, max: Backlog) -> bool {
-    // Cap the threshold at the default limits. Acknowledged events count against the capacity for optional
-    // events until they are trimmed, and that capacity doesn't grow with `max`.
+    // Don't let a higher `max` raise the threshold above its default. Until acknowledged events are removed,
+    // they take up the space that is available for optional events, and that space doesn't grow with `max`.
     untrimmed.events > max.events.min(limits::OUTBOX_EVENTS) / FOLD_PART
         || untrimmed.bytes > max.bytes.min(limits::OUTBOX_BYTES) / FOLD_PART
 }

@@ -12,7 +12,7 @@ use atomix_protocol::{Index, SessionId};
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Intervention {
-    /// An operator revoked what a session holds at one resource.
+    /// An operator revoked something that a session holds, such as a lock.
     Revoked {
         /// The operator's session.
         operator: SessionId,
@@ -25,8 +25,8 @@ pub enum Intervention {
         /// How long the holder has to release what was revoked.
         grace: Duration,
     },
-    /// The grace period of a revocation passed before the session released what was revoked. The session
-    /// table abandons the session, which then expires.
+    /// A session didn't release a revoked lock or other grant within the grace period. The session table
+    /// abandons the session, which then expires.
     Ignored {
         /// The holder's session.
         session: SessionId,

@@ -4,7 +4,7 @@ use atomix_protocol::introduction::cut;
 use atomix_protocol::overview::Role;
 use atomix_protocol::{ClusterTime, Index, ResourceId, SessionId};
 
-/// The prefix of the detail for a waiter that gets little or no work because it keeps failing.
+/// The prefix that marks a waiter's `detail` if the waiter gets little or no work because it keeps failing.
 /// `atomix doctor` reports such waiters.
 #[doc(hidden)]
 // Other versions match on this text, so never reword it.
@@ -44,9 +44,9 @@ pub struct Participation {
     pub item: Option<u64>,
     /// The holder's fencing token, if it has one.
     pub token: Option<Index>,
-    /// Whether what the session holds was revoked, but hasn't been released yet.
+    /// Whether the session's lock or other grant was revoked, but hasn't been released yet.
     pub is_revoked: bool,
-    /// When the session started holding or waiting, if the resource knows.
+    /// The point at which the session became a holder or a waiter, if the resource knows it.
     pub since: Option<Since>,
 }
 
@@ -162,7 +162,7 @@ impl Participation {
         self
     }
 
-    /// Sets whether what the session holds was revoked, but hasn't been released yet.
+    /// Sets whether the session's lock or other grant was revoked, but hasn't been released yet.
     pub fn revoked(&mut self, is_revoked: bool) -> &mut Self {
         self.is_revoked = is_revoked;
         self

@@ -102,8 +102,10 @@ pub enum Growth {
     Stores,
     /// The command stores no more data than it replaces. It is accepted above the quota.
     Replaces,
-    /// The command stores no more data than it removes elsewhere, unless an earlier command removes the same
-    /// data first. While the state is above its quota, only one such command is accepted at a time.
+    /// The command adds no more data than it removes elsewhere.
+    ///
+    /// The state can still grow if an earlier command removes the same data first. While the state is above
+    /// its quota, the leader therefore accepts only one such command at a time.
     Exchanges,
 }
 

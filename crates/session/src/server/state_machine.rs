@@ -30,8 +30,8 @@ use crate::server::timers::{TimerId, Timers};
 /// The overhead that is counted for each event in addition to its body, in bytes.
 const EVENT_CHARGE: u64 = 32;
 
-/// The size of one session's events in a log entry above which [`Context::empty_oversized_events`] replaces
-/// events with empty ones.
+/// The maximum total size of the events that one log entry sends to one session. Beyond this size,
+/// [`Context::empty_oversized_events`] replaces events with empty ones.
 ///
 /// The rest of the frame is reserved for those empty events. Every server must make the same decision, so
 /// this value must never change.
@@ -624,8 +624,9 @@ impl<'a> Context<'a> {
     fn split_by_room(&mut self, event: &Publication) -> (Receivers, Receivers) {
         let events = &self.published.events;
         let over_limit = self.tally.sessions_above(limits::ROOM_ENTRY_BYTES, events, event);
-        // Outboxes don't change during an entry, so skip the check if an earlier event passed it for the same
-        // recipients. A transaction often publishes many events to the same recipients.
+        // Outboxes don't change while an entry is applied. If the same recipients all had capacity for an
+        // earlier event, there is no need to check them again. This is common, because a transaction often
+        // publishes many events to the same recipients.
         if over_limit.is_empty() && self.tally.with_room.is_some_and(|earlier| events[earlier].to == event.to)
         {
             return (event.to.clone(), Vec::new());

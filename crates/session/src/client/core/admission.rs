@@ -13,8 +13,8 @@ use bytes::Bytes;
 use super::Core;
 use crate::client::outcome::NotDone;
 
-/// How long commands are retried while the client's write rate limit lets none of them through. If an
-/// operator set the limit that low, the commands fail instead of waiting any longer.
+/// How long the client keeps retrying commands while its write rate limit rejects all of them. After that,
+/// the commands fail, because an operator may have set the limit too low for any to succeed.
 const THROTTLE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns how many bytes a call counts toward the limit on waiting calls, including a fixed overhead.
@@ -23,8 +23,8 @@ pub(crate) fn waiting_size(body_bytes: usize) -> usize {
 }
 
 impl Core {
-    /// Allows up to `bytes` of calls to be queued while the maximum number of calls is in flight. Commands
-    /// are then also queued while a server is busy.
+    /// Allows calls to be queued, up to a total size of `bytes`, when the maximum number of calls is already
+    /// in flight. Commands are then also queued while a server is busy.
     ///
     /// By default, calls aren't queued, and fail with [`NotDone::Busy`] instead.
     #[must_use]
@@ -69,8 +69,8 @@ impl Core {
             && self.has_capacity_for_bytes(self.window.bytes_in_flight())
     }
 
-    /// Returns whether a new query fits within the in-flight limits along with all earlier queries. Such a
-    /// query is exempt from the limit on waiting bytes.
+    /// Returns whether a new query would stay within the in-flight limits even if all earlier queries were in
+    /// flight too. Such a query doesn't count against the limit on the size of queued calls.
     pub(super) fn is_query_within_window(&self) -> bool {
         self.queries.len() < self.options.window
             && self.has_capacity_for_bytes(self.queries.bytes_in_flight() + self.queries.queued_bytes())

@@ -1,4 +1,5 @@
-//! Keeps a request whose response breaks the connection from blocking the session forever (S4).
+//! Handles requests whose responses repeatedly break the connection, so that they don't block the session
+//! forever (S4).
 //!
 //! A server closes a connection if too much data is waiting to be sent on it. Older servers also close it if
 //! a response doesn't fit in a frame. If the client simply resent the same requests each time, it would never
@@ -13,12 +14,12 @@ use crate::client::outcome::{NotDone, SessionError};
 /// The number of times that the connection can close with a request in flight before the client starts
 /// sending the affected requests one at a time.
 pub(super) const ONE_BY_ONE: u8 = 2;
-/// The number of closings after which the client gives up on a response, if the server is old enough to close
-/// the connection when a response doesn't fit in a frame.
+/// The number of disconnects after which the client gives up on a response from an older server. Older
+/// servers close the connection if a response doesn't fit in a frame.
 pub(super) const GIVE_UP_SOON: u8 = 5;
-/// The number of closings after which the client gives up on a response, if the server sends a substitute for
-/// an oversized response. Such closings are more likely to be caused by a bad network, so the response may
-/// still arrive.
+/// The number of disconnects after which the client gives up on a response from a newer server. Newer servers
+/// report an oversized response with `ReplyTooLarge` instead of closing the connection. A disconnect is
+/// therefore more likely to be a network problem, and the response may still arrive.
 pub(super) const GIVE_UP_LATE: u8 = 30;
 
 /// The error message for a command whose response the client gave up on. The outcome is *unknown*, because
@@ -29,30 +30,32 @@ const REPLY_LOST: &str =
 /// Counts how often the main connection closed while commands were in flight.
 #[derive(Debug, Default)]
 pub(super) struct Closings {
-    /// The first unanswered command at the time of the most recent closing.
+    /// The first command that was still unanswered when the connection last closed.
     first: Sequence,
-    /// The number of closings during which `first` was the first unanswered command.
+    /// The number of times that the connection closed while `first` was the first unanswered command.
     count: u8,
     /// The last command that the server had applied when the current connection was attached.
     applied: Sequence,
-    /// How many of the closings in `count` happened on a connection that was attached after `first` had been
-    /// applied. Only these closings are blamed on its response.
+    /// How many of the disconnects in `count` may have been caused by the response to `first`. A disconnect
+    /// is included only if the server had already applied `first` when the session was attached to that
+    /// connection.
     at_reply: u8,
-    /// Whether the server of the most recent handshake sends a substitute for an oversized response.
+    /// Whether the server reports an oversized response with `ReplyTooLarge` instead of closing the
+    /// connection. Updated at each handshake.
     pub(super) replaces_replies: bool,
     /// Commands up to and including this one are sent one at a time.
     one_by_one_through: Sequence,
 }
 
 impl Closings {
-    /// Returns the number of closings after which the client gives up on a response.
+    /// Returns the number of disconnects after which the client gives up on a response.
     pub(super) fn limit(&self) -> u8 {
         if self.replaces_replies { GIVE_UP_LATE } else { GIVE_UP_SOON }
     }
 }
 
 impl Core {
-    /// Records that the main connection was closed, other than by the client.
+    /// Records that the main connection closed, and that the client wasn't the one that closed it.
     pub(super) fn count_closing(&mut self) {
         if self.bound_link().is_none() {
             // No command was sent on this connection, so a response can't have been the cause.
@@ -94,10 +97,11 @@ impl Core {
         }
     }
 
-    /// Records that a connection closed with queries in flight, and fails a query that has reached `limit`
-    /// closings.
+    /// Records that a connection closed with queries in flight. Fails a query that has now been interrupted
+    /// `limit` times.
     pub(super) fn count_closing_of_queries(&mut self, now: LocalTime, link: LinkId, limit: u8) {
-        // While commands are being sent one at a time, a command's response may have been the cause instead.
+        // If commands are being sent one at a time, a command's response may have broken the connection, so
+        // the queries aren't the only possible cause.
         let is_only_cause = self.sole_command().is_none();
         if let Some(number) = self.queries.count_closing(link, is_only_cause, limit) {
             self.end_query(now, number, Err(SessionError::NotDone(NotDone::AnswerLost)), Index::ZERO);

@@ -30,13 +30,14 @@ pub(super) enum LinkRole {
 }
 
 impl Core {
-    /// Returns whether the main connection and the read connection are bound, in that order.
+    /// Returns whether the session is attached to the main connection and to the read connection, in that
+    /// order.
     pub(super) fn bound(&self) -> (bool, bool) {
         let is_bound = |link: &Option<Link>| link.as_ref().is_some_and(Link::is_bound);
         (is_bound(&self.link), is_bound(&self.reader))
     }
 
-    /// Returns the ID of the main connection if it is bound.
+    /// Returns the ID of the main connection if the session is attached to it.
     pub(super) fn bound_link(&self) -> Option<LinkId> {
         self.link.as_ref().filter(|link| link.is_bound()).map(|link| link.id)
     }
@@ -89,8 +90,9 @@ impl Core {
         self.send(id, &handshake::hello(self.expected_cluster(&server), self.options.attempt));
     }
 
-    /// Returns the cluster that the server at this address must belong to, if that is known. An address that
-    /// the client learned from a server may lead to a different cluster in the client's own network.
+    /// Returns the cluster that the server at this address must belong to, if that is known. The check is
+    /// needed because an address that one server reported may lead to a different cluster from the client's
+    /// network.
     pub(super) fn expected_cluster(&self, server: &Address) -> Option<ClusterId> {
         self.cluster.or(self.router.cluster_at(server))
     }
@@ -139,8 +141,9 @@ impl Core {
             {
                 self.on_expelled(expelled);
             }
-            // Ignore invitations until the connection is bound. A former main connection that is being reused
-            // may still deliver one from an earlier term.
+            // Ignore an invitation to open spare connections until the session is attached. If this
+            // connection was the main connection before, it may still deliver an invitation from an earlier
+            // term.
             (Some(LinkStage::Binding | LinkStage::Bound), Err(_))
                 if role == LinkRole::Main
                     && let Some(invitation) = Invitation::decode(bytes) =>
@@ -181,9 +184,9 @@ impl Core {
             _ if role == LinkRole::Reader => {}
             Frame::Response(ClientResponse::Denied(denial)) => return self.on_handshake_denied(now, *denial),
             Frame::Refusal(refusal) => self.outputs.push(Output::Refused(brief(&refusal.detail))),
-            // If this server accepts the client, those that denied it may just have had outdated ACL rules,
-            // so forget the denial. Keep a denial that was due to a limit, because each server has its own
-            // limits.
+            // This server didn't deny access, so forget any earlier denial, which may have come from a server
+            // with outdated ACL rules. Keep a denial that was caused by a limit, because each server has its
+            // own limits.
             _ => self.denied = self.denied.filter(|(_, denial)| matches!(denial, Denial::Limit(_))),
         }
         if let Frame::Hello(hello) = frame {
@@ -313,14 +316,15 @@ impl Core {
         if let Some(link) = &mut self.link {
             link.probed();
         }
-        // Repeat a pending request to close the session after every keep-alive, because a server that fails
-        // to log that request doesn't tell the client.
+        // If the session is closing, repeat the close request after every keep-alive. A server that fails to
+        // log that request doesn't tell the client.
         if let Some(closing) = &mut self.closing {
             closing.asked = false;
         }
     }
 
-    /// Returns when to send an extra keep-alive because a response on the main connection is overdue.
+    /// Returns the time to send an extra keep-alive if a response on the main connection is still overdue by
+    /// then.
     ///
     /// The leader may be holding back a response until other clients acknowledge its events. Confirming the
     /// keep-alive shows that the leader is still working.
@@ -379,8 +383,8 @@ impl Core {
         }
     }
 
-    /// Cleans up after the main connection was closed or put to another use, and schedules the next dial for
-    /// `next` or later.
+    /// Cleans up after the main connection closed or stopped being the main connection. Schedules the next
+    /// connection attempt for `next` or later.
     pub(super) fn main_link_gone(&mut self, now: LocalTime, mut next: LocalTime) {
         if let Some(link) = self.link.take() {
             let was_turned_away = link.has_answered && !link.is_bound() && now < link.give_up;

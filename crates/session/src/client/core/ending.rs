@@ -57,7 +57,8 @@ impl Core {
         self.is_outlived = is_outlived;
     }
 
-    /// Ends the session locally if it is outlived and closing, before it can send anything else (L25).
+    /// Ends a closing session locally, without telling the cluster, if another process may still rely on what
+    /// the session holds (see `set_outlived`). The cluster then lets the session expire (L25).
     pub(super) fn leave_to_timeout(&mut self) {
         if self.is_outlived && self.closing.is_some() && !self.state.is_final() {
             self.contacts.revoke();
@@ -69,8 +70,8 @@ impl Core {
         let Some(closing) = &mut self.closing else {
             return;
         };
-        // The leader delays the close until it has answered the queries that it received, but it doesn't know
-        // about those on the read connection. The client has to wait for these itself.
+        // Before it closes the session, the leader responds to the queries that it received. It doesn't know
+        // about the queries on the read connection, so the client has to wait for those itself.
         let is_reading = self.reader.as_ref().is_some_and(|reader| self.queries.awaits_answer(reader.id));
         let is_idle = self.window.is_empty() && self.queries.queued_bytes() == 0 && !is_reading;
         let should_ask = !closing.asked && (closing.at_once || is_idle);
@@ -84,8 +85,8 @@ impl Core {
             // From now on, the cluster may end the session and give its locks to other clients before this
             // client finds out.
             self.contacts.revoke();
-            // Report the state even if the session was already suspended, so that tasks that are waiting for
-            // the validity to run out wake up and recheck it.
+            // Report the state even if the session was already suspended. This wakes the tasks that are
+            // waiting for the session's guaranteed lifetime to run out, so that they check it again.
             self.state = SessionState::Suspended;
             self.outputs.push(Output::State(SessionState::Suspended));
             let link = link.id;

@@ -12,7 +12,8 @@ use super::{Core, Output};
 use crate::client::session::SessionEnd;
 
 /// The client sends an acknowledgment after delivering the events of this many log entries. This limit and
-/// `UNACKNOWLEDGED_BYTES` are well below what the leader may send ahead, so that it doesn't have to wait.
+/// `UNACKNOWLEDGED_BYTES` are well below the leader's limits on unacknowledged events, so that the leader
+/// doesn't have to wait.
 const UNACKNOWLEDGED_EVENTS: u64 = 64;
 /// The client also sends an acknowledgment after delivering this many bytes of events.
 const UNACKNOWLEDGED_BYTES: usize = 64 << 10;

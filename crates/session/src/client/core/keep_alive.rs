@@ -17,25 +17,28 @@ const CONTACTS_REMEMBERED: usize = 64;
 pub(super) struct Contacts {
     /// The assumed bound on clock drift (ρ).
     clock_drift: f64,
-    /// The number of the most recently sent keep-alive. Numbers keep increasing across connections.
+    /// The ID of the most recently sent keep-alive. IDs keep increasing across connections.
     last: u64,
-    /// The number of each unconfirmed keep-alive, with the time just before it was sent.
+    /// The ID of each unconfirmed keep-alive, and the time just before it was sent.
     sent: VecDeque<(u64, LocalTime)>,
-    /// The number of the most recently confirmed keep-alive.
+    /// The ID of the most recently confirmed keep-alive.
     confirmed: u64,
     /// When the next keep-alive is due.
     next_at: Option<LocalTime>,
-    /// Until when the client considers itself overloaded, because it was late sending a keep-alive.
+    /// The client sends keep-alives twice as often until this time. It is set when the client sends a
+    /// keep-alive late, which suggests that the client is overloaded.
     busy_until: LocalTime,
     /// The time until which the session is guaranteed to be valid. It only moves backward if the clock missed
     /// some time, the leader lowered the timeout, or `revoke` was called.
     valid_until: LocalTime,
-    /// Until this time, confirmations don't renew a validity that has already run out, because the servers
-    /// may have been restored from a backup (S13).
+    /// The end of the waiting period after the servers may have been restored from a backup (S13). A
+    /// keep-alive sent before this time can extend `valid_until`, but only if `valid_until` hadn't passed
+    /// yet.
     settled_at: LocalTime,
-    /// Whether the most recent confirmation couldn't renew the validity because of `settled_at`.
+    /// Whether the most recent confirmation failed to extend `valid_until` because its keep-alive was sent
+    /// before `settled_at`.
     is_unsettled: bool,
-    /// Whether confirmations extend the validity. Cleared by `revoke`.
+    /// Whether confirmed keep-alives extend `valid_until`. Cleared by `revoke`.
     counts: bool,
 }
 
@@ -69,14 +72,14 @@ impl Contacts {
         self.next_at = None;
     }
 
-    /// Ends the validity permanently, so that later confirmations don't renew it.
+    /// Permanently stops treating the session as valid, even if more keep-alives are confirmed later.
     pub(super) fn revoke(&mut self) {
         self.counts = false;
         self.valid_until = LocalTime::ZERO;
     }
 
-    /// Compensates for time that the clock missed, by moving the send times and the validity back by that
-    /// amount.
+    /// Compensates for time that the clock didn't count, by moving `valid_until` and the keep-alives' send
+    /// times back by that amount.
     pub(super) fn add_missed_time(&mut self, missed: Duration) {
         let missed = u64::try_from(missed.as_micros()).unwrap_or(u64::MAX);
         for (_, sent) in &mut self.sent {
@@ -130,8 +133,8 @@ impl Contacts {
             let is_settled = self.settled_at <= sent;
             self.is_unsettled = !continues_validity && !is_settled;
             if self.counts && (continues_validity || is_settled) {
-                // Count from the send time. The leader may have restarted the session's timeout right after
-                // that, no matter how late the confirmation arrives.
+                // Count from the time when the keep-alive was sent. The leader may have restarted the
+                // session's timeout right after that, no matter how late the confirmation arrives.
                 self.valid_until = sent + valid;
             }
         }

@@ -5,7 +5,8 @@ use std::time::Duration;
 use atomix_protocol::handshake::Hello;
 use atomix_protocol::{Address, ClusterId, LinkId, LocalTime, ServerId};
 
-/// The number of loop iterations that must find a connection unresponsive before a further one times it out.
+/// The number of checks that must find a connection unresponsive before it can time out. Each check runs in a
+/// separate iteration of the driver's loop.
 ///
 /// Elapsed time isn't enough, because on a busy runtime, a response that has already arrived can take several
 /// iterations to reach the core. The checks are scheduled within the last part of the response timeout, so
@@ -44,7 +45,8 @@ pub(super) struct Link {
     pub(super) cluster: Option<ClusterId>,
     /// The server ID from the handshake.
     pub(super) server: Option<ServerId>,
-    /// The server's handshake. It is kept so that a spare can become the main connection without a new one.
+    /// The server's handshake. It is kept so that a spare connection can become the main connection without
+    /// repeating the handshake.
     pub(super) hello: Option<Box<Hello>>,
     /// Whether this was a spare connection before it became the main connection, either because a new leader
     /// announced itself on it or because the old leader confirmed a keep-alive late.
@@ -60,18 +62,19 @@ pub(super) struct Link {
     pub(super) has_answered: bool,
     /// The number of relays that the client requested on this connection.
     pub(super) relays: u8,
-    /// The leader's address, as named by the server that the client most recently asked for a relay.
+    /// The leader's address, according to the server that the client most recently asked to relay this
+    /// connection.
     pub(super) leader: Option<Address>,
     /// When the client dialed the connection.
     pub(super) dialed: LocalTime,
-    /// When the client most recently sent its handshake.
+    /// The time when the client most recently sent its handshake.
     pub(super) greeted: LocalTime,
     /// How long the server took to respond to the client's handshake.
     pub(super) round_trip: Duration,
     /// The deadline for the current stage. Unused once the connection is bound.
     pub(super) give_up: LocalTime,
-    /// Since when the client has been waiting for a response without receiving any. `None` if no response is
-    /// outstanding.
+    /// The time when the client started waiting for a response, which is reset whenever a response arrives.
+    /// `None` if no response is outstanding.
     pub(super) silent_since: Option<LocalTime>,
     /// Whether a keep-alive was sent since the last response. A working server confirms a keep-alive even
     /// while it has to hold back another response.
@@ -80,8 +83,9 @@ pub(super) struct Link {
     pub(super) checks: u32,
     /// The earliest time for the next check.
     pub(super) next_check: LocalTime,
-    /// Whether a keep-alive was confirmed on this connection, which proves that it leads to a leader with a
-    /// quorum. A direct connection inherits this flag when it replaces a relayed one to the same server.
+    /// Whether a keep-alive was confirmed on this connection, which proves that the server is a leader with a
+    /// quorum. If a direct connection replaces a relayed connection to the same server, it inherits this
+    /// flag.
     pub(super) confirmed: bool,
 }
 
@@ -90,7 +94,7 @@ impl Link {
         Link { id, to, dialed, give_up: dialed + timeout, ..Link::default() }
     }
 
-    /// Returns the state with which this main connection continues as a spare.
+    /// Returns the new state of this main connection after it becomes a spare connection.
     pub(super) fn as_spare(&self, now: LocalTime) -> Link {
         Link {
             hello: self.hello.clone(),

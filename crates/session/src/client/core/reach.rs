@@ -18,8 +18,8 @@ enum Attempt {
     /// The attempt failed, but the address is worth trying again. Typically, it failed quickly or was only
     /// tried by a side connection.
     Failed,
-    /// An attempt on the main connection timed out, or failed even though a server had named this address as
-    /// the leader's.
+    /// An attempt to open the main connection timed out. Any other failure of that attempt also counts if a
+    /// server had reported this as the leader's address.
     Unreachable,
 }
 
@@ -30,9 +30,9 @@ pub(super) struct Reach {
     attempts: BTreeMap<Address, Attempt>,
     /// The most recent address at which a server offered to act as a relay.
     gateway: Option<Address>,
-    /// The address that a server most recently named as the leader's.
+    /// The leader's address, as most recently reported by a server.
     leader: Option<Address>,
-    /// Whether the next attempt should return to the gateway.
+    /// Whether the next connection attempt should go back to `gateway`, the server that offered a relay.
     returns: bool,
     /// Whether the most recent connection on which a leader confirmed a keep-alive was relayed.
     was_relayed: bool,
@@ -48,8 +48,8 @@ impl Reach {
         }
     }
 
-    /// Records that the main connection got no response from the cluster at this address. If the address was
-    /// the leader's, the client returns to the gateway to ask for a relay.
+    /// Records that the main connection got no response from the cluster at this address. If this was the
+    /// leader's address, the client then goes back to the server that offered a relay.
     pub(super) fn unanswered(&mut self, server: &Address, timed_out: bool) {
         let leads = self.leader.as_ref() == Some(server);
         self.note(server, if timed_out || leads { Attempt::Unreachable } else { Attempt::Failed });
@@ -73,14 +73,14 @@ impl Reach {
         self.attempts.insert(server.clone(), attempt);
     }
 
-    /// Records that this address leads to a different cluster, so it can no longer serve as the gateway.
+    /// Records that this address leads to a different cluster, so that the client stops using it as a relay.
     pub(super) fn met_foreign(&mut self, server: &Address) {
         if self.gateway.take_if(|gateway| gateway == server).is_some() {
             self.was_relayed = false;
         }
     }
 
-    /// Records the address that a server named as the leader's.
+    /// Records the leader's address, as reported by a server.
     pub(super) fn heard_of(&mut self, leader: Option<&Address>) {
         self.leader = leader.cloned();
     }
@@ -101,14 +101,15 @@ impl Reach {
         self.returns = is_relayed;
         self.leader = None;
         if !is_relayed && reported.contains(server) {
-            // A member's address is directly reachable, so the earlier failures were probably caused by the
-            // servers rather than by the network. Forget them, because those servers may be back by the next
-            // search.
+            // The client reached a member directly, so the earlier attempts probably failed because servers
+            // were down, not because the network blocks them. Forget those failures, because the servers may
+            // be back by the next search for the leader.
             self.attempts.retain(|_, attempt| *attempt == Attempt::Answered);
         }
     }
 
-    /// Returns the gateway if the next attempt should go there, and clears that request.
+    /// Returns the address that last offered a relay if the next attempt should go there, and resets
+    /// `returns`.
     pub(super) fn take_gateway_retry(&mut self) -> Option<Address> {
         if std::mem::take(&mut self.returns) { self.gateway.clone() } else { None }
     }
@@ -124,8 +125,8 @@ impl Reach {
             && !reported.iter().any(|server| self.has_answered(server))
     }
 
-    /// Returns whether the client expects to need a relay. If so, the main connection's rotation skips the
-    /// reported addresses that haven't responded.
+    /// Returns whether the client expects to need a relay. If so, the main connection skips the member
+    /// addresses that haven't responded.
     pub(super) fn is_outside(&self, reported: &[Address]) -> bool {
         self.was_relayed || (self.knows_only_alias(reported) && reported.iter().any(|at| self.was_tried(at)))
     }

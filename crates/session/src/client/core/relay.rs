@@ -35,9 +35,9 @@ pub(super) struct SideLinks {
     next_at: LocalTime,
     /// The number of side connections that found no direct route to the leader while a relay was working.
     failures: u32,
-    /// The relayed connection that a side connection replaced. It keeps carrying keep-alives until the
-    /// session is attached to the new connection, because the leader doesn't attach sessions while a slow
-    /// call to a resource is running (W1).
+    /// The relayed connection that a direct connection is replacing. The client keeps sending keep-alives on
+    /// it until the session is attached to the new connection. That can take a while, because the leader
+    /// doesn't attach sessions during a slow call to a resource (W1).
     pub(super) replaced: Option<LinkId>,
 }
 
@@ -70,14 +70,15 @@ impl Core {
         }
         self.last_redirect = Some((link.to.clone(), leader.clone()));
         self.router.heard_of(leader.as_ref(), failover_timeout);
-        // If the server names the very address that we dialed, that address leads to a different server in
-        // the client's network than in the cluster's.
+        // The server may report that the leader is at the same address that we just dialed. That address then
+        // leads to one server from the client's network, and to another from inside the cluster.
         let is_misled = link.relays == 0 && leader.as_ref() == Some(&link.to);
         let needs_relay = is_misled || self.router.needs_relay(leader.as_ref());
-        // Add a second relay only if the first one didn't know the leader. Otherwise, we have reached a
-        // former leader, which would remain in the route as an unnecessary hop.
+        // Chain a second relay only if the first relaying server didn't know the leader. If it did, the
+        // server that we reached is a former leader, and relaying through it would add an unnecessary hop.
         let may_extend = link.relays < MOST_RELAYS && link.leader.is_none() && leader.is_some();
-        // A server doesn't relay a connection that has carried a session, which a former spare may have done.
+        // A server won't relay a connection that was already used for a session. A former spare connection
+        // may have been, so it doesn't count as unused.
         let is_unused = link.stage == LinkStage::Binding && !link.was_spare;
         let may_ask = link.offers_relay && is_unused && (link.relays == 0 || may_extend);
         if needs_relay && may_ask {
@@ -159,8 +160,8 @@ impl Core {
             }
         }
         let (leader, timeout) = match self.relayed_link() {
-            // The relay may have connected us to a newer leader than the one it named, so use every fourth
-            // attempt to try the other addresses.
+            // The relaying server may have connected us to a newer leader than the one that it reported, so
+            // try the other addresses on every fourth attempt.
             Some(_) if self.side_links.failures % 4 == 3 => (None, self.options.connect_timeout),
             Some(link) => (link.leader.clone(), self.options.connect_timeout),
             None => (None, self.router.attempt_timeout().min(self.options.connect_timeout)),
@@ -218,8 +219,9 @@ impl Core {
         }
     }
 
-    /// Handles a successful handshake on a side connection. It becomes the main connection if it reached the
-    /// server behind the relay, or if the main connection hasn't had a response yet.
+    /// Handles a successful handshake on a side connection. That connection replaces the main connection if
+    /// it leads directly to the server that the client is reaching through a relay, or if the main connection
+    /// hasn't received a response yet.
     fn on_side_link_answered(&mut self, now: LocalTime, mut side_link: Link, frame: &Frame) {
         let Frame::Hello(hello) = frame else { return };
         let is_shortcut = self.relayed_link().is_some_and(|link| link.server == hello.server);
@@ -239,7 +241,8 @@ impl Core {
         }
         self.dial_at = None;
         self.side_links.last = None;
-        // A shortcut leads to the same leader, so the session shouldn't be suspended during the switch.
+        // A direct connection that replaces a relayed one leads to the same leader, so the session shouldn't
+        // be suspended during the switch.
         side_link.confirmed = is_shortcut;
         side_link.round_trip = now.since(side_link.greeted);
         self.link = Some(side_link);

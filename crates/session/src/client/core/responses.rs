@@ -76,13 +76,13 @@ impl Core {
             (ClientResponse::Refused { detail }, _, _) => {
                 self.last_redirect = None;
                 self.outputs.push(Output::Refused(brief(detail)));
-                // This is how a server rejects an oversized query if its size limit is lower than the
-                // client's.
+                // A server sends this rejection if a query exceeds its size limit, which may be lower than
+                // the client's. Count it against the queries in flight.
                 self.count_closing_of_queries(now, id, GIVE_UP_SOON);
                 self.leave(now, role);
             }
-            // A spare carries the credentials that the client had when it was opened, which may be outdated.
-            // Try a new connection instead of ending the session.
+            // A spare connection uses the credentials that the client had when it opened that connection, and
+            // those may be outdated. Try a new connection instead of ending the session.
             (ClientResponse::Denied(_), _, false)
                 if self.link.as_ref().is_some_and(|link| link.was_spare) =>
             {
@@ -121,8 +121,8 @@ impl Core {
         self.denied.map(|(_, denial)| denial)
     }
 
-    /// Records the missing permission that explains the rejection that follows. Reports from the read
-    /// connection are ignored, because its server may have outdated ACL rules.
+    /// Records which permission the client is missing, which a server reports just before it rejects a
+    /// request. Reports on the read connection are ignored, because that server may have outdated ACL rules.
     pub(super) fn on_missing_right(&mut self, role: LinkRole, missing: MissingRight) {
         if role == LinkRole::Main {
             self.missing_right = Some(missing);
@@ -151,8 +151,8 @@ impl Core {
         }
     }
 
-    /// Records a server's report on the cluster's history (S12). Only the newest leadership is kept, because
-    /// the server on the other connection may already have reported a later one.
+    /// Records a server's report on the cluster's history (S12). The main and read connections may report
+    /// different leaderships, so only the newest one is kept.
     fn on_history(&mut self, now: LocalTime, history: History) {
         if self.leadership.map(|known| known.since) < history.leadership.map(|latest| latest.since) {
             self.leadership = history.leadership;
@@ -197,8 +197,8 @@ impl Core {
     fn on_not_logged(&mut self, now: LocalTime, sequence: Sequence, reason: NotLogged) {
         let waits = self.waits_after(now, reason);
         let needs_skip = self.window.refuse(sequence, reason, waits);
-        // A skip also needs capacity on the server, so send it immediately only if the rejection wasn't
-        // temporary and no resend is scheduled.
+        // A skip, which uses up the command's sequence number, also needs capacity on the server. Send it
+        // immediately only if the rejection wasn't temporary and no resend is scheduled.
         if needs_skip && !window::is_temporary(reason) && self.resend.due.is_none() {
             // The server reports a gap for the later commands in flight, which makes the client resend them.
             self.send_commands(now, sequence, sequence);

@@ -43,7 +43,8 @@ const MAX_ADAPTIVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// until a leader confirms a keep-alive.
 #[derive(Debug)]
 pub(super) struct Router {
-    /// The reported addresses, followed by the configured addresses that aren't among them.
+    /// The member addresses that the cluster reported, followed by any other addresses that the application
+    /// configured.
     servers: Vec<Address>,
     /// The configured addresses.
     named: Vec<Address>,
@@ -54,23 +55,23 @@ pub(super) struct Router {
     /// The position in `servers` of the next server in the rotation.
     cursor: usize,
     hint: Option<Address>,
-    /// Whether the next hint may be followed without a pause. This is allowed only once per search, so that
-    /// two servers that name each other as the leader can't cause a busy loop.
+    /// Whether the client may follow the next redirect without pausing. This is allowed only once per search,
+    /// so that two servers that redirect to each other can't cause a busy loop.
     free_hint: bool,
-    /// An unresponsive server, and the number of picks that will still skip it. This keeps the client from
-    /// going straight back to a frozen leader that other servers still name.
+    /// An unresponsive server, and how many more calls to `pick` will skip it. This keeps the client from
+    /// going straight back to a frozen leader while other servers still redirect to it.
     avoided: Option<(Address, usize)>,
     /// The number of failed attempts in the current search.
     failures: u32,
-    /// The longest wait for a live server in the current search, which determines the adaptive timeout. After
-    /// a leader change, the router raises this value without waiting for a slow attempt, because the new
-    /// leader is likely to be busy.
+    /// The longest time spent waiting for a running server during the current search. The adaptive timeout
+    /// is a multiple of this value. After a leader change, the router raises the value in advance, because
+    /// the new leader is likely to be busy.
     slowest: Duration,
-    /// The former leader, if its connection closed or a server named its successor. Its machine may be gone,
-    /// so dials to it don't get the adaptive timeout.
+    /// The former leader, if its connection closed or a server reported a new leader. Its machine may be
+    /// gone, so the client doesn't extend the timeout when it connects to this address.
     lost_leader: Option<Address>,
-    /// The leader that the client left because it stopped responding or stepped down. Cleared when a server
-    /// names a different leader.
+    /// The leader that the client disconnected from because it stopped responding or stepped down. Cleared
+    /// when a server reports a different leader.
     left_leader: Option<Address>,
     /// The addresses whose most recent response in the current search came from a different cluster.
     foreign: BTreeSet<Address>,
@@ -115,9 +116,9 @@ impl Router {
     pub(super) fn learn(&mut self, told: Servers) {
         let Servers { configuration, mut addresses } = told;
         addresses.truncate(limits::MEMBERS);
-        // Ignore an older configuration, which a lagging server may report. Accept a longer list for the same
-        // configuration, because the previous list may have omitted addresses that led to a different cluster
-        // at the time.
+        // Ignore an older configuration, which a lagging server may report. For the same configuration,
+        // accept only a longer list. The previous list may have left out addresses that led to a different
+        // cluster at the time.
         let is_outdated = (configuration, addresses.len()) <= (self.configuration, self.reported);
         if addresses.is_empty() || is_outdated {
             return;
@@ -222,8 +223,8 @@ impl Router {
         self.reach.answered(server, relays);
     }
 
-    /// Returns the cluster that `server` should belong to, given that the client learned the address from
-    /// that cluster. Returns `None` for a configured address.
+    /// Returns the cluster that `server` should belong to, which is the cluster that reported this address.
+    /// Returns `None` for an address that the application configured.
     pub(super) fn cluster_at(&self, server: &Address) -> Option<ClusterId> {
         self.cluster.filter(|_| !self.named.contains(server))
     }
@@ -273,15 +274,14 @@ impl Router {
         }
     }
 
-    /// Records that a new leader announced itself on a spare connection, so the client no longer needs a
-    /// hint.
+    /// Records that a new leader announced itself on a spare connection, and discards any pending redirect.
     pub(super) fn announced(&mut self, leader: &Address, failover_timeout: Duration) {
         self.heard_of(Some(leader), failover_timeout);
         self.hint = None;
     }
 
-    /// Records that the leader that the client had left responded after all, having been unresponsive for
-    /// `silence`.
+    /// Records a late response from a leader that the client had given up on. `silence` is how long the
+    /// leader was unresponsive.
     ///
     /// The adaptive timeout grows to reflect that delay, but only up to `max_timeout`, because the leader may
     /// still be about to freeze.
@@ -291,7 +291,7 @@ impl Router {
         self.waited(silence.min(max_timeout / TIMEOUT_FACTOR));
     }
 
-    /// Returns the hint, unless the client has already picked it.
+    /// Returns the leader's address from the latest redirect, unless `pick` has already used it.
     pub(super) fn hint(&self) -> Option<&Address> {
         self.hint.as_ref()
     }
@@ -344,8 +344,9 @@ impl Router {
         self.foreign.insert(server.clone());
         self.reach.met_foreign(server);
         if self.reach.knows_only_alias(self.reported()) {
-            // The reported addresses may never have led to this cluster from the client's network, so they
-            // prove nothing.
+            // The client has only reached the cluster through an alias, such as a mapped port. The members'
+            // own addresses may never have worked from its network, so finding another cluster there proves
+            // nothing.
             return false;
         }
         // Count only the cluster's current addresses, because its former ones may now belong to any other
@@ -360,7 +361,7 @@ impl Router {
         self.slowest = self.slowest.max(time);
     }
 
-    /// Returns the timeout that is justified by the slowest attempt in the current search.
+    /// Returns the adaptive timeout, which is a multiple of the longest wait in the current search.
     pub(super) fn adaptive_timeout(&self) -> Duration {
         self.slowest.saturating_mul(TIMEOUT_FACTOR).min(MAX_ADAPTIVE_TIMEOUT)
     }

@@ -23,8 +23,8 @@ const MAX_AVOIDANCE: Duration = Duration::from_secs(30);
 #[derive(Debug, Default)]
 pub(super) struct ReaderUse {
     pub(super) is_only_linearizable: bool,
-    /// When the most recent period of sending linearizable reads to the leader ends. `avoided_for` is the
-    /// length of that period.
+    /// Linearizable reads go to the leader instead of the read connection until this time. `avoided_for` is
+    /// the length of that period.
     avoided_until: LocalTime,
     avoided_for: Duration,
 }

@@ -17,8 +17,8 @@ const MIN_RESPONSE_TIMEOUT: Duration = Duration::from_millis(200);
 /// The upper bound for the base response timeout. The actual timeout can be longer if servers are slow or
 /// unresponsive.
 const MAX_RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
-/// On a working main connection, the base response timeout is capped at this value plus four round trips. By
-/// then, the servers have usually replaced a frozen leader.
+/// On a working main connection, the base response timeout is at most this value plus four round trips. That
+/// is usually long enough for the servers to replace a frozen leader.
 const NEAR_TIMEOUT: Duration = Duration::from_millis(360);
 /// If the client notices a timeout more than this late, it is overloaded itself, and the response may have
 /// arrived without being read yet.
@@ -38,8 +38,9 @@ impl Core {
             return usual * (1 << self.unresponsive_links.min(3));
         };
         let limit = match (self.unresponsive_links, self.confirmation_time) {
-            // A keep-alive may also wait for the next heartbeat, so the handshake is usually the better
-            // measure of the round-trip time.
+            // Estimate the round-trip time from the handshake or the last keep-alive, whichever was faster.
+            // That is usually the handshake, because a keep-alive may also have to wait for the next
+            // heartbeat.
             (0, Some(time)) => usual.min(NEAR_TIMEOUT + time.min(link.round_trip) * 4),
             (links, _) => usual * (1 << links.min(3)),
         };
@@ -47,7 +48,8 @@ impl Core {
         limit.max(slow.max(self.busy_leader.1).max(self.patience_with_leader()).min(self.timeout / 2))
     }
 
-    /// After a slow search, keeps using the search's longer timeout for one session timeout.
+    /// If the search for the leader was slow, keeps the longer timeout from that search in effect for one
+    /// more session timeout.
     ///
     /// Clients that find the leader later will slow it down further. If the earlier clients left it for that
     /// reason, they would all have to reconnect.
@@ -66,7 +68,8 @@ impl Core {
         self.timeout / 4
     }
 
-    /// Extends the timeout of a dial that a live server has queued, and that is expected to `wait` this long.
+    /// Extends the timeout of a connection attempt that a busy server has queued. `wait` is the expected time
+    /// in the queue.
     ///
     /// Even if the dial fails later, the server isn't considered unreachable, so the client won't ask for a
     /// relay to it.
@@ -121,8 +124,9 @@ impl Core {
             link.give_up = latest.min(now + self.router.adaptive_timeout());
             return;
         } else if link.stage != LinkStage::Dialing {
-            // The server accepted the connection, so it may just be busy. A dial that times out doesn't
-            // count, because a machine that is gone says nothing about the load on the others.
+            // The server accepted the connection, so it may just be busy. Record the wait, which extends
+            // later timeouts. A failure to connect doesn't count, because a dead machine says nothing about
+            // the load on the other servers.
             self.router.waited(now.since(link.dialed));
         }
         if link.leads_directly() {

@@ -15,7 +15,7 @@ use super::locked;
 /// The maximum number of guards that a message lists for one client, and the maximum number of such clients.
 const MAX_NAMED: usize = 3;
 
-/// The guards of every client in this process whose recovery is blocked by them.
+/// The guards that are currently blocking a client's recovery, for all clients in this process.
 ///
 /// This is a global because `NotDone::SessionEnded` was released as a unit variant, so it can't carry the
 /// guards' descriptions. Its `Display` implementation looks them up here instead.

@@ -14,7 +14,8 @@ use self::storm::Storm;
 /// The maximum number of unconfirmed keep-alives to track for each session. Any more are merged into the
 /// latest one, which delays its confirmation.
 const CONTACTS_WAITING: usize = 8;
-/// The factor by which backlog time is multiplied to get the postponement of session timeouts.
+/// While clients are reconnecting, session timeouts are postponed by this multiple of the time during which
+/// the leader had a backlog.
 ///
 /// When many clients reconnect, the leader's backlog has gaps while the clients do their half of the
 /// handshake or try other servers. With a factor of 2, the timeouts are fully paused if the leader has a
@@ -43,20 +44,23 @@ pub struct Liveness {
     clock: Option<StallFreeClock>,
     /// The contact record of each open session. Only the leader has this information (S8).
     sessions: BTreeMap<SessionId, SessionContacts>,
-    /// When to next check each session for expiry, excluding sessions whose expiry was already proposed.
+    /// The time of each session's next expiry check. Sessions whose expiry was already proposed aren't
+    /// included.
     ///
     /// A check is never later than the session's deadline. Contacts don't update this set. Instead, a check
     /// is rescheduled if it comes due and the deadline has moved.
     checks: BTreeSet<(LocalTime, SessionId)>,
-    /// The sessions whose oldest unconfirmed keep-alive is only waiting for a quorum round, sorted by
-    /// [`SessionContacts::round`].
+    /// The sessions whose oldest unconfirmed keep-alive will be confirmed as soon as a quorum responds to a
+    /// later heartbeat round. Sorted by [`SessionContacts::round`].
     unconfirmed: BTreeSet<(Round, SessionId)>,
     /// Whether any session has contacted this leader yet.
     has_returns: bool,
-    /// The earliest time from which session timeouts are counted, on the stall-free clock. This starts at the
-    /// election, and moves forward as sessions reconnect to a leader that has a backlog.
+    /// No session's timeout starts before this time, which is measured on the clock that excludes stalls. It
+    /// is initially the time of the election, and moves forward as sessions reconnect while the leader has a
+    /// backlog.
     extended_at: LocalTime,
-    /// How long the leader has had a backlog since the last session reconnected after the election.
+    /// How long the leader has had a backlog of client connections or frames. Reset each time that a session
+    /// contacts this leader for the first time after the election.
     backlog: Duration,
     storm: Storm,
 }
@@ -71,15 +75,15 @@ struct StallFreeClock {
 #[derive(Debug)]
 struct SessionContacts {
     timeout: Duration,
-    /// The time of the last contact that counted, on the stall-free clock.
+    /// The time when the client last extended the session's lifetime, on the clock that excludes stalls.
     last_contact: LocalTime,
     /// The time of the session's entry in `checks`, or `None` once its expiry has been proposed.
     check: Option<LocalTime>,
     /// The unconfirmed keep-alives, oldest first.
     contacts: VecDeque<KeepAlive>,
     withheld: Option<Withholding>,
-    /// Whether the leader is still waiting for this session to reconnect after the election. This is set for
-    /// every session that was opened before any session contacted this leader.
+    /// Whether the leader is still waiting for this session to reconnect after the election. This is
+    /// initially set for all sessions that are opened before the leader hears from its first client.
     is_awaited: bool,
 }
 
@@ -87,26 +91,28 @@ struct SessionContacts {
 #[derive(Clone, Copy, Debug)]
 struct KeepAlive {
     number: u64,
-    /// The latest quorum round that had started when the keep-alive arrived. Only a later round can confirm
-    /// it.
+    /// The latest heartbeat round that had started when the keep-alive arrived. Only a quorum's response to a
+    /// later round can confirm the keep-alive.
     round: Round,
-    /// The index up to which the client must acknowledge its urgent events before this keep-alive is
-    /// confirmed. Later events don't delay the confirmation, so a steady stream of them can't starve it.
+    /// This keep-alive isn't confirmed until the client acknowledges its urgent events (those that require an
+    /// immediate acknowledgment) up to this index. Later events don't count, so a steady stream of events
+    /// can't delay the confirmation forever.
     events: Index,
 }
 
-/// The state of a session whose contacts don't extend its lifetime.
+/// The state of a session that its client's messages no longer keep alive.
 ///
 /// This is the case if the session was abandoned, or if it hasn't acknowledged an *urgent* event, which is
 /// one that requires an immediate acknowledgment (E6).
 #[derive(Clone, Copy, Debug)]
 struct Withholding {
-    /// When the session's contacts stopped counting, on the stall-free clock.
+    /// The time when the client's messages stopped keeping the session alive, on the clock that excludes
+    /// stalls.
     since: LocalTime,
-    /// Whether the leader has heard from the client since its contacts stopped counting.
+    /// Whether the leader has heard from the client after the time in `since`.
     seen: bool,
-    /// The first and last index at which the session may have an unacknowledged urgent event. `None` if the
-    /// session was abandoned, in which case acknowledgments can't save it.
+    /// The range of log indexes in which the session may have unacknowledged urgent events. `None` if the
+    /// session was abandoned, in which case it expires even if the client acknowledges them.
     events: Option<(Index, Index)>,
 }
 
@@ -206,9 +212,9 @@ impl Liveness {
             check: Some(check),
             contacts: VecDeque::new(),
             withheld: None,
-            // A previous leader's entry that opens a session may be applied after the election, but always
-            // before this leader records its first contact. Until then, assume that every session predates
-            // the election.
+            // A session that the previous leader logged may be applied after the election, but always before
+            // this leader hears from its first client. Until that first contact, assume that every new
+            // session was opened before the election.
             is_awaited: !self.has_returns,
         };
         self.sessions.insert(session, record);
@@ -315,7 +321,8 @@ impl Liveness {
         });
     }
 
-    /// Stops counting a session's contacts, and discards its unconfirmed keep-alives.
+    /// Stops extending a session's lifetime when its client contacts the leader, and discards the session's
+    /// unconfirmed keep-alives.
     ///
     /// The leader calls this method when it abandons a session. If the client stays in contact, the session
     /// expires no sooner than one timeout after its contacts stopped counting. Calling this method again has
@@ -330,8 +337,8 @@ impl Liveness {
         });
     }
 
-    /// Resumes counting a session's contacts, and treats this call as a contact. Does nothing if the contacts
-    /// are already being counted.
+    /// Lets contact from the client extend the session's lifetime again, and counts this call as a contact.
+    /// Does nothing if contact already extends its lifetime.
     #[deprecated(note = "use `await_events` instead, which continues to count keep-alives while the \
         client is acknowledging events")]
     pub fn count_again(&mut self, now: LocalTime, session: SessionId) {

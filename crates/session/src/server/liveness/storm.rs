@@ -15,13 +15,14 @@ use super::BACKLOG_WEIGHT;
 /// A leader that is busy with writes also has a backlog, and a few clients with unreliable networks must not
 /// keep dead sessions alive in that case.
 const MAX_PER_RECONNECT: Duration = Duration::from_millis(30);
-/// The total postponement below which a storm has no effect, so that clients that reconnect quickly don't
-/// delay any expiry.
+/// A reconnect storm has no effect until it would postpone timeouts by at least this much. Clients that
+/// reconnect quickly therefore don't delay any session's expiry.
 const MIN_POSTPONEMENT: Duration = Duration::from_millis(1_500);
 /// The maximum time by which all storms together can postpone one session's expiry. This ensures that dead
 /// sessions expire even if the storms never end.
 const MAX_POSTPONEMENT: Duration = Duration::from_secs(60);
-/// A storm is over once its duration exceeds its total postponement by this much.
+/// A reconnect storm is considered over once it has lasted this much longer than the time by which it
+/// postponed the session timeouts.
 const MAX_LAG: Duration = Duration::from_secs(2);
 
 /// The current series of reconnects, and how much it has postponed session timeouts.
@@ -31,8 +32,8 @@ pub(super) struct Storm {
     postponed: Duration,
     /// How long the leader has had a backlog since the last reconnect.
     backlog: Duration,
-    /// The time up to which the current or an earlier storm could explain why a client hasn't been heard
-    /// from.
+    /// Session timeouts are counted from this time at the earliest, because a reconnect storm may have kept
+    /// clients from reaching the leader until then. `MAX_POSTPONEMENT` limits the effect on each session.
     excused_until: LocalTime,
 }
 

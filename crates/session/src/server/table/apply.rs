@@ -98,8 +98,9 @@ impl Table {
             }
             // Ignore an expiry that the leader decided on in a different term.
             SessionEntry::Expire(expire) if expire.decided_in != term => {}
-            // The session was delegated after the leader decided to expire it, so the decision no longer
-            // applies.
+            // After the leader decided to expire this session, it became a delegated session, which the
+            // cluster keeps for a gateway's caller. The leader doesn't expire such sessions, so ignore the
+            // decision.
             SessionEntry::Expire(expire) if machine.last_delegated_request(expire.session).is_some() => {}
             SessionEntry::Expire(expire) => {
                 if let Some(ended) = self.end(expire.session, EndReason::Expired, machine) {
@@ -213,8 +214,9 @@ impl Table {
             }
             SequenceOrder::Next => {}
         }
-        // This entry's timers and cleanups may have asked for confirmed delivery. They have no response that
-        // could wait for it, so discard those requests.
+        // Timers and session cleanups that ran earlier in this entry may have asked for their events to be
+        // acknowledged immediately. Clear those flags, because only a command has a response that can wait
+        // for the acknowledgments.
         self.published.atomic = false;
         self.published.holds_reply = false;
         let (outcome, reply) = match body {
@@ -224,8 +226,8 @@ impl Table {
             }
             None => (ReplyOutcome::Skipped, Bytes::new()),
         };
-        // A session must receive all events of an entry together, so end any delegated session now, before
-        // the outboxes are filled. Its cleanup may publish events too.
+        // If the state machine wants to end a delegated session, do that before filling the outboxes. The
+        // cleanup may publish events too, and each session must receive all events of an entry together.
         self.end_delegated(Some(session), machine, effects);
         // Store the events before the response, because the response refers to the session's last event.
         let atomic = self.published.atomic;
@@ -252,7 +254,8 @@ impl Table {
         Effect::Reply { session, header, body, kept: false, atomic }
     }
 
-    /// Ends the delegated session that the state machine wants to end, if any.
+    /// Ends a delegated session (one that the cluster keeps for a gateway's caller) if the state machine asks
+    /// for that.
     ///
     /// The session stays open for now if it sent the current command. The same applies if this entry already
     /// started an unfinished cleanup, because `cleaning` holds only one session per index.

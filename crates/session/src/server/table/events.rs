@@ -54,8 +54,8 @@ impl Table {
         self.state.sessions.get(&session)?.outbox.first_atomic(after)
     }
 
-    /// Returns the sessions that, according to the log, can't be kept alive by contact from their clients,
-    /// sorted by ID.
+    /// Returns the sessions that will expire even if their clients keep contacting the leader, judging by the
+    /// log alone. The sessions are sorted by ID.
     ///
     /// Each of these sessions either was abandoned or hasn't acknowledged an event that requires an immediate
     /// acknowledgment. A new leader starts with this list.

@@ -20,11 +20,11 @@ pub(super) struct FanOut {
     bodies: Vec<Bytes>,
     /// For each event, the position of its body in `bodies`.
     numbers: Vec<u32>,
-    /// The runs of all recipients, sorted by session and then in the order in which they were published.
+    /// Each recipient's runs of consecutive events, sorted by session and then in publication order.
     parts: Vec<Part>,
 }
 
-/// One run of events for one recipient.
+/// A run of consecutive events that go to one recipient.
 struct Part {
     session: SessionId,
     instance: InstanceId,

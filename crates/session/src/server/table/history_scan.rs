@@ -20,7 +20,8 @@ const fn header_bytes(name: &str) -> usize {
     size_of::<u8>() + name.len() + size_of::<u16>() + size_of::<u64>()
 }
 
-/// Collects the bytes of an incoming snapshot that identify the history that it belongs to.
+/// Collects the part of an incoming snapshot that lists its leaderships, which identify the snapshot's log
+/// history.
 #[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct HistoryScan {
@@ -44,8 +45,8 @@ impl HistoryScan {
         self.following.extend(chunk.iter().skip(skipped).take(MAX_BYTES - self.following.len()));
     }
 
-    /// Returns the leadership under which the entry at `index` was appended, or `None` if the snapshot's list
-    /// doesn't go back that far.
+    /// Returns the leadership during which the entry at `index` was appended, or `None` if the snapshot's
+    /// list doesn't go back that far.
     #[must_use]
     pub fn leadership_at(&self, index: Index) -> Option<Leadership> {
         let part = Parts::new(&mut &self.following[..]).ok()?.take_optional(LEADERSHIPS).ok()??;

@@ -1,5 +1,5 @@
-//! The most recent leaderships in the log, which let a server detect that a client has seen a different
-//! history (S12).
+//! A list of the most recent Raft leaderships. A server uses it to detect that a client has seen a different
+//! log history than its own (S12).
 
 use atomix_protocol::client::{Leadership, Seen};
 use atomix_protocol::{Entry, EntryKind, Index};
@@ -47,8 +47,9 @@ impl Leaderships {
             Some(_) => return false,
             None => Index::ZERO,
         };
-        // If this log has a later leadership at or before the client's index, the client would have been told
-        // about it. The histories must then have diverged at that point.
+        // Check whether this log has a newer leadership that started at or before the client's index. A
+        // client with the same history would have been told about that leadership, so the histories must have
+        // diverged there.
         let next_leadership = self.0.get_next(&after);
         next_leadership.is_none_or(|(since, _)| *since > seen.index)
     }

@@ -90,7 +90,7 @@ struct State {
     awaited: OrdSet<(Index, SessionId)>,
 }
 
-/// A consequence for clients of applying a log entry. Only the leader passes these on to the clients.
+/// A result of applying a log entry that affects a client. Only the leader passes effects on to the clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
     /// A session was opened, or a retried request found that its session was already open.

@@ -9,8 +9,8 @@ use imbl::{OrdMap, OrdSet};
 use super::Backlog;
 use super::stored_event::{Content, StoredEvent};
 
-/// The maximum number of events in a chunk. Changing an outbox that a snapshot shares only copies the
-/// affected chunks, so this limits the cost.
+/// The maximum number of events in a chunk. A chunk that is shared with a snapshot has to be copied before it
+/// is changed, so small chunks keep changes cheap.
 const CHUNK_EVENTS: usize = 32;
 /// The capacity that an empty outbox keeps allocated, in events.
 const SPARE_EVENTS: usize = 4;

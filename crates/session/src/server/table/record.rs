@@ -61,7 +61,8 @@ pub(super) struct Record {
 
 /// An event index that is never reached, so a client that waits for it waits forever.
 const NEVER: Index = Index(u64::MAX);
-/// A queue of responses isn't shrunk unless its capacity is more than four times this number.
+/// A session's queue of responses is shrunk only if it has capacity for more than `4 * FEW_REPLIES`
+/// responses.
 const FEW_REPLIES: usize = 4;
 
 /// A response that is stored until the client acknowledges it, so that a retried command gets the same
@@ -162,7 +163,8 @@ impl Record {
         Arc::make_mut(&mut self.replies).push_back(reply);
     }
 
-    /// Returns the index of the event that the client must receive before a response that follows `event`.
+    /// Returns the index of the event that the client must receive before it can deliver a response. This is
+    /// normally `event`, the last event that precedes the response.
     ///
     /// An abandoned session is missing events, so this returns `NEVER` to keep its client from delivering any
     /// more responses (E3).

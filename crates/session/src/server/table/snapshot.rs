@@ -166,8 +166,9 @@ impl Restored {
         }
 
         let mut state = State::read(sessions)?;
-        // A marked version requires the mark feature, but not vice versa. An older release may have applied
-        // the mark's entry and then written an unmarked snapshot.
+        // The `MARKED_SESSIONS` version is valid only if `Feature::Mark` is enabled. The reverse isn't
+        // required, because an older release may have applied the entry that enables the feature and then
+        // written a snapshot with the old version.
         if first == MARKED_SESSIONS && state.levels.of(Feature::Mark.name()) == 0 {
             return Err(malformed(
                 "the session data uses a format version that requires a feature that isn't enabled",

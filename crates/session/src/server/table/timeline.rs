@@ -13,10 +13,10 @@ use imbl::OrdMap;
 
 /// The minimum time between two marks.
 const STEP: Duration = Duration::from_millis(100);
-/// The number of marks at which old ones are thinned out. Even after ten years, thinning leaves fewer than
-/// half of this number.
+/// Once the timeline has this many marks, some of the old ones are removed. Even after ten years, fewer than
+/// half of this number remain afterward.
 const MAX_MARKS: usize = 8_192;
-/// Thinning may make an age inaccurate by at most `1 / PRECISION` of that age.
+/// Removing old marks may make an entry's reported age wrong by at most `age / PRECISION`.
 const PRECISION: u32 = 100;
 
 /// The times of selected log entries, called *marks*. Every other entry is assumed to have the time of the
@@ -24,7 +24,8 @@ const PRECISION: u32 = 100;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Timeline {
     marks: OrdMap<Index, ClusterTime>,
-    /// The earliest time at which an entry becomes the next mark. This is always `STEP` after the last mark.
+    /// The first entry at or after this time becomes the next mark. This is always `STEP` after the last
+    /// mark.
     due: ClusterTime,
 }
 
@@ -45,8 +46,9 @@ impl Timeline {
         self.due = time + STEP;
     }
 
-    /// Removes each mark whose entries are old enough to use the previous mark's time without exceeding the
-    /// allowed error. The first and last marks are always kept.
+    /// Removes old marks that aren't needed for accuracy. The entries of a removed mark get the previous
+    /// mark's time, so a mark is removed only if that error is within the limit set by `PRECISION`. The first
+    /// and last marks are always kept.
     fn thin_out(&mut self, now: ClusterTime) {
         let marks: Vec<(Index, ClusterTime)> =
             self.marks.iter().map(|(index, time)| (*index, *time)).collect();

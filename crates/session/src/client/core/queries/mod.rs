@@ -40,7 +40,8 @@ pub(super) struct Queries {
     /// The queries for each instance, in call order.
     by_instance: BTreeMap<InstanceId, Ascending<u64>>,
     deadlines: Ascending<(LocalTime, u64)>,
-    /// The ticket of the most recent query that was sent one at a time because of repeated closings.
+    /// The ticket of the most recent query that was sent by itself, because the connection had repeatedly
+    /// closed while that query was in flight.
     sole_ticket: u64,
 }
 
@@ -80,8 +81,8 @@ enum QueryStage {
     Pending(LocalTime),
     /// The query was sent with this ticket, and is listed in `tickets`.
     Sent(u64),
-    /// The query has a result, which must wait for the event at this index and for the results of earlier
-    /// calls on the same instance.
+    /// The query has a result. The result is held back until the event at this index is delivered, and until
+    /// all earlier calls on the same resource instance have been reported.
     Answered(Index, Result<Outcome, SessionError>),
 }
 
@@ -124,8 +125,8 @@ impl Queries {
         Some((number, self.question(number)?.follows))
     }
 
-    /// Moves the first queued query into flight, unless it must see a command after `admitted`. Returns
-    /// whether a query was moved.
+    /// Moves the first queued query into flight, unless it has to wait for a command whose sequence number is
+    /// higher than `admitted`. Returns whether a query was moved.
     pub(super) fn admit_next(&mut self, now: LocalTime, admitted: Sequence) -> bool {
         let Some(number) = self.queued.first() else { return false };
         let Some(query) = self.waiting.get(number).filter(|query| query.question.after_sequence <= admitted)
@@ -246,7 +247,8 @@ impl Queries {
         self.reschedule(number, now + pause);
     }
 
-    /// Schedules a retry of a query whose response was older than something the client already reported (Q2).
+    /// Schedules a retry of a query whose response was stale, meaning that the client had already reported
+    /// newer state to the application (Q2).
     ///
     /// Later in-flight queries for the same instance are retried too, because their responses would be older
     /// than the new response to this query. All of them become linearizable reads at the leader, which
@@ -276,8 +278,8 @@ impl Queries {
         }
     }
 
-    /// Counts a closing of `link` against the queries that were awaiting a response on it, and returns the
-    /// first one that has reached `limit` closings.
+    /// Increments the disconnect count of each query that was awaiting a response on `link`. Returns the
+    /// first query whose count has reached `limit`.
     ///
     /// For a query that is already being sent one at a time, the closing counts only if `is_only_cause` is
     /// set.

@@ -31,8 +31,9 @@ pub(super) struct Wait {
     until: LocalTime,
     is_extended: bool,
     former_leader: Option<ServerId>,
-    /// The former leader's address, if the client should redial it once before waiting. If only this client's
-    /// connection failed, there will be no new leader and no announcement.
+    /// The former leader's address, if the client should try it once more before waiting for a new leader.
+    /// The leader may still be running if only this client's connection failed, in which case no new leader
+    /// would ever announce itself.
     retry: Option<Address>,
 }
 
@@ -76,11 +77,11 @@ impl Core {
         now + self.expected_failover_time().max(MIN_WAIT).min(self.failover_timeout())
     }
 
-    /// Starts waiting for an announcement after the main connection `link` was lost, provided that it led
-    /// directly to a leader.
+    /// Starts waiting for a new leader to announce itself on a spare connection. Called after the main
+    /// connection `link` was lost, and only waits if that connection led directly to a leader.
     pub(in crate::client::core) fn await_announcement(&mut self, now: LocalTime, link: &Link) {
         self.spares.pause();
-        // After a timeout, the client has already waited long enough.
+        // Don't wait if the connection timed out, because the client has then already waited long enough.
         if self.keeps_spares() && (link.leads_directly() || link.was_spare) && !link.has_timed_out {
             let has_stepped_down = self.spares.position(link.id).is_some() || self.router.hint().is_some();
             self.spares.wait = Some(Wait {
@@ -92,8 +93,9 @@ impl Core {
         }
     }
 
-    /// Returns the current wait if an announcement can be expected. That requires a spare to the leader that
-    /// a server named or, if none was named, to every voter that could win.
+    /// Returns the current wait if the new leader can be expected to announce itself. This requires a spare
+    /// connection to the new leader or, if that leader isn't known yet, to every voter that could win the
+    /// election.
     fn useful_wait(&self) -> Option<&Wait> {
         let wait = self.spares.wait.as_ref()?;
         let expects_announcement = match self.router.hint() {
@@ -122,8 +124,8 @@ impl Core {
         } else if let Some(wait) = wait.filter(|wait| !wait.is_extended && due == wait.until)
             && now.since(due) > OWN_DELAY
         {
-            // The client is running late itself, so the announcement may have arrived without being read yet.
-            // Extend the wait once.
+            // The client itself is running late, so the new leader's announcement may have arrived but not
+            // been read yet. Extend the wait once.
             self.spares.wait = Some(Wait { until: self.end_of_wait(now), is_extended: true, ..wait });
             return None;
         }
@@ -180,8 +182,10 @@ impl Core {
         }
     }
 
-    /// Closes any spare to the server of the main connection. If the main connection is bound, also stops
-    /// waiting for an announcement and closes the connection to an unresponsive former leader.
+    /// Closes any spare connection that leads to the same server as the main connection.
+    ///
+    /// If the session is attached to the main connection, this also stops waiting for a new leader and closes
+    /// the connection to an unresponsive former leader.
     pub(in crate::client::core) fn close_needless_spare(&mut self) {
         if self.bound_link().is_some() {
             self.spares.wait = None;
@@ -205,8 +209,9 @@ impl Core {
         let Some(voter) = voter.filter(|_| may_stay) else {
             return self.leave_until(now, LinkRole::Main, next);
         };
-        // Tell the server that this connection is now a spare. An invited client can skip this, because a
-        // leader that steps down treats the connections of its invited clients as spares automatically.
+        // Tell the server that this connection is now a spare. That is unnecessary if the server invited this
+        // client to keep spares, because a leader that steps down automatically treats the connections of
+        // such clients as spares.
         if !self.spares.is_invited {
             self.outputs.push(Output::Send(link.id, spares::mark()));
         }

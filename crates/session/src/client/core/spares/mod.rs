@@ -23,12 +23,13 @@ use super::{Core, Input, Output};
 /// The minimum delay before a spare is dialed. By then, a short-lived client has exited and the burst of
 /// reconnects after a failover is over.
 const QUIET: Duration = Duration::from_secs(5);
-/// The maximum random delay before a spare is dialed grows by this much per session. Each voter therefore
-/// gets about 200 handshakes per second.
+/// A client waits for a random time before it opens a spare connection, up to this duration multiplied by the
+/// number of sessions. Each voter therefore gets about 200 handshakes per second.
 const DIAL_SPACING: Duration = Duration::from_millis(5);
 /// How many times the delay can double while a voter keeps rejecting the spare or remains unreachable.
 const MAX_DOUBLINGS: u32 = 6;
-/// No spares are dialed while the latest keep-alive took longer than this, plus four round trips, to confirm.
+/// The client opens no spare connections if its latest keep-alive was confirmed slowly, meaning that the
+/// confirmation took longer than this duration plus four round trips.
 const SLOW_CONFIRMATION: Duration = Duration::from_millis(250);
 /// Spares are only dialed while the process uses less than this fraction of its open file limit.
 const PLENTY_OF_FILES: f64 = 0.5;
@@ -41,7 +42,7 @@ pub(super) struct Spares {
     voters: Vec<Voter>,
     /// The number of sessions in the cluster, according to the latest invitation.
     sessions: u32,
-    /// Whether an invitation arrived on the current main connection.
+    /// Whether the server on the current main connection invited this client to open spare connections.
     is_invited: bool,
     /// The term of the most recent invitation or announcement.
     term: Term,
@@ -179,8 +180,8 @@ impl Core {
         }
     }
 
-    /// Closes the spare to a voter if there is one. Schedules a new spare if the client is invited and that
-    /// voter isn't the server of the main connection.
+    /// Closes the spare connection to a voter, if there is one. Schedules a new one if the leader invited the
+    /// client to keep spares, unless the main connection already leads to that voter.
     fn replace_spare(&mut self, now: LocalTime, position: usize) {
         let Spares { voters, sessions, is_invited, .. } = &mut self.spares;
         let voter = &mut voters[position];

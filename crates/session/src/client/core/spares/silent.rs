@@ -25,12 +25,12 @@ impl Spare {
 }
 
 impl Core {
-    /// Stops using the main connection after it timed out. If the client maintains spares, it keeps the
-    /// connection as a silent spare if it can, and otherwise closes it.
+    /// Stops using the main connection after it timed out. If possible, the client keeps the connection open
+    /// as a spare in case the leader responds after all. Otherwise, it closes the connection.
     pub(in crate::client::core) fn leave_silent_link(&mut self, now: LocalTime) {
         let Some(link) = &self.link else { return };
-        // Don't keep the connection while the session is closing. The server may be holding back the request
-        // to close, and processes it when the connection closes.
+        // Don't keep the connection if the session is closing. The server may be delaying the client's close
+        // request, and dropping the connection makes the server process that request.
         let is_needed = link.is_bound() && link.relays == 0 && self.closing.is_none();
         let may_stay = is_needed && self.spares.open_files <= SHORT_OF_FILES;
         let voter = self.spares.voters.iter_mut().find(|voter| link.server == Some(voter.id));
@@ -54,8 +54,9 @@ impl Core {
         let leader = Address::clone(&link.to);
         let silence = now.since(link.silent_since.unwrap_or(now));
         if self.link.as_ref().is_some_and(|link| link.stage == LinkStage::Binding) {
-            // The search already sent `Attach` on this connection, so it can't become a spare. A new leader
-            // might attach the session to it, and would then never announce itself there.
+            // The client already sent `Attach` on the current main connection, so close it instead of keeping
+            // it as a spare. If its server became the leader, it might attach the session to that connection,
+            // and would then never announce itself there.
             self.leave_until(now, LinkRole::Main, now);
         }
         self.take_spare(now, position);
@@ -63,8 +64,9 @@ impl Core {
         self.attach_over_spare(now);
     }
 
-    /// Closes the silent spare. Called when the search is over, or when a server rejects a handshake, because
-    /// the silent spare may be using up a connection limit.
+    /// Closes the connection that was kept open to an unresponsive leader. Called when the search for the
+    /// leader is over. Also called when a server rejects a handshake, because this connection may count
+    /// against a connection limit.
     pub(in crate::client::core) fn close_silent_link(&mut self) {
         for voter in self.spares.voters.iter_mut().filter(|voter| voter.spare.is_silent()) {
             self.outputs.extend(mem::take(&mut voter.spare).link().map(|link| Output::Close(link.id)));

@@ -65,8 +65,9 @@ struct Command {
     deadline: Option<LocalTime>,
     /// Whether the command was sent at least once, and may therefore have taken effect.
     sent: bool,
-    /// Why the server rejected the command without logging it, or `Busy` if the command timed out while it
-    /// was queued. Once this is set, a skip is sent instead of the command.
+    /// The reason why the server rejected the command without logging it, or `Busy` if the command timed out
+    /// while it was queued. Once this is set, the client sends a *skip* instead of the command, which only
+    /// uses up the sequence number.
     refused: Option<NotLogged>,
     /// Whether the library submitted the command on its own initiative. No caller could retry such a command,
     /// so it is resent instead of skipped if the server is busy or out of space.
@@ -115,7 +116,8 @@ impl Window {
         }
     }
 
-    /// Returns whether the first queued command is reserved, or `None` if no command is queued.
+    /// Returns whether the first queued command is one that the library submitted itself, or `None` if no
+    /// command is queued.
     pub(super) fn is_next_reserved(&self) -> Option<bool> {
         self.commands.get(self.commands.len() - self.queued).map(|command| command.is_reserved)
     }
@@ -179,7 +181,8 @@ impl Window {
         Some(Sequence(self.lowest.0 + position as u64))
     }
 
-    /// Returns whether the client is sending a skip instead of this command.
+    /// Returns whether the client is sending a skip, which only uses up the sequence number, instead of this
+    /// command.
     pub(super) fn is_skipped(&mut self, sequence: Sequence) -> bool {
         self.command_mut(sequence).is_some_and(|command| command.refused.is_some())
     }
@@ -261,19 +264,20 @@ impl Window {
         ready.into_iter().filter_map(|sequence| Some(self.command_mut(sequence)?.stream)).collect()
     }
 
-    /// Records that the server rejected a command without logging it (S4). Returns `true` if this turns the
-    /// command into a skip.
+    /// Records that the server rejected a command without logging it (S4). Returns `true` if the client must
+    /// now skip the command's sequence number instead of resending the command.
     ///
     /// If `waits` is set, the command itself is retried for as long as its caller is still waiting.
     pub(super) fn refuse(&mut self, sequence: Sequence, reason: NotLogged, waits: bool) -> bool {
         match self.command_mut(sequence) {
-            // No caller could retry a reserved command, so it is never skipped for a temporary reason.
+            // The library submitted this command itself, so there is no caller that could retry it. Keep
+            // resending it if the rejection is temporary.
             Some(command) if command.is_reserved && is_temporary(reason) => false,
             Some(command) if command.is_reserved && reason == NotLogged::Limit(Limit::StateBytes) => false,
-            // This rejection is temporary too: too few of the connected servers currently support the
-            // command's resource type or operation. If a release were skipped, the command that closes its
-            // handle could still succeed later, and the lock would then remain held even after the session
-            // ended.
+            // This rejection is temporary too. It means that too few of the connected servers currently
+            // support the command's resource type or operation. Suppose that we skipped a command that
+            // releases a lock. The command that closes the lock's handle could still succeed later, and the
+            // lock would then remain held even after the session ended.
             Some(command)
                 if command.is_reserved
                     && reason == NotLogged::Level
@@ -290,7 +294,7 @@ impl Window {
         }
     }
 
-    /// Returns the error for a command whose sequence number was used up by a skip.
+    /// Returns the error to report for a command that the server skipped instead of applying.
     pub(super) fn skipped(&mut self, sequence: Sequence) -> SessionError {
         let reason = self.command_mut(sequence).and_then(|command| command.refused);
         match reason {
