@@ -20,7 +20,8 @@ pub fn register(registry: Registry) -> Registry {
     registry.with::<Value>().with::<Long>().with::<Ids>()
 }
 
-/// Returns a loopback that audits every resource type in this crate.
+/// Returns an in-process test cluster that checks whether each resource type in this crate is restored
+/// correctly from snapshots.
 #[cfg(test)]
 pub(crate) fn loopback() -> atomix_testkit::loopback::Loopback {
     atomix_testkit::loopback::Loopback::new(register(Registry::new()))

@@ -140,8 +140,8 @@ impl MapError {
         self.effect() == Effect::Unknown
     }
 
-    /// Records in a decoding error whether the call modified the map, which only the caller knows. Other
-    /// errors are returned unchanged.
+    /// Sets the `Effect` of a decoding error, because only the caller knows whether the call modified the
+    /// map. Other errors are returned unchanged.
     pub(super) fn with_effect(self, effect: Effect) -> Self {
         match (self, effect) {
             (MapError::Unreadable(entry), _) => {
@@ -225,8 +225,8 @@ pub enum WatchEnd {
 }
 
 impl WatchEnd {
-    /// Returns `true` if the failure that caused this error definitely had no effect on the cluster. For
-    /// example, a stream that lagged has no effect.
+    /// Returns `true` if the underlying failure definitely had no effect on the cluster. This is the case for
+    /// [`WatchEnd::Lagged`], for example.
     #[must_use]
     pub fn is_not_done(&self) -> bool {
         self.effect() == Effect::NotDone

@@ -377,9 +377,9 @@ where
 /// (L12).
 pub(super) fn pairs_of<Q: Serialize + ?Sized>(key: &Q) -> Result<Span, ResourceError> {
     let list = selecting_key(&(key,))?;
-    // Without its terminator, the tuple `(key,)` is a prefix of every `(key, value)`. The range must stop
-    // before a following 0xff byte. No value starts with that byte, but it does appear in a different key:
-    // one whose final string continues with an escaped zero byte.
+    // Without its terminator, the encoded tuple `(key,)` is a prefix of every encoded `(key, value)`. It is
+    // also a prefix of a longer key whose final string continues with an escaped zero byte. In that case the
+    // next byte is 0xff, which no value starts with, so end the range there.
     let from = list.slice(..list.len() - 1);
     let to = [&from, &[u8::MAX][..]].concat().into();
     Ok(Span { from, to: Some(to) })

@@ -30,8 +30,8 @@ pub enum BusError {
     /// bytes of unfinished requests. See [the limits](crate::bus#limits).
     #[error("not done: the consumer is busy, and too many requests are already waiting")]
     Busy,
-    /// The message wasn't sent because it is larger than 2 MiB. The number is how many bytes it had reached
-    /// when encoding stopped, so the full message may be larger.
+    /// The message wasn't sent because it is larger than 2 MiB. The number is the encoded size in bytes at
+    /// the point where encoding stopped, so the full message may be larger.
     #[error("not done: the message is at least {0} bytes long, but the limit is 2 MiB")]
     TooLarge(usize),
     /// The message couldn't be encoded, or the consumer couldn't decode it because it expects a different

@@ -19,7 +19,7 @@ operations! {
         2: Leave() -> bool [for_readers, frees],
         /// Subscribes the caller to changes of the registrations.
         3: Watch() -> () [for_readers],
-        /// Cancels a [`Watch`] that was sent through the same open instance of the resource.
+        /// Cancels a [`Watch`]. Both commands must be sent through the same resource instance.
         4: Unwatch(watch: Sequence) -> () [for_readers, frees],
     }
     queries {
@@ -30,8 +30,8 @@ operations! {
     close { 6 }
 }
 
-/// Identifies a client's registration with a bus. The ID consists of the client's session and the open
-/// instance of the bus that it registered through.
+/// Identifies a client's registration with a bus. The ID consists of the client's session and the resource
+/// instance that the client used to register.
 pub type PlaceId = (SessionId, InstanceId);
 
 /// A client's registration with a bus, which tells other clients where it listens and which names it serves.

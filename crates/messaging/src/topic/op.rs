@@ -15,7 +15,7 @@ operations! {
         1: Publish(message: Bytes, is_atomic: bool) -> u64 [without_data, in_transactions],
         /// Subscribes the caller to future messages.
         2: Subscribe() -> () [for_readers],
-        /// Cancels a [`Subscribe`] that was sent through the same open instance of the resource.
+        /// Cancels a [`Subscribe`]. Both commands must be sent through the same resource instance.
         3: Unsubscribe(subscription: Sequence) -> () [for_readers, frees],
     }
     queries {

@@ -18,7 +18,7 @@ operations! {
         2: Set(value: i64, when: Option<i64>) -> i64 [in_transactions],
         /// Subscribes the caller to changes of the counter, and returns the current value.
         3: Watch() -> i64 [for_readers],
-        /// Cancels a [`Watch`] that was sent through the same open instance of the resource.
+        /// Cancels a [`Watch`]. Both commands must be sent through the same resource instance.
         4: Unwatch(watch: Sequence) -> () [for_readers, frees],
     }
     queries {

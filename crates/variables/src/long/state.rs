@@ -75,7 +75,8 @@ impl Long {
     }
 
     fn has_written(&self, command: u16) -> bool {
-        // Decide by the command rather than the value, because writing zero also counts as a write.
+        // Check the type of command instead of the counter's value, because writing zero also counts as a
+        // write.
         !Self::COMMANDS_OF_READERS.contains(&command)
     }
 }

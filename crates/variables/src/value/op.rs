@@ -16,7 +16,7 @@ operations! {
         1: Set(value: Option<Bytes>, when: When, keep_ms: Option<u64>) -> Written [in_transactions],
         /// Subscribes the caller to changes of the value, and returns the current value.
         2: Watch() -> Option<Bytes> [for_readers],
-        /// Cancels a [`Watch`] that was sent through the same open instance of the resource.
+        /// Cancels a [`Watch`]. Both commands must be sent through the same resource instance.
         3: Unwatch(watch: Sequence) -> () [for_readers, frees],
         /// Writes the value like [`Set`], but preserves the expiry time of an existing value. `keep_ms` only
         /// applies if no value was set.
@@ -24,12 +24,13 @@ operations! {
         /// Sets a new TTL for the value, or removes its TTL if `keep_ms` is `None`. Returns whether a value
         /// is set.
         8: Renew(keep_ms: Option<u64>) -> bool [frees],
-        /// Returns the value's remaining TTL. This is a command because a query only knows the time of the
-        /// most recent log entry.
+        /// Returns the value's remaining TTL. This is a command so that it sees the current time. A query
+        /// would only see the time of the most recent log entry.
         9: TimeLeft() -> Ttl [for_readers],
         /// Requests a reservation, which is a place in the line of clients that want to update the value.
         10: TakeTurn(request: TurnRequest) -> Turn [without_data],
-        /// Releases a reservation that the same open instance of the resource requested with [`TakeTurn`].
+        /// Releases a reservation that was requested with [`TakeTurn`]. Both commands must be sent through
+        /// the same resource instance.
         11: EndTurn(turn: Sequence) -> () [frees],
     }
     queries {

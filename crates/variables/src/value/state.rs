@@ -26,7 +26,7 @@ use super::op::{
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Value {
     held: Option<Held>,
-    /// When the value expires. Always empty if no value is set.
+    /// The value's expiry time, if it has a TTL. There is never a deadline while no value is set.
     expiry: Deadlines<()>,
     watchers: Watchers<()>,
     /// The highest fencing token seen so far from each lock that guards the value.

@@ -85,12 +85,14 @@ pub enum MapChange<K, V> {
 pub struct MapStream<K, V> {
     encoding: Encoding,
     subscriber: Subscriber,
-    /// Whether the application called `current_first`. If so, a resubscribed stream does the same.
+    /// Whether the application called `current_first`. If so, the stream also yields the existing entries
+    /// after it resubscribes.
     is_current_first: bool,
     /// Keeps the watch registered. `None` once the stream has closed.
     registration: Option<Registration>,
     events: EventStream<IndexedEvent>,
-    /// An event that was taken from `events` but has to wait until the current entries before it are yielded.
+    /// An event that was taken from `events` but is newer than the current page. The stream holds it back
+    /// until it has yielded that page's entries.
     peeked: Option<(Index, MapEvent)>,
     /// The watched key, if the stream watches a single key.
     key: Option<Bytes>,
@@ -188,8 +190,8 @@ assert!(matches!(changes.next().await?, MapChange::Current { key, .. } if key ==
             (Some(key), _) => {
                 let entries: Vec<_> = self.holds.iter().map(|entry| (key.clone(), entry.clone())).collect();
                 let entries = entries.into_iter();
-                // `holds` reflects exactly the changes that the stream has yielded so far. Use index zero so
-                // that none of the remaining changes is dropped.
+                // `holds` includes only the changes that the stream has already yielded. Buffered changes up
+                // to the page's index would be dropped, so use index zero to keep them all.
                 Phase::Showing(CurrentPage { at: Index::ZERO, shown: None, entries, more_behind: None })
             }
             (None, Some(registration)) => match registration.page(None) {
@@ -317,8 +319,9 @@ assert!(matches!(changes.next().await?, StreamItem::Value(MapChange::Added { key
         Poll::Ready(received.map_err(end_of).and_then(|(index, event)| Ok((index, event?))))
     }
 
-    /// Returns the next item for the current page, which is either an entry or a change that must precede the
-    /// page. Once the page is exhausted, moves to the next phase and returns `None`.
+    /// Returns the next item to yield while the stream is working through a page of existing entries. Changes
+    /// to the keys of earlier pages come first, if they happened before this page was read. Once the page is
+    /// exhausted, moves to the next phase and returns `None`.
     fn show(&mut self) -> Result<Option<MapChange<K, V>>, WatchEnd> {
         let Phase::Showing(showing) = &mut self.phase else { return Ok(None) };
         loop {

@@ -19,7 +19,7 @@ use crate::map::error::WatchEnd;
 use crate::map::table::op::{MapEvent, Scope};
 use crate::map::table::spans::Spans;
 
-/// An event and its log index. If the event couldn't be decoded, an error takes its place.
+/// An event and its log index. The event is an `Err` if it couldn't be decoded.
 pub(super) type IndexedEvent = (Index, Result<MapEvent, WatchEnd>);
 
 /// The registry of an open map's streams in one session. It is shared by the map's clones and their streams.
@@ -91,7 +91,7 @@ struct Inputs {
     last: u64,
 }
 
-/// The part of a dispatcher that the session owns. The session drops it when it ends, which closes the
+/// The part of a dispatcher that the session owns. When the session ends, it drops the sink, which closes the
 /// streams.
 struct Sink(Arc<Mutex<Inputs>>);
 

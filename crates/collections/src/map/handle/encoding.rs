@@ -80,8 +80,8 @@ impl Encoding {
     }
 }
 
-/// Encodes a key that is only used to select entries, such as the bound of a range. This doesn't need a
-/// handle, because it uses the maximum frame size as its limit instead of the client's own.
+/// Encodes a key that is only used to select entries, such as the bound of a range. The key is checked
+/// against the maximum frame size rather than the client's size limit, so no handle is needed.
 pub(crate) fn selecting_key<Q: Serialize + ?Sized>(key: &Q) -> Result<Bytes, ResourceError> {
     Encoder::new(limits::FRAME_BYTES).key(key).map_err(EncodingError::not_sent)
 }

@@ -29,7 +29,7 @@ where
     K: Serialize + DeserializeOwned,
     V: Serialize + DeserializeOwned,
 {
-    /// Copies the entries of `old` into this map, and returns a [`Copying`] with which you can copy later
+    /// Copies the entries of `old` into this map, and returns a [`Copying`] that you can use to copy later
     /// changes.
     ///
     /// Use this method to migrate a map that is still in use, for example because it was created by Atomix
@@ -87,9 +87,9 @@ pub struct Copying<K, V> {
     old: MapBackend,
     view: MapView<K, V>,
     new: DistributedMap<K, V>,
-    /// The old map's contents as of the last successful `catch_up`, followed by its contents at each
-    /// unfinished one since. A key in the new map may match any of these, so `catch_up` must compare against
-    /// them all.
+    /// Snapshots of the old map: one from the last successful `catch_up`, and one from each later call that
+    /// didn't finish. An unfinished call may have copied only some keys, so `catch_up` must compare the
+    /// current contents with every snapshot.
     copied: Vec<OrdMap<Bytes, Entry>>,
 }
 
@@ -163,7 +163,7 @@ where
 #[derive(Default)]
 struct Writes {
     outstanding: VecDeque<PendingWrite>,
-    /// The number of writes that took effect or may have.
+    /// The number of writes that succeeded or whose outcome is unknown.
     effective: usize,
     /// The error that stopped the copy, if any.
     failure: Option<MapError>,

@@ -58,8 +58,8 @@ use super::table::op::{Entry, Write};
 use super::table::{Span, Table, When};
 use crate::legacy::set_support::SetSupport;
 
-/// Wraps lines of code in a complete doc example. The code can use `map`, an empty map, and `session`, the
-/// loopback session that it is open in.
+/// Wraps lines of code in a complete doc example. The code can use two variables: `session`, a loopback
+/// session, and `map`, an empty map that was opened in that session.
 macro_rules! example {
     ($lines:literal) => {
         concat!(
@@ -188,7 +188,8 @@ where
         Ok((encoding.new_key::<K, Q>(key)?, encoding.value::<V, W>(value)?))
     }
 
-    /// Prepares to check whether writing `value` erases unknown fields. See [`ErasedFields::rewrite`].
+    /// Prepares a check for whether writing `value` would erase stored fields that the type `V` doesn't have.
+    /// See [`ErasedFields::rewrite`].
     fn rewrite(&self, value: &Bytes) -> Option<Rewrite> {
         match self.backend.encoding() {
             Encoding::SelfDescribing(_) => self.erased_fields.rewrite::<V>(value),

@@ -163,7 +163,8 @@ impl Subscriber {
         }
     }
 
-    /// Immediately submits the watch through `present`, a backend that is bound to a single session.
+    /// Immediately submits the command that registers the watch. The backend `present` must be bound to a
+    /// single session.
     pub(super) fn register(&self, present: MapBackend) -> impl Future<Output = Outcome> + Send + use<> {
         let (feed, mut events) = EventStream::unstarted(self.queue);
         let watching = present.watching(&self.watching);

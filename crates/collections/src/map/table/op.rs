@@ -38,7 +38,7 @@ operations! {
         /// Subscribes the caller to future changes in `scope`. If the scope is a single key, returns that
         /// key's current entry.
         4: Watch(scope: Scope) -> Result<Option<Entry>, MapRefusal> [for_readers],
-        /// Cancels a [`Watch`] that was sent through the same open instance of the resource.
+        /// Cancels a [`Watch`]. Both commands must be sent through the same resource instance.
         5: Unwatch(watch: Sequence) -> () [for_readers, frees],
         /// Writes a key like [`Write`], but preserves the expiry time of an existing entry. `keep_ms` only
         /// applies if the entry is new.
@@ -46,12 +46,13 @@ operations! {
         /// Sets a new TTL for an entry, or removes its TTL if `keep_ms` is `None`. Returns whether the entry
         /// exists.
         15: Renew(key: Bytes, keep_ms: Option<u64>) -> bool [frees],
-        /// Returns an entry's remaining TTL. This is a command because a query only knows the time of the
-        /// most recent log entry.
+        /// Returns an entry's remaining TTL. This is a command so that it sees the current time. A query
+        /// would only see the time of the most recent log entry.
         16: TimeLeft(key: Bytes) -> Ttl [for_readers],
         /// Requests a reservation, which is a place in the line of clients that want to update a key.
         17: TakeTurn(request: TurnRequest) -> Turn [without_data],
-        /// Releases a reservation that the same open instance of the resource requested with [`TakeTurn`].
+        /// Releases a reservation that was requested with [`TakeTurn`]. Both commands must be sent through
+        /// the same resource instance.
         18: EndTurn(turn: Sequence) -> () [frees],
         /// Stores a value like an unconditional [`Write`], but doesn't return the previous entry.
         22: Set(key: Bytes, value: Bytes, keep_ms: Option<u64>) -> Result<(), MapRefusal>,

@@ -60,7 +60,7 @@ impl Spans {
     }
 
     /// Calls `found` for each range that contains `key`. Subtrees that can't contain a match are skipped, so
-    /// each match costs time that is only logarithmic in the size of the set.
+    /// finding each match takes logarithmic time.
     pub(crate) fn containing(&self, key: &Bytes, found: &mut impl FnMut(&Span)) {
         let Some(node) = &self.0 else { return };
         if node.reach.as_ref().is_some_and(|reach| reach <= key) {

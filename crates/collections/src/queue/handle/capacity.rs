@@ -19,7 +19,8 @@ pub(super) struct Demand {
     without_key: u64,
     /// The distinct deduplication keys. Tasks with the same key count as one task.
     keys: BTreeSet<String>,
-    /// Whether the transaction completes a task of this queue, which may be the running handler's.
+    /// Whether the transaction also completes a task in this queue. That may be the task that the current
+    /// handler is running.
     completes_task: bool,
 }
 
@@ -52,7 +53,8 @@ impl Demand {
         self.without_key + self.keys.len() as u64
     }
 
-    /// Returns whether the running handler's own task takes up capacity in `queue` in addition to the batch.
+    /// Returns whether the caller is a handler whose own task is in `queue`, leaving one less slot for the
+    /// batch.
     ///
     /// The result is `false` for a batch with keys, because one of its tasks may be a duplicate of the
     /// handler's task.
@@ -69,8 +71,8 @@ pub(super) struct Oversized {
 }
 
 impl Oversized {
-    /// Determines why `queue` rejected a batch as full, and records the result for workers. Returns `None` if
-    /// the batch may fit later, or if the capacity can't be read.
+    /// Checks whether a batch that `queue` rejected with `Full` is too large to ever fit, and records the
+    /// result for workers. Returns `None` if the batch may fit later, or if the capacity can't be read.
     pub(super) async fn check(queue: &Handle<Queue>, task_count: u64, competes: bool) -> Option<Oversized> {
         // A single task is never treated as oversized. A queue with a capacity of zero simply counts as full.
         let found = if task_count > 1 { status(queue).await.ok() } else { None };

@@ -60,12 +60,13 @@ impl Lease {
         }
     }
 
-    /// Completes the item, which removes it from the queue. Resolves to `false` if this client had lost the
-    /// item.
+    /// Completes the item, which removes it from the queue. Resolves to `false` if this client no longer held
+    /// the item.
     pub(super) fn done(self) -> impl Future<Output = Result<bool, QueueError>> + Send + use<> {
         let done = self.report(&self.writer, &Done { request: self.hold.request() });
         async move {
-            // On an error, dropping the hold returns the item to the queue, unless the command took effect.
+            // If the command fails, `self.hold` is dropped, which returns the item to the queue unless the
+            // command took effect after all.
             let (_, is_done) = done?.await?;
             self.hold.ended();
             Ok(is_done || self.completion.is_done())

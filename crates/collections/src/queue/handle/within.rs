@@ -97,8 +97,8 @@ impl<T: Serialize + DeserializeOwned> QueueWithin<'_, T> {
     }
 }
 
-/// Updates the number of tasks that the transaction needs `queue` to hold. If the transaction is rejected
-/// because the queue is full, its error can then explain whether those tasks could ever fit.
+/// Updates the count of tasks that the transaction adds to `queue`. If the queue rejects the transaction
+/// because it is full, we use this count to tell the user whether the tasks could ever fit.
 fn change_demand(scope: &Scope<'_, Queue>, queue: &Handle<Queue>, change: impl FnOnce(&mut Demand)) {
     let (places, competes) = scope.local(|demand: &mut Demand| {
         change(demand);
@@ -154,8 +154,8 @@ impl<T: Serialize + DeserializeOwned> TaskQueueWithin<'_, T> {
         self.0.scope.effect("cancel_by_key", &Cancel { task: Selector::Key(key.into()) })
     }
 
-    /// Completes a task when the transaction commits. The HTTP gateway uses this method for a task that one
-    /// of its callers holds, and `token` is that task's fencing token.
+    /// Completes the task with the fencing token `token` when the transaction commits. The HTTP gateway uses
+    /// this method for tasks that its callers hold.
     ///
     /// This is the gateway's equivalent of [`TakenWithin::done`]. You can't use both methods in one
     /// transaction.
@@ -182,8 +182,8 @@ impl Completion {
 /// [transaction](atomix_resource::transaction).
 pub struct TakenWithin<'a> {
     pub(super) transaction: &'a Transaction,
-    /// A handle to the queue in the session that holds the task. If that session ended, this is the error to
-    /// report instead.
+    /// A handle to the queue, bound to the session that holds the task. If that session has ended, the `Err`
+    /// contains the error to report.
     pub(super) queue: Result<Handle<Queue>, (&'a Handle<Queue>, ResourceError)>,
     pub(super) request: Sequence,
     pub(super) completion: &'a Completion,

@@ -47,8 +47,10 @@ impl Extras {
     }
 }
 
-/// Information about a task in progress, such as its ID and attempt number. The queue sends it along with the
-/// task's value to a delegated session, which the HTTP gateway uses to hold tasks for a caller.
+/// Information about a task in progress, such as its ID and attempt number.
+///
+/// The HTTP gateway uses a delegated session to hold tasks on behalf of a caller. The queue gives that
+/// session this information along with the task's value.
 #[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Assignment {

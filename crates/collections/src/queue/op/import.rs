@@ -24,7 +24,8 @@ pub struct Origin {
 pub enum QueueRecord {
     /// A task, or an item of a plain queue.
     Task(TaskRecord),
-    /// A schedule's name, its record, and the spans of local time that it has handled.
+    /// A schedule, which consists of its name, the queue's record of it, and the spans of local time that
+    /// were already handled.
     Schedule(String, ScheduleRecord, Vec<Span>),
 }
 

@@ -32,11 +32,11 @@ operations! {
         3: Pop() -> Option<Bytes> [frees, in_transactions],
         /// Delivers the first available item to the caller, waiting for one if `wait` allows it.
         4: Take(wait: Wait) -> Verdict<Given> [frees],
-        /// Completes the item that was delivered for a [`Take`] or [`Claim`] from the same resource instance,
-        /// which removes the item. Returns whether that request still held the item.
+        /// Completes and removes the item that a [`Take`] or [`Claim`] received. Both commands must be sent
+        /// through the same resource instance. Returns whether the request still held the item.
         5: Done(request: Sequence) -> bool [for_readers, frees, in_transactions],
-        /// Withdraws a [`Take`], [`Claim`] or [`Submit`] from the same resource instance. If the request
-        /// holds an item, the item returns to the queue.
+        /// Withdraws a [`Take`], [`Claim`] or [`Submit`] that was sent through the same resource instance. If
+        /// the request holds an item, the item returns to the queue.
         6: Leave(request: Sequence, because: Returned) -> bool [for_readers, frees],
         /// Removes the first waiting item that has the given value. Returns whether there was one.
         7: Remove(value: Bytes) -> bool [frees],
@@ -48,7 +48,7 @@ operations! {
         10: Discard(item: Index) -> bool [frees],
         /// Subscribes the caller to future changes to the queue.
         11: Watch() -> () [for_readers],
-        /// Stops a [`Watch`] from the same resource instance.
+        /// Cancels a [`Watch`]. Both commands must be sent through the same resource instance.
         12: Unwatch(watch: Sequence) -> () [for_readers, frees],
         /// Enables the queue's task queue features and proposes settings. Returns the settings that the queue
         /// has afterward.
@@ -73,8 +73,8 @@ operations! {
         23: Fail(request: Sequence, error: String, retry: Retry) -> bool [for_readers, frees],
         /// Removes a waiting task. Returns whether there was one.
         24: Cancel(task: Selector) -> bool [frees, in_transactions],
-        /// Marks a span of time as handled for a schedule, and submits the task for the scheduled time at the
-        /// end of that span.
+        /// Records that a schedule has been handled for the time range `span`, and submits `task` for the
+        /// scheduled time at the end of that range.
         ///
         /// The task isn't added if its scheduled time was already handled. If the command has no task, it
         /// also updates the schedule's description to `text`.
@@ -96,8 +96,7 @@ operations! {
         /// Atomically adds a batch of tasks, each with its [`Extras`]. Keys and rejections are otherwise
         /// handled as they are for [`Enqueue`].
         34: Add(tasks: Vec<(NewTask, Extras)>) -> Result<Vec<Submitted>, Rejected> [in_transactions],
-        /// Marks a span of time as handled for a schedule and submits its task, as [`Tick`] does, with
-        /// support for [`Extras`] and time zones.
+        /// Like [`Tick`], but also supports [`Extras`] and time zones.
         ///
         /// `local` is the same span in local time. If the scheduled local time was already handled, the
         /// command neither adds the task nor marks the span as handled.
@@ -108,11 +107,12 @@ operations! {
         37: ReviveAll(from: Option<Cursor>) -> BulkProgress [without_data],
         /// Applies [`Discard`] to the next batch of dead tasks, continuing from the given cursor.
         38: DiscardAll(from: Option<Cursor>) -> BulkProgress [frees],
-        /// Reports that the caller's process survived the loss of the given attempts, so that the queue
-        /// doesn't suspect their tasks of crashing it. Each entry is a task ID and an attempt number.
+        /// Tells the queue that the given attempts ended because of a lost session rather than a crash, so
+        /// that it doesn't suspect their tasks of crashing the worker. Each entry is a task ID and an attempt
+        /// number.
         39: Acquit(attempts: Vec<(Index, u32)>) -> () [frees],
-        /// Adds a batch of an import's records, which starts at position `first` of the input. Returns the
-        /// total number of records that the queue has received for this import.
+        /// Adds a batch of imported records. `first` is the position of the batch's first record in the
+        /// input. Returns the total number of records that the queue has received for this import.
         ///
         /// Records that the queue already received are skipped. If any records before `first` are still
         /// missing, nothing is added. The queue's capacity is ignored.
@@ -146,8 +146,8 @@ operations! {
         30: Find(task: Selector) -> Option<Summary>,
         /// Returns the schedule with the given name, or all schedules if `name` is `None`.
         31: Schedules(name: Option<String>) -> Vec<(String, ScheduleRecord)>,
-        /// Returns the queue's full status, which adds the rate limit, the pause state and the longest wait
-        /// to what [`Survey`] returns.
+        /// Returns the queue's full status. This includes everything that [`Survey`] returns, plus the rate
+        /// limit, whether the queue is paused, and the longest wait.
         40: Status() -> QueueStatus,
         /// Returns a page of tasks, as [`List`] does, along with each task's [`Extras`].
         41: ListExtras(state: TaskState, after: Index) -> Vec<(Summary, Extras)>,

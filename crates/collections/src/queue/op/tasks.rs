@@ -232,8 +232,8 @@ pub struct AttemptEnd {
     pub text: String,
 }
 
-/// A span of time that starts after `from` and includes `to`. Both are in Unix milliseconds, as measured by
-/// the clients' clocks.
+/// A time range that excludes `from` and includes `to`. Both are in Unix milliseconds, as measured by the
+/// clients' clocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Span {
     /// The start of the span (exclusive).

@@ -8,12 +8,14 @@ use std::ops::Bound::{Excluded, Included};
 use atomix_resource::ClusterTime;
 use imbl::OrdMap;
 
-/// Each period consists of `2^BITS` periods of the level below it. A period at level zero is one millisecond.
+/// The calendar divides time into nested periods. A period at level zero is one millisecond, and each period
+/// at a higher level consists of `2^BITS` periods of the level below.
 const BITS: u8 = 10;
 /// The number of levels. A period at the highest level lasts about 12 days.
 const LEVELS: u8 = 4;
 
-/// The number of due times in each nonempty period, keyed by level and period.
+/// Counts how many tasks become due in each period, keyed by level and period number. Empty periods are
+/// omitted.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Calendar(OrdMap<(u8, u64), usize>);
 
@@ -37,8 +39,8 @@ impl Calendar {
         }
     }
 
-    /// Counts the due times after `now`. Each level contributes the periods that come after `now` but lie
-    /// within the same period of the next higher level.
+    /// Counts the tasks that become due after `now`. This works like adding up the remaining seconds of this
+    /// minute, the remaining minutes of this hour, and so on, with one term for each level.
     pub(super) fn count_after(&self, now: ClusterTime) -> usize {
         let later = |(level, period): (u8, u64)| {
             let last = if level + 1 == LEVELS { u64::MAX } else { period | ((1 << BITS) - 1) };

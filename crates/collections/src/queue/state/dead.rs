@@ -19,7 +19,8 @@ impl Queue {
         }
         let Some(mut task) = self.dead.remove(&id) else { return false };
         task.item.attempts = 0;
-        // The due time can be in the future if a late worker failed the task permanently during its backoff.
+        // The due time can be in the future. This happens if the attempt timed out, and the worker then
+        // reported a permanent failure while the task was waiting for its backoff.
         task.details.due = task.details.due.min(cx.time());
         self.add_waiting(id, task);
         self.lead_group(id);
@@ -32,7 +33,8 @@ impl Queue {
         true
     }
 
-    /// Applies `change` to the next batch of dead tasks, which is limited to what one log entry may process.
+    /// Applies `change` to the next batch of dead tasks. The batch size is limited, so that one log entry
+    /// doesn't do too much work.
     fn in_bulk(
         &mut self,
         cx: &mut Context<'_>,

@@ -34,8 +34,8 @@ pub struct StoredQueue<I> {
     pub records: I,
 }
 
-/// Reads the tasks that are in one state, by joining the three lists in which a snapshot stores their items,
-/// details and additions.
+/// Reads all tasks in one state (waiting, in progress or dead). A snapshot stores each task's `Item`,
+/// `Details` and `Additions` in three separate lists, which this reader joins.
 struct Tasks {
     items: Peekable<Items>,
     details: StoredList<Details>,

@@ -16,8 +16,9 @@ use super::{BYTES_PER_ENTRY, Queue, decide};
 use crate::queue::op::{Assignment, Given, Item, Reader, Retry, Returned, Ticket};
 use crate::queue::settings::Timing;
 
-/// How long the queue waits before it rechecks a taker whose session is congested, or that is leaving a last
-/// attempt to another worker under the rule of version 0.1.4.
+/// How long to wait before retrying delivery to a request that was skipped. This applies if the request's
+/// session has too many undelivered events, or if the rule of version 0.1.4 reserves a task's last attempt
+/// for another worker.
 const CONGESTION_PAUSE: Duration = Duration::from_millis(50);
 
 /// The number of times a task can be interrupted without using up an attempt. A task is *interrupted* if its
@@ -27,7 +28,7 @@ const CONGESTION_PAUSE: Duration = Duration::from_millis(50);
 /// after a timeout.
 const FREE_INTERRUPTIONS: u32 = 3;
 
-/// The fixed overhead that each delivered item counts toward `BYTES_PER_ENTRY`, in addition to its value.
+/// The overhead that is added to each delivered item's size when checking the `BYTES_PER_ENTRY` limit.
 const ITEM_BYTES: usize = 64;
 
 /// A request's ownership of a task.
@@ -36,8 +37,8 @@ pub(super) struct Grant {
     pub(super) task: Index,
     /// The lease of a `Claim`, or `None` for a `Take`.
     pub(super) lease: Option<Lease>,
-    /// When the task was delivered, which is only shown to operators. The snapshot format doesn't include
-    /// this field, so it is `None` after a restore.
+    /// The time when the task was delivered. This field is only used for display to operators. Snapshots
+    /// don't include it, so it is `None` after a restore.
     #[serde(skip)]
     pub(super) handed_out: Option<ClusterTime>,
 }
@@ -55,7 +56,7 @@ impl std::fmt::Debug for Grant {
 pub(super) struct Lease {
     pub(super) token: Index,
     pub(super) since: ClusterTime,
-    /// When the attempt reaches its time limit, at which point the lease is revoked.
+    /// The time when the attempt reaches its time limit and the lease is revoked.
     limit: Option<ClusterTime>,
 }
 
@@ -73,7 +74,8 @@ impl Lease {
 }
 
 impl Queue {
-    /// Handles a request for a task. `claim` is the worker's reader for a `Claim`, and `None` for a `Take`.
+    /// Handles a request for a task. For a `Claim`, `claim` identifies the type that the worker decodes tasks
+    /// into. For a `Take`, it is `None`.
     pub(super) fn request(
         &mut self,
         cx: &mut CommandContext<'_>,
@@ -84,9 +86,9 @@ impl Queue {
         if let Some(reader) = claim {
             self.note_request(cx, taker.session, reader);
         }
-        // A new request may overtake the waiting ones only if none of them can receive a task now, for
-        // example because they are congested, throttled or unable to decode it. Requests that are waiting
-        // only because a log entry reached its delivery limit keep their precedence.
+        // A new request may skip ahead of the waiting requests only if none of them can receive a task now,
+        // for example because they are congested, throttled or unable to decode it. A request keeps its place
+        // if it is waiting only because an earlier log entry reached its delivery limit.
         let is_first = self.takers.first(cx).is_none()
             || (self.has_task(cx) && !cx.is_congested(taker.session) && self.next_taker(cx).is_none());
         let asks_once = matches!(wait, Wait::No | Wait::Milliseconds(0));
@@ -132,13 +134,15 @@ impl Queue {
         })
     }
 
-    /// Delivers available tasks to the waiting requests in order, and then updates the alarm.
+    /// Delivers available tasks to the waiting requests in order, and then schedules the next check for
+    /// deliverable tasks.
     pub(super) fn serve(&mut self, cx: &mut Context<'_>) {
         self.retire_legacy_streaks(cx);
         let mut bytes = 0;
         while self.has_task(cx) {
             let Some(taker) = self.next_taker(cx) else {
-                // An expelled session never becomes reachable again, so there is no point in rechecking it.
+                // A session that is being forcibly ended (expelled) never becomes reachable again, so there
+                // is no point in rechecking it.
                 let may_return = |taker: Caller| {
                     (!is_reachable(cx, &taker) || self.awaits_legacy_peer_attempt(cx, taker.session))
                         && !cx.is_expelled(taker.session)
@@ -150,7 +154,8 @@ impl Queue {
                 break;
             };
             if bytes >= BYTES_PER_ENTRY {
-                // This entry has delivered enough, so set an immediate timer to continue in another entry.
+                // This log entry has reached its delivery limit. Set a timer that fires immediately, so that
+                // delivery continues in another entry.
                 if self.rest.is_none() {
                     self.rest = Some(cx.set_timer(cx.time()));
                 }
@@ -179,7 +184,8 @@ impl Queue {
         }
     }
 
-    /// Delivers the next task to `taker`. If the task has a late owner, that owner's lease is revoked (L15).
+    /// Delivers the next task to `taker`. If a worker that timed out still has a lease on the task, that
+    /// lease is revoked (L15).
     fn deliver(&mut self, cx: &mut Context<'_>, taker: Caller, claim: Option<Reader>) -> Option<Item> {
         let now = cx.time();
         let id = self.next_for(cx, taker, claim)?;
@@ -228,7 +234,8 @@ impl Queue {
         let Some(grant) = self.grants.get(&request) else { return self.takers.standing(request) };
         let (task, until) = match self.in_hand.get(&grant.task) {
             Some(task) => (Some(task), self.late.remaining(&request, ClusterTime::ZERO)),
-            // The owner is late, so the task may be delivered to another request at any time.
+            // The visibility timeout has expired, so the task may be delivered to another request at any
+            // time.
             None => (self.waiting.tasks().get(&grant.task), Some(Duration::ZERO)),
         };
         let Some(task) = task else { return Standing::Gone };
@@ -255,7 +262,7 @@ impl Queue {
         self.grants.insert(owner, grant);
     }
 
-    /// Removes a request's grant and deadline, without moving its task.
+    /// Ends a request's ownership of its task and cancels its timeout. The task itself isn't moved.
     fn release(&mut self, cx: &mut Context<'_>, owner: Caller) -> Option<Grant> {
         self.late.clear(cx, &owner);
         let grant = self.grants.remove(&owner)?;
@@ -266,13 +273,14 @@ impl Queue {
         Some(grant)
     }
 
-    /// Removes a request's grant, and takes its task out of the queue.
+    /// Ends a request's ownership of its task, and removes the task from the queue.
     pub(super) fn take_from(&mut self, cx: &mut Context<'_>, owner: Caller) -> Option<(Index, Task)> {
         let id = self.release(cx, owner)?.task;
         Some((id, self.in_hand.remove(&id).or_else(|| self.waiting.remove(id))?))
     }
 
-    /// Revokes the lease of a task's late owner, if it has one. The worker then cancels its handler (L17).
+    /// Revokes the lease on a task if a worker still holds it after timing out. That worker then cancels its
+    /// handler (L17).
     pub(super) fn revoke(&mut self, cx: &mut Context<'_>, id: Index) {
         if let Some(owner) = self.owners.get(&id).copied() {
             self.release(cx, owner);
@@ -284,7 +292,7 @@ impl Queue {
     /// (L15).
     pub(super) fn take_back(&mut self, cx: &mut Context<'_>, owner: Caller, because: Returned) -> bool {
         let Some(grant) = self.release(cx, owner) else { return false };
-        // If the owner is late, its task already returned to the queue when the timeout expired.
+        // If the visibility timeout already expired, the task was returned to the queue at that point.
         let Some(mut task) = self.in_hand.remove(&grant.task) else { return true };
         task.item.returned = Some(because);
         if grant.is_claim() {
@@ -309,7 +317,7 @@ impl Queue {
         true
     }
 
-    /// Handles a grant that reached its visibility timeout or its time limit (L17).
+    /// Handles a delivery whose visibility timeout or time limit has expired (L17).
     pub(super) fn on_timeout(&mut self, cx: &mut Context<'_>, owner: Caller) {
         let Some(Grant { task: id, lease: Some(lease), .. }) = self.grants.get(&owner).copied() else {
             self.take_back(cx, owner, Returned::TooSlow);
@@ -339,7 +347,8 @@ impl Queue {
             return false;
         };
         let left = match self.waiting.remove(id) {
-            // The worker is late, but its task hasn't been redelivered, so the attempt can continue.
+            // The visibility timeout expired, but the task hasn't been redelivered yet, so the attempt can
+            // continue.
             Some(mut task) => {
                 task.remove_last_error();
                 task.details.due = task.details.due.min(cx.time());
@@ -369,8 +378,8 @@ impl Queue {
         let random = scrambled(id.0 ^ cx.index().0.rotate_left(32));
         let wait = match retry {
             Retry::After(wait) | Retry::Postponed(wait) => Duration::from_millis(wait),
-            // Use the default backoff, because the queue's may be zero and decoding failures don't use up
-            // attempts. The task could otherwise be redelivered in a tight loop.
+            // Use the default backoff rather than the queue's, which may be zero. Decoding failures don't use
+            // up attempts, so without a backoff the task could be redelivered in a tight loop.
             Retry::Unreadable(reader) => Timing::default().wait_after(task.decline(reader), random),
             Retry::AfterBackoff | Retry::Never => self.settings.timing.wait_after(task.item.attempts, random),
         };

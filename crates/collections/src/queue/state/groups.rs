@@ -50,7 +50,8 @@ impl Groups {
         self.0.range(start..).next().filter(|first| first.group == group).copied()
     }
 
-    /// Adds a new or revived task to its group. The task becomes current only if the group was empty.
+    /// Adds a new or revived task to its group. If the group was empty, the task becomes its current task
+    /// (the one that may run).
     pub(super) fn join(&mut self, id: Index, task: &mut Task) {
         let Some(group) = task.group().map(id_of) else { return };
         let is_behind = self.first(group).is_some();
@@ -69,8 +70,8 @@ impl Groups {
 }
 
 impl Queue {
-    /// Makes a revived task current in its group, provided that the current task is newer and hasn't had an
-    /// attempt yet.
+    /// Moves a revived task to the front of its group, provided that the task now at the front is newer and
+    /// hasn't had an attempt yet.
     pub(super) fn lead_group(&mut self, id: Index) {
         let tasks = self.waiting.tasks();
         let Some(own) = tasks.get(&id).and_then(|task| GroupPosition::of(id, task)) else { return };
@@ -88,8 +89,8 @@ impl Queue {
         }
     }
 
-    /// Removes a finished task from its group. If that task was current, starts the turn of the group's next
-    /// task.
+    /// Removes a finished task from its group. If it was at the front of the group, the next task is
+    /// unblocked.
     pub(super) fn leave_group(&mut self, cx: &Context<'_>, id: Index, task: &Task) {
         let Some(next) = self.groups.leave(id, task) else { return };
         let turn = (cx.time(), self.next_number(cx));

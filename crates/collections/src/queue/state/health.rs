@@ -14,22 +14,23 @@ use serde::{Deserialize, Serialize};
 /// Once other workers complete this many tasks that a worker failed, its next failure marks it as unhealthy.
 /// Flaky tasks could reach a lower threshold by chance.
 const UNHEALTHY_THRESHOLD: u32 = 3;
-/// When another worker completes a failed task, this multiple of its run time is added to the failing
-/// worker's penalty.
+/// When a task that one worker failed is completed by another, the first worker's penalty grows by the task's
+/// run time multiplied by this factor.
 const PENALTY_FACTOR: u32 = 4;
-/// The maximum penalty. Each pause uses up half of the penalty, so a repaired worker waits for at most half
-/// of this time.
+/// The maximum penalty, which is the total time that a failing worker may have to pause. Each pause uses up
+/// half of the penalty, so a worker that has recovered waits for at most half of this time.
 const MAX_PENALTY: Duration = Duration::from_secs(10);
-/// The maximum number of streaks, beyond which the oldest one is evicted. A limit is needed because the queue
-/// isn't notified when a session ends after it closed its handle.
+/// The maximum number of workers whose failure streaks are tracked. Beyond this limit, the oldest streak is
+/// evicted. A limit is needed because the queue isn't notified of a session's end if the session closed its
+/// handle first.
 const MAX_STREAKS: usize = 128;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Health {
     #[serde(with = "atomix_resource::ordered")]
     streaks: OrdMap<SessionId, Streak>,
-    /// The worker and log index of each task's most recent failure. Invariant: the task is waiting or in
-    /// progress.
+    /// Maps each failed task to the worker that failed it most recently, and the log index of that failure.
+    /// Invariant: the task is waiting or in progress.
     #[serde(with = "atomix_resource::ordered")]
     failures: OrdMap<Index, (SessionId, Index)>,
 }
@@ -45,8 +46,8 @@ pub(super) struct Streak {
     /// threshold. Without that additional failure, the cause may have been a shared dependency that has since
     /// recovered.
     is_sick: bool,
-    /// Whether the worker failed a task's last attempt. Under the rule of version 0.1.4, such a worker no
-    /// longer leaves last attempts to other workers.
+    /// Whether the worker failed a task's last attempt. Only the rule of version 0.1.4 reads this flag: once
+    /// it is set, the worker is no longer skipped when a last attempt is delivered.
     has_killed: bool,
     penalty: Duration,
     resumes_at: ClusterTime,

@@ -38,8 +38,8 @@ impl Queue {
         self.len() > 0 || keeps_settings || keeps_records || !self.outcomes.is_empty()
     }
 
-    /// Returns whether a command would leave the queue with settings or a paused state that keep it from
-    /// being removed when unused.
+    /// Returns whether a command would leave the queue configured or paused. Such a queue is kept even when
+    /// it is unused.
     fn gets_settings(&self, command: u16, body: &Bytes) -> bool {
         let is_own = |settings: QueueSettings| settings != QueueSettings::default();
         match command {
@@ -76,7 +76,8 @@ impl Queue {
             || postcard::from_bytes::<op::Enqueue>(body).is_ok_and(|added| added.tasks.iter().all(is_plain));
         match command {
             // By default, a command that needs only read permission is assumed to write nothing. For a queue,
-            // that is true only of these two, because `Done`, `Fail` and `Leave` remove or return an item.
+            // that holds only for `Watch` and `Unwatch`. `Done`, `Fail` and `Leave` also need only read
+            // permission, but they remove or return an item.
             Watch::NUMBER | Unwatch::NUMBER => KeysWritten::Nothing,
             op::Pop::NUMBER => KeysWritten::Removes(Keys::ONLY, Precondition::Always),
             op::Push::NUMBER => KeysWritten::Sets(Keys::ONLY, Precondition::Always),

@@ -20,8 +20,8 @@ use crate::queue::op::{
 /// The number of imports for which a queue remembers its progress.
 const KEPT_IMPORTS: usize = 16;
 
-/// The ranges of task IDs that were imported. Each entry maps an exported queue and a range's last ID to the
-/// range's first ID.
+/// The ranges of task IDs that were imported. Each key consists of the source queue's hash and the last ID of
+/// a range, and the value is the first ID of that range.
 ///
 /// A range never includes an ID that wasn't imported, because an older export may still contain that task.
 /// Invariant: the ranges of one exported queue neither overlap nor touch.
@@ -86,8 +86,9 @@ impl Queue {
             self.dead.insert(id, task);
             return;
         }
-        // A rerun's predecessor was in progress when it was exported, but it is waiting now. Pass the
-        // predecessor as an ending task so that the rerun still becomes its successor.
+        // A rerun is normally accepted only if the earlier task with the same key is in progress. That task
+        // was in progress at the time of the export, but it was imported as waiting. Pass it to `admission`
+        // as a task that is about to finish, so that the rerun is still queued behind it.
         let followed = task.key().and_then(|key| self.keys.get(key)).filter(|_| is_rerun);
         match task.key().map_or(Admission::Free, |key| self.admission(key, false, followed.as_slice())) {
             Admission::Taken(_) => return,
@@ -97,8 +98,8 @@ impl Queue {
         self.add(cx, task);
     }
 
-    /// Merges an imported schedule into the queue's record. The covered spans only grow, so no scheduled time
-    /// gets a second task.
+    /// Merges an imported schedule into the queue's record. Time spans that were already handled are never
+    /// removed, so no scheduled time gets a second task.
     fn import_schedule(&mut self, name: String, new: ScheduleRecord, local: Vec<Span>) {
         let empty = || ScheduleRecord { text: new.text.clone(), ..ScheduleRecord::default() };
         let record = self.extension.schedules.entry(name.clone()).or_insert_with(empty);

@@ -39,8 +39,8 @@ impl Queue {
         Some(value)
     }
 
-    /// Has the same effect as calling [`Queue::settle`] for each removed task, but visits only the tasks that
-    /// have an owner, a submitter or a tracked outcome.
+    /// Has the same effect as calling [`Queue::settle`] for each removed task, but is faster. It visits only
+    /// the tasks that a worker still holds, that a submitter is waiting for, or whose outcome is tracked.
     fn settle_all(&mut self, cx: &mut Context<'_>, removed: &OrdMap<Index, Task>) {
         let awaited = self.submitters.keys().chain(self.outcomes.present());
         let referred: BTreeSet<Index> = self.owners.keys().chain(awaited).copied().collect();
@@ -53,8 +53,8 @@ impl Queue {
         cx.discard(keys.bytes() + groups.bytes(), (keys, groups));
     }
 
-    /// Serves the waiting requests if removing a task may have unblocked another one. Otherwise, only updates
-    /// the alarm, as version 0.1.2 always does.
+    /// Delivers tasks to the waiting requests if `may_unblock` is set, meaning that removing a task may have
+    /// unblocked another one. Otherwise, only updates the alarm, which is all that version 0.1.2 does.
     fn serve_after(&mut self, cx: &mut Context<'_>, may_unblock: bool) {
         if may_unblock { self.serve(cx) } else { self.set_alarm(cx) }
     }
@@ -148,16 +148,18 @@ impl Apply<Clear> for Queue {
         cx.audit_emptying("clear", removed.len());
         let are_many = removed.len() > self.owners.len() + self.submitters.len();
         for (id, task) in removed.tasks() {
-            // Watchers need an event for each task, until they lag and lose their watches. Once there are no
-            // watchers, the remaining tasks can be settled in bulk.
+            // Remove tasks one by one while there are watchers, because they need an event for each task. A
+            // watcher that falls too far behind loses its watch. Once there are no watchers, the remaining
+            // tasks can be removed in bulk.
             if are_many && self.watchers.is_empty() {
                 self.settle_all(cx, removed.tasks());
                 break;
             }
             self.remove(cx, *id, task.clone(), Outcome::Removed);
         }
-        // The loop may have made a task current without updating its copy in `removed`. Removing that copy
-        // then left a stale position in the group index, so rebuild the index.
+        // Removing a task in the loop above can move the next task to the front of its group, but that task's
+        // copy in `removed` isn't updated. Removing the outdated copy then leaves a stale entry in the group
+        // index, so rebuild the index.
         if self.groups.bytes() > 0 {
             self.groups = Groups::of(self.in_hand.iter());
         }

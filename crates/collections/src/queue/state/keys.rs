@@ -15,7 +15,8 @@ use crate::queue::op::QueueEvent;
 #[derive(Clone, Debug, Default)]
 pub(super) struct TaskKeys {
     first: OrdMap<String, Index>,
-    /// Maps the ID of a task in `first` to the ID of its successor, if it has one.
+    /// Maps the ID of a task in `first` to the ID of its successor, which is a task with the same key that
+    /// runs after it.
     successors: OrdMap<Index, Index>,
 }
 
@@ -23,9 +24,9 @@ pub(super) struct TaskKeys {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Admission {
     Free,
-    /// The new task is added as the successor of this task.
+    /// The new task is added, but it can't run until the task with this ID finishes.
     After(Index),
-    /// The new task is a duplicate of this task, so it isn't added.
+    /// The new task isn't added, because it is a duplicate of the task with this ID.
     Taken(Index),
 }
 
@@ -56,7 +57,8 @@ impl TaskKeys {
         };
     }
 
-    /// Removes a task from the index. Returns its successor, if any, which now holds the key.
+    /// Removes a task from the index. If another task with the same key was waiting for it, that task now
+    /// holds the key, and its ID is returned.
     fn remove(&mut self, id: Index, task: &Task) -> Option<Index> {
         let key = task.key()?;
         if self.get(key) != Some(id) {
@@ -97,7 +99,8 @@ impl Queue {
         }
     }
 
-    /// Replaces a waiting task's value with that of a rerun that was deduplicated against it.
+    /// Replaces a waiting task's value. This is used when a rerun is a duplicate of the waiting task, so that
+    /// the task runs with the newer value.
     pub(super) fn replace_value(&mut self, cx: &mut Context<'_>, id: Index, value: Bytes) {
         let Some(mut task) = self.waiting.remove(id) else { return };
         if task.item.value != value {
@@ -110,8 +113,8 @@ impl Queue {
         self.waiting.insert(id, task);
     }
 
-    /// Releases the key of a finished task. If the task has a successor, the successor takes over the key and
-    /// is unblocked.
+    /// Releases the deduplication key of a finished task. If another task with the same key was waiting for
+    /// it, that task gets the key and is unblocked.
     pub(super) fn free_key(&mut self, id: Index, task: &Task) {
         if let Some(successor) = self.keys.remove(id, task) {
             self.waiting.change(successor, |additions| additions.predecessor = None);

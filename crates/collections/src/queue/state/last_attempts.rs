@@ -19,15 +19,15 @@ use super::workers::WorkerRecord;
 use super::{Queue, requests_of};
 use crate::queue::op::Reader;
 
-/// How long last attempts wait for healthy workers that make no progress.
+/// How long a task's last attempt stays reserved for healthy workers if they make no progress.
 ///
 /// This bounds how long the queue can be blocked. In exchange, a broken worker can dead-letter one task in
 /// each such period while the healthy workers run slow tasks.
 const MAX_WAIT: Duration = Duration::from_secs(300);
 
 impl Queue {
-    /// Returns the next task that `taker` may receive. `claim` is the worker's reader for a `Claim`, and
-    /// `None` for a `Take`.
+    /// Returns the next task that the request `taker` may receive. For a `Claim`, `claim` identifies the type
+    /// that the worker decodes tasks into. For a `Take`, it is `None`.
     pub(super) fn next_for(&self, cx: &Context<'_>, taker: Caller, claim: Option<Reader>) -> Option<Index> {
         let (worker, now) = (taker.session, cx.time());
         let Some(reader) = claim else { return self.waiting.next(Reader::ANY, now) };
@@ -74,7 +74,8 @@ impl Queue {
         }
     }
 
-    /// Returns the times at which a last attempt may stop waiting for a worker, even if nothing else happens.
+    /// Returns the times when a last attempt that is reserved for healthy workers may become available to
+    /// other workers, even if nothing else happens.
     pub(super) fn last_attempt_deadlines(&self, cx: &Context<'_>) -> impl Iterator<Item = ClusterTime> {
         let is_bounded = cx.is_on(Feature::BoundedWaits);
         let records = self.waiting.has_last_attempts().then(|| self.workers.records().values());
@@ -85,8 +86,8 @@ impl Queue {
         })
     }
 
-    /// Returns a worker for which `worker` is skipping the task's last attempt, if there is one.
-    /// `atomix doctor` reports this wait.
+    /// If `worker` is skipping the task's last attempt so that another worker can run it, returns that other
+    /// worker. `atomix doctor` reports this wait.
     pub(super) fn awaited_by(&self, worker: SessionId, id: Index, task: &Task) -> Option<SessionId> {
         if self.workers.records().get(&worker)?.activity.is_none() {
             return self.legacy_awaited_by(worker, id, task);
@@ -94,8 +95,9 @@ impl Queue {
         self.awaited_peers(worker, task.decliners(), task.details.due).map(|(peer, _)| peer).next()
     }
 
-    /// Returns the healthy workers that are present and may be able to decode a task with these decliners.
-    /// The result is empty unless `worker` keeps failing.
+    /// Returns the healthy workers that are present and that, according to `decliners`, may be able to decode
+    /// a task. `worker` must leave the task's last attempt to them. The result is empty unless `worker` keeps
+    /// failing.
     fn awaited_peers(
         &self,
         worker: SessionId,
@@ -113,19 +115,21 @@ impl Queue {
     }
 
     fn end_of_wait_for(&self, peer: &WorkerRecord) -> ClusterTime {
-        // A record from before the upgrade has no activity, so the end of its presence is the best estimate.
+        // Records from before the upgrade don't include the time of the worker's last activity.
+        // `present_until` is the best available estimate.
         let progress = peer.activity.map_or(peer.present_until, |activity| activity.at);
         progress.max(self.workers.last_release).plus(MAX_WAIT)
     }
 
-    /// Returns the oldest last attempt that is released to `worker` because the healthy workers have stalled.
+    /// Returns the oldest task whose last attempt `worker` may run even though it keeps failing. This is
+    /// allowed once the healthy workers have stalled.
     fn released_to(&self, cx: &Context<'_>, worker: SessionId) -> Option<Index> {
         let now = cx.time();
         if !self.keeps_failing(worker) {
             return None;
         }
-        // A healthy worker that has been idle for a long time made no progress either. It isn't stalled,
-        // though, because it can take the task now.
+        // A healthy worker that has been idle for a long time also shows no progress. Don't count it as
+        // stalled, because it can take the task now.
         let is_stalled = |(peer, record): (SessionId, &WorkerRecord)| {
             self.end_of_wait_for(record) <= now
                 && !requests_of(&self.extension.claims, peer).any(|(taker, _)| self.can_receive(cx, taker))
@@ -142,8 +146,8 @@ impl Queue {
         overdue.min_by_key(|(id, task)| (task.details.due, *id)).map(|(id, _)| id)
     }
 
-    /// Returns whether another worker, which has failed no more tasks than `worker`, can immediately take a
-    /// task with these decliners.
+    /// Returns whether another worker can take a task immediately, and has failed no more tasks than
+    /// `worker`. Workers that can't decode the task, according to `decliners`, don't count.
     fn has_idle_peer(&self, cx: &Context<'_>, worker: SessionId, decliners: Decliners) -> bool {
         let failures =
             |worker| self.workers.records().get(&worker).map(|it| (it.keeps_failing(), it.failed_tasks));

@@ -29,8 +29,8 @@ pub(super) struct Outcomes {
     recent: OrdMap<Index, Outcome>,
     #[serde(with = "ordered")]
     older: OrdMap<Index, Outcome>,
-    /// The timer that discards `older` and replaces it with `recent`. Invariant: the timer is set while
-    /// either generation has an outcome.
+    /// The timer that discards `older` and replaces it with `recent`. Invariant: the timer is set whenever
+    /// either of them contains an outcome.
     timer: Option<TimerId>,
 }
 

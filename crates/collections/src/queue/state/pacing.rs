@@ -22,8 +22,8 @@ pub(super) struct Pacing {
     /// The attempts that started within the last period, grouped into slots, oldest first. Each slot has the
     /// time of its last attempt and its number of attempts.
     begun: VecDeque<(ClusterTime, u32)>,
-    /// The failing workers under the rules of version 0.1.3. The field is here because that version's
-    /// snapshots store it in this position.
+    /// The failing workers, as tracked by the rules of version 0.1.3. The field belongs to this struct only
+    /// because that version's snapshots store it here.
     pub(super) legacy: Streaks,
 }
 
@@ -60,8 +60,9 @@ impl Queue {
             && self.settings.rate.is_none_or(|rate| self.pacing.rate_allows_at(rate) <= now)
     }
 
-    /// Returns the next time at which a task may become deliverable because the rate limit allows it, a
-    /// worker's pause ends, or a last attempt stops waiting for a worker.
+    /// Returns the next time when a task that is being held back may become deliverable. This happens when
+    /// the rate limit allows another attempt, when a worker's pause ends, or when a last attempt is no longer
+    /// reserved for healthy workers.
     pub(super) fn next_opening(&self, cx: &Context<'_>) -> Option<ClusterTime> {
         let by_rate = self.settings.rate.map(|rate| self.pacing.rate_allows_at(rate));
         let by_workers = self.health.pause_ends().chain(self.pacing.legacy.pause_ends());

@@ -25,7 +25,8 @@ impl Queue {
                 list.waiter(submitter.session).detail(format!("the outcome of task {id}")).item(id.0);
             match task.and_then(|task| task.details.added) {
                 Some(added) => waiter.since_time(added),
-                // In a queue that isn't extended, a task's ID is the index of the log entry that added it.
+                // Without task queue features, tasks have no timestamps. However, a task's ID is then the
+                // index of the log entry that added it.
                 None => waiter.since_entry(*id),
             };
         }
@@ -50,8 +51,9 @@ impl Queue {
         self.watchers.list_in(list);
     }
 
-    /// Lists the oldest task in each lane of last attempts, if a worker is leaving that task to another
-    /// worker. `atomix doctor` parses the detail text.
+    /// Lists tasks whose last attempt is waiting because a worker is leaving it to another worker. Only the
+    /// oldest task in each lane (see the `waiting` module) is checked. `atomix doctor` parses the detail
+    /// text.
     fn list_last_attempts(&self, list: &mut Participants) {
         for (id, task) in self.waiting.first_last_attempts() {
             let due = task.details.due;

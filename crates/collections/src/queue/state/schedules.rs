@@ -37,8 +37,8 @@ impl Queue {
         if is_new_tick && let Some(task) = task {
             let covered = self.local_ticks.get(&name).map_or(&[][..], Vec::as_slice);
             if local.is_some_and(|local| Span::any_covers(covered, local.to)) {
-                // This local time already has a task. Leave the span uncovered, because it may include ticks
-                // of other hosts that don't have a task yet.
+                // A task was already submitted for this local time. Don't mark the span as handled, because a
+                // host with different time zone data may still need to submit a task within it.
                 return Ok(record);
             }
             let submitted = self.enqueue(cx, vec![task], Some(span.to))?;

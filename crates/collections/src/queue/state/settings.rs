@@ -33,8 +33,8 @@ impl Queue {
         }
     }
 
-    /// Returns whether the queue already has the limits in `wanted`, and is still waiting for a client to
-    /// declare the remaining settings.
+    /// Returns whether the queue's attempt limit, visibility timeout and capacity match `wanted`, and no
+    /// client has declared the remaining settings yet.
     fn awaits(&self, wanted: &QueueSettings) -> bool {
         wanted.limits == self.settings.limits && !self.extension.is_timing_declared
     }

@@ -27,8 +27,8 @@ use super::{Extension, Queue};
 use crate::queue::op::{ImportId, Item, Span};
 use crate::queue::settings::{Limits, QueueSettings, Rate, Timing};
 
-/// The serialized form of a queue. When a snapshot is written, `M` and `D` borrow the tasks to avoid copying
-/// a large queue.
+/// The serialized form of a queue. When we write a snapshot, the type parameters `M` and `D` are types that
+/// borrow the tasks, which avoids copying a large queue.
 #[derive(Serialize, Deserialize)]
 #[serde(rename = "Queue", bound(deserialize = "M: Deserialize<'de>, D: Deserialize<'de>"))]
 struct SnapshotForm<'a, M, D> {
@@ -67,7 +67,8 @@ struct AdditionsForm<'a> {
     pacing: Pacing,
     #[serde(with = "ordered")]
     local_ticks: OrdMap<String, Vec<Span>>,
-    /// The additions of the waiting, in-progress and dead tasks. Each list is ordered by task ID.
+    /// The `Additions` (fields added in version 0.1.3) of the waiting, in-progress and dead tasks. Each list
+    /// is ordered by task ID.
     tasks: [Vec<(Index, Cow<'a, Additions>)>; 3],
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "read_last")]
     imports: Option<Vec<(ImportId, u64)>>,
@@ -102,8 +103,8 @@ impl LastAttemptsForm {
         (form != Self::default()).then_some(form)
     }
 
-    /// Restores the worker records and failure marks. This must happen before the waiting tasks are inserted,
-    /// because their marks determine their lanes.
+    /// Restores the worker records and each task's `FailureMark`. This must happen before the waiting tasks
+    /// are inserted, because the marks affect where they go in the delivery order.
     fn restore(self, queue: &mut Queue) {
         for (worker, stored) in self.workers {
             queue.workers.change(worker, |record| *record = stored);
@@ -283,7 +284,8 @@ impl<'de> Deserialize<'de> for Queue {
     }
 }
 
-/// Combines items with their details and additions. Both lists are empty if the queue isn't extended.
+/// Builds tasks by combining each item with its `Details` and `Additions`. Those two lists are empty if the
+/// queue's task queue features aren't enabled.
 fn tasks(
     items: OrdMap<Index, Item>,
     details: Vec<Details>,

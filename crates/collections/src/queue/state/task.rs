@@ -18,20 +18,19 @@ const TASK_MEMORY: usize = memory::item::<(Index, Task)>() + 192 + memory::SHARE
 /// The memory of one index entry for a task's delay, key or group.
 const INDEX_MEMORY: usize = 128;
 
-/// An item, along with the details that an extended queue tracks for it.
+/// An item, along with the details that the queue tracks once its task queue features are enabled.
 #[derive(Clone, Debug)]
 pub(super) struct Task {
     pub(super) item: Item,
     pub(super) details: Details,
 }
 
-/// The parts of a task that version 0.1.1 doesn't store. An item that was added before the queue was extended
-/// starts with the default values.
+/// The parts of a task that version 0.1.1 doesn't store. An item that was added before the queue's task queue
+/// features were enabled starts with the default values.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Details {
     pub(super) added: Option<ClusterTime>,
-    /// The time from which the task can be delivered. This time also orders tasks that have the same
-    /// priority.
+    /// The time when the task becomes due. Tasks with the same priority are sorted by this time.
     pub(super) due: ClusterTime,
     pub(super) priority: i8,
     rare: Option<Box<RareDetails>>,
@@ -60,17 +59,18 @@ pub(super) struct Additions {
     pub(super) extras: Extras,
     /// Whether the task is waiting for another task in its group to finish.
     pub(super) is_behind: bool,
-    /// When the task's turn in its group started, along with a number that breaks ties between groups within
-    /// the same millisecond.
+    /// The time when the task reached the front of its group, and a number that breaks ties with other groups
+    /// in the same millisecond.
     pub(super) turn: (ClusterTime, Index),
     /// The task with the same key that must finish before this one can run.
     pub(super) predecessor: Option<Index>,
-    /// The number of the last attempt whose worker reported that its process survived the loss of its
-    /// session.
+    /// The number of the most recent attempt that is known to have ended because of a lost session rather
+    /// than a crash.
     pub(super) survived: Option<u32>,
 }
 
-/// The readers that couldn't decode a task. Unused slots contain [`Reader::ANY`].
+/// The workers' task types that couldn't decode a task, each identified by a `Reader`. Unused slots contain
+/// [`Reader::ANY`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct Decliners([Reader; 3]);
 
@@ -79,8 +79,8 @@ impl Decliners {
         self == Decliners::default()
     }
 
-    /// Returns whether `reader` may receive the task before it is due, because only other readers failed to
-    /// decode it.
+    /// Returns whether a worker whose task type is `reader` may receive the task before it is due. This is
+    /// allowed if the task is waiting only because other types couldn't decode it.
     ///
     /// Once all slots are used, additional failures can't be recorded. Only `Reader::ANY`, which has never
     /// failed to decode a task, is then accepted.
@@ -89,7 +89,7 @@ impl Decliners {
         !self.is_empty() && (reader == Reader::ANY || !is_full && !self.0.contains(&reader))
     }
 
-    /// Returns whether a worker with this reader may be able to decode the task.
+    /// Returns whether a worker whose task type is `reader` may be able to decode the task.
     pub(super) fn may_be_read_by(self, reader: Reader) -> bool {
         self.is_empty() || self.accepts_reader(reader)
     }
@@ -102,7 +102,7 @@ impl Decliners {
 }
 
 impl Task {
-    /// Creates a task without options. `now` is `None` if the queue isn't extended.
+    /// Creates a task without options. `now` is `None` if the queue's task queue features aren't enabled.
     pub(super) fn plain(value: Bytes, now: Option<ClusterTime>) -> Self {
         let details = Details { added: now, due: now.unwrap_or_default(), ..Details::default() };
         Task { item: Item { value, attempts: 0, returned: None }, details }
@@ -254,7 +254,8 @@ impl Task {
         errors.push((now, AttemptEnd { attempt, reason, text }));
     }
 
-    /// Removes the most recent error. This undoes a timeout when a late worker extends its lease.
+    /// Removes the most recent error. This undoes a timeout if the worker extends its lease after the
+    /// visibility timeout expired.
     pub(super) fn remove_last_error(&mut self) {
         self.rare().errors.pop();
     }
@@ -287,7 +288,7 @@ impl Task {
         rare.declines
     }
 
-    /// Clears the record of readers that couldn't decode the task.
+    /// Forgets which task types couldn't decode the task.
     pub(super) fn forget_decliners(&mut self) {
         if !self.decliners().is_empty() {
             let rare = self.rare();

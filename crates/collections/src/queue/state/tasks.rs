@@ -1,4 +1,5 @@
-//! The operations that submit, claim, fail, cancel and list tasks. Each of these commands extends the queue.
+//! The operations that submit, claim, fail, cancel and list tasks. Each of the commands also enables the
+//! queue's task queue features.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -174,8 +175,8 @@ impl Apply<Fail> for Queue {
                 self.note_legacy_failure(cx, owner.session, &task);
             }
             Retry::AfterBackoff => self.note_failure(cx, owner.session, id, &task),
-            // If the handler chose how to retry, it is blaming the task, so the failure isn't evidence
-            // against the worker. The same goes for a task that the worker couldn't decode.
+            // A handler that chooses how to retry is signaling a problem with the task, so the failure
+            // doesn't count against the worker. Neither does a task that the worker couldn't decode.
             _ => {}
         }
         match retry {

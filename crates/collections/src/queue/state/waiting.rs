@@ -24,8 +24,8 @@ use super::task::{Additions, Decliners, Task};
 use super::task_map::TaskMap;
 use crate::queue::op::Reader;
 
-/// The number of lowest-ID tasks that `longest_wait` examines, in addition to the first task of each lane and
-/// the first blocked task.
+/// `longest_wait` examines only a sample of the tasks: the first task of each lane, the first blocked task,
+/// and this many of the tasks with the lowest IDs.
 const OLDEST_TASKS: usize = 32;
 
 /// Records which worker failed a task, and whether the task's next attempt is its last.
@@ -37,7 +37,7 @@ pub(super) struct FailureMark {
     pub(super) is_last_next: bool,
 }
 
-/// Which of the last attempts in a lane a worker must leave to other workers.
+/// Specifies which tasks a worker must leave to other workers, among those that have only one attempt left.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Withheld {
     Nothing,
@@ -46,14 +46,16 @@ pub(super) enum Withheld {
     All,
 }
 
-/// A task's position in the delivery order. The first three fields identify its lane.
+/// A task's position in the delivery order. Tasks that agree in the first three fields form a *lane*, which
+/// is sorted by due time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct SortKey {
     priority: Reverse<i8>,
     decliners: Decliners,
     is_last_attempt: bool,
     due: ClusterTime,
-    /// Breaks ties between equal due times. This is the task's ID, or the number of its turn in its group.
+    /// Breaks ties between equal due times. This is the task's ID, or the number that the task was given when
+    /// it reached the front of its group.
     number: Index,
     id: Index,
 }
@@ -61,7 +63,7 @@ struct SortKey {
 impl SortKey {
     fn of(id: Index, task: &Task) -> Self {
         let priority = Reverse(task.details.priority);
-        // When a task becomes current in its group, it is queued behind the tasks that are already due, so
+        // When a task reaches the front of its group, it is queued behind the tasks that are already due, so
         // that groups take turns.
         let (turn, number) = task.additions().map(|additions| additions.turn).unwrap_or_default();
         SortKey {
@@ -110,13 +112,14 @@ fn delay_of(task: &Task) -> Option<ClusterTime> {
 #[derive(Clone, Debug, Default)]
 pub(super) struct WaitingTasks {
     tasks: TaskMap,
-    /// The failure marks of tasks that are waiting or in progress. Invariant: a mark doesn't change while its
-    /// task is waiting.
+    /// The `FailureMark` of each failed task that is waiting or in progress. Invariant: a mark doesn't change
+    /// while its task is waiting.
     marks: OrdMap<Index, FailureMark>,
     /// The tasks of all lanes, in sorted order. Invariant: this field and the following ones are derived from
     /// `tasks` and `marks`.
     order: OrdSet<SortKey>,
-    /// The sort keys of all last attempts that aren't blocked, grouped by [`FailureMark::only_at`].
+    /// The sort keys of all unblocked tasks that have one attempt left, grouped by the worker that failed
+    /// them ([`FailureMark::only_at`]).
     last_attempts: OrdSet<(Option<SessionId>, SortKey)>,
     /// The tasks that are waiting for another task to finish, ordered by due time.
     blocked: OrdSet<(ClusterTime, Index)>,
@@ -175,8 +178,8 @@ impl WaitingTasks {
         Some(task)
     }
 
-    /// Updates a task's additions and repositions the task. `change` must not alter the task's size. Returns
-    /// `false` if the task isn't waiting.
+    /// Applies `change` to a task's `Additions`, and updates the task's position in the delivery order.
+    /// `change` must not alter the task's size. Returns `false` if the task isn't waiting.
     pub(super) fn change(&mut self, id: Index, change: impl FnOnce(&mut Additions)) -> bool {
         let Some(task) = self.tasks.get_mut(&id) else { return false };
         let place = |task: &Task| (!task.is_blocked()).then(|| SortKey::of(id, task));
@@ -195,7 +198,7 @@ impl WaitingTasks {
         true
     }
 
-    /// Adds a task to its lane if `waits` is true, and removes it otherwise.
+    /// Adds a task to the delivery order if `waits` is true, and removes it otherwise.
     fn set_place(&mut self, key: SortKey, waits: bool) {
         let Some(&FailureMark { only_at, is_last_next: true }) = self.marks.get(&key.id) else {
             return set_member(&mut self.order, key, waits);
@@ -215,13 +218,14 @@ impl WaitingTasks {
         &self.marks
     }
 
-    /// Sets a task's failure mark. The task must not be waiting, because the mark determines its lane.
+    /// Sets a task's `FailureMark`. The task must not be waiting, because the mark affects its position in
+    /// the delivery order.
     pub(super) fn mark(&mut self, id: Index, mark: FailureMark) {
         self.marks.insert(id, mark);
     }
 
-    /// Removes and returns a task's failure mark. The task must not be waiting, because the mark determines
-    /// its lane.
+    /// Removes and returns a task's `FailureMark`. The task must not be waiting, because the mark affects its
+    /// position in the delivery order.
     pub(super) fn unmark(&mut self, id: Index) -> Option<FailureMark> {
         self.marks.remove(&id)
     }
@@ -236,7 +240,7 @@ impl WaitingTasks {
         !self.last_attempts.is_empty()
     }
 
-    /// Returns the first task of each lane of last attempts.
+    /// Returns the first task of each lane whose tasks have only one attempt left.
     pub(super) fn first_last_attempts(&self) -> impl Iterator<Item = (Index, &Task)> {
         let heads = self.heads().filter(|head| head.is_last_attempt);
         heads.filter_map(|head| Some((head.id, self.tasks.get(&head.id)?)))
@@ -255,7 +259,7 @@ impl WaitingTasks {
         let firsts = self.heads().map(|head| head.id).chain(self.blocked.get_min().map(|(_, id)| *id));
         let candidates =
             firsts.filter_map(|id| self.tasks.get(&id)).chain(self.tasks.values().take(OLDEST_TASKS));
-        // A task that was added before the queue was extended has no timestamps.
+        // A task has no timestamps if it was added before the queue's task queue features were enabled.
         let known = candidates.filter(|task| task.details.added.is_some());
         known.map(|task| now.since(task.details.due)).max().unwrap_or_default()
     }
@@ -280,8 +284,8 @@ impl WaitingTasks {
         self.order.range(head..=head.end_of_lane()).nth(1).copied()
     }
 
-    /// Returns the next task for a worker with this reader. If any reader could receive a task,
-    /// [`Reader::ANY`] can too.
+    /// Returns the next task for a worker whose task type is `reader`. Pass [`Reader::ANY`] to find out
+    /// whether there is a task that at least one type of worker could receive.
     pub(super) fn next(&self, reader: Reader, now: ClusterTime) -> Option<Index> {
         self.next_except(reader, now, None, |_, _| Withheld::Nothing)
     }
@@ -303,7 +307,8 @@ impl WaitingTasks {
                 Some(Withheld::Own) if self.failed_only_at(head.id) == worker => self.behind(head),
                 _ => Some(head),
             };
-        // Prefer a task that other readers couldn't decode, because this reader may be the only one that can.
+        // Prefer a task that workers with other task types couldn't decode, because this worker may be the
+        // only one that can.
         let rank = |head: &SortKey| (!head.decliners.accepts_reader(reader), head.due, head.number);
         let mut best: Option<SortKey> = None;
         for head in self.heads().filter_map(first_allowed) {
@@ -318,8 +323,8 @@ impl WaitingTasks {
         best.map(|best| best.id)
     }
 
-    /// Returns the next time at which a candidate for delivery becomes due. The candidates are the first task
-    /// of each lane and, because a worker may skip that task, the second task of each lane of last attempts.
+    /// Returns the next time when a task that could be delivered next becomes due. We check the first task of
+    /// each lane. If that task is on its last attempt, a worker may skip it, so we check the second task too.
     pub(super) fn next_due(&self, now: ClusterTime) -> Option<ClusterTime> {
         let firsts = |head: SortKey| [Some(head), head.is_last_attempt.then(|| self.behind(head)).flatten()];
         self.heads().flat_map(firsts).flatten().map(|first| first.due).filter(|due| *due > now).min()

@@ -13,9 +13,9 @@ use crate::queue::op::Reader;
 /// A worker *keeps failing* once it has failed this many different tasks with no success in between. The
 /// number is above one because even a healthy worker occasionally receives a bad task.
 const MIN_FAILED_TASKS: u32 = 3;
-/// Absent workers are removed when a new worker arrives and the number of records is a multiple of this
-/// value. The sweep is needed because the queue isn't notified when a session ends after it closed its
-/// handle.
+/// Controls how often the records of absent workers are removed. We sweep when a new worker arrives and the
+/// number of records is a multiple of this value. Sweeping is needed because the queue isn't notified of a
+/// session's end if the session closed its handle first.
 const SWEEP_INTERVAL: usize = 64;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -39,7 +39,7 @@ pub(super) struct WorkerRecord {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Activity {
-    /// When the worker last received a task, reported a result, or found that no task was due.
+    /// The time when the worker last received a task, reported a result, or found that no task was due.
     pub(super) at: ClusterTime,
     /// The most recent distinct tasks that the worker failed since its last success. They are kept so that
     /// failing the same task again doesn't count twice.
@@ -72,8 +72,8 @@ pub(super) struct Workers {
     /// The workers that aren't marked as unhealthy, ordered by their number of failed tasks. Invariant:
     /// derived from `records`.
     ranking: OrdSet<(u32, SessionId)>,
-    /// When the queue last stopped waiting for a healthy worker and delivered a last attempt to a failing
-    /// one.
+    /// The time when the queue last stopped waiting for healthy workers and gave a task's last attempt to a
+    /// failing worker.
     pub(super) last_release: ClusterTime,
 }
 
@@ -87,7 +87,7 @@ impl Workers {
         self.ranking.iter().filter_map(|(_, worker)| Some((*worker, self.records.get(worker)?)))
     }
 
-    /// Returns the workers that don't keep failing.
+    /// Returns the healthy workers, which are those for which `keeps_failing` is false.
     pub(super) fn healthy(&self) -> impl Iterator<Item = (SessionId, &WorkerRecord)> {
         self.ranked().take_while(|(_, record)| !record.keeps_failing())
     }
@@ -139,7 +139,7 @@ impl Queue {
     }
 
     /// Marks a worker as present for one more session timeout, which allows time for its next request to
-    /// arrive. Passing `Reader::ANY` leaves the worker's recorded reader unchanged.
+    /// arrive. Also records `reader` as the worker's task type, unless it is `Reader::ANY`.
     pub(super) fn note_presence(&mut self, cx: &Context<'_>, worker: SessionId, reader: Reader) {
         if !self.guards_last_attempts(cx) {
             self.workers = Workers::default();
@@ -174,16 +174,16 @@ impl Queue {
         });
     }
 
-    /// Removes the claim of a request that stopped waiting. Its worker remains present for one more session
-    /// timeout.
+    /// Forgets a `Claim` request that is no longer waiting. Its worker still counts as present for one more
+    /// session timeout.
     pub(super) fn end_claim(&mut self, cx: &Context<'_>, taker: Caller) {
         if let Some(reader) = self.extension.claims.remove(&taker) {
             self.note_presence(cx, taker.session, reader);
         }
     }
 
-    /// Records that a worker used up one of a task's attempts. This must be called before the task is queued
-    /// again, because the failure mark determines the task's lane.
+    /// Records that a worker used up one of a task's attempts. Call this before requeuing the task, because
+    /// the resulting `FailureMark` affects the task's position in the delivery order.
     pub(super) fn note_spent_attempt(&mut self, cx: &Context<'_>, worker: SessionId, id: Index, task: &Task) {
         let earlier = self.waiting.unmark(id);
         if !self.guards_last_attempts(cx) {

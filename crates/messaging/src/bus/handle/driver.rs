@@ -69,7 +69,7 @@ pub(super) struct Driver {
     /// The registrations that were last passed to the core.
     pub(super) places: OrdMap<PlaceId, Place>,
     pub(super) answers: BTreeMap<u64, PendingRequest>,
-    /// When to wake all consumers for the requests that still haven't been picked up.
+    /// The time when we wake all consumers if some requests still haven't been picked up.
     pub(super) pickup_deadline: Option<Duration>,
 }
 

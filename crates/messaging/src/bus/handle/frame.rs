@@ -85,8 +85,8 @@ impl<B> End<B> {
 }
 
 impl<'a> Frame<'a> {
-    /// The frame that follows `Welcome` to offer the frames that legacy clients don't support. A legacy
-    /// client ignores this reply, because no request has the number 0.
+    /// The frame that a client sends after `Welcome` to announce that it supports the newer frames. It is
+    /// encoded as a reply to request 0, which doesn't exist, so a legacy client ignores it.
     pub(in crate::bus) const OFFER: Self = Frame::Reply { number: 0, end: End::NoConsumer };
 
     pub(in crate::bus) fn encode(&self) -> Bytes {

@@ -40,15 +40,16 @@ struct Queue {
     consumers: usize,
     /// The consumers that are waiting for a request, in the order in which they will be woken.
     idle: VecDeque<(u64, Waker)>,
-    /// The wanted requests, keyed by caller and arrival number. Callers are served round-robin.
+    /// The requests that haven't been abandoned, keyed by caller and arrival number. Callers are served
+    /// round-robin.
     wanted: BTreeMap<(u64, u64), QueuedRequest>,
     /// The lowest caller ID to consider for the next request, before wrapping around.
     next_caller: u64,
     /// The abandoned requests, keyed by arrival number.
     abandoned: BTreeMap<u64, QueuedRequest>,
-    /// The total `charge` of the requests in `wanted`.
+    /// The total size of the requests in `wanted`, as measured by `charge`.
     bytes: usize,
-    /// The total `charge` of the requests in `abandoned`.
+    /// The total size of the requests in `abandoned`, as measured by `charge`.
     abandoned_bytes: usize,
     /// The callers that asked to be told when none of their requests are queued anymore.
     probing: BTreeSet<u64>,
@@ -153,9 +154,9 @@ impl Inbox {
         self.last_consumer
     }
 
-    /// Removes a consumer. If it was the last one for `name`, rejects the queued requests. Returns whether
-    /// the client must update its registration, which is the case if the name is gone and the bus is still
-    /// open.
+    /// Removes a consumer. If it was the last one for `name`, rejects the queued requests. Returns `true` if
+    /// the client must update its registration, because the bus is still open and `name` has no consumers
+    /// left.
     pub(super) fn remove(&mut self, name: &str, consumer: u64) -> bool {
         self.stop_waiting(name, consumer);
         let Some(queue) = self.queues.get_mut(name) else { return false };

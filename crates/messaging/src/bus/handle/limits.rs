@@ -4,7 +4,8 @@
 pub(in crate::bus) const MESSAGE_BYTES: usize = 2 << 20;
 /// The default limit on the total size of a client's unfinished requests.
 pub(in crate::bus) const UNFINISHED_BYTES: usize = 256 << 20;
-/// A client stops sending to a consumer once this many bytes of its requests may still be queued there.
+/// A client stops sending to a consumer once the requests that may still be in that consumer's queue add up
+/// to this many bytes.
 pub(in crate::bus) const SENT_BYTES: usize = 4 << 20;
 /// The base limit on the size of the requests that are queued for one name in one client.
 pub(in crate::bus) const QUEUE_BYTES: usize = 64 << 20;
@@ -19,7 +20,8 @@ pub(in crate::bus) const UNREAD_BYTES: usize = 16 << 20;
 /// A client is disconnected if more than this many bytes are waiting to be sent to it.
 pub(in crate::bus) const LINK_BYTES: usize = 256 << 20;
 
-/// Returns how many bytes a request counts for in the limits, which is its message plus bookkeeping overhead.
+/// Returns the size of a request for the purpose of these limits, which is the length of its message plus a
+/// fixed overhead.
 pub(in crate::bus) fn charge(message: &[u8]) -> usize {
     message.len() + 256
 }

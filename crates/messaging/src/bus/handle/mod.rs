@@ -64,7 +64,8 @@ struct Shared {
 #[derive(Clone, Debug)]
 struct Attachment {
     inner: Arc<BusInner>,
-    /// Whether the application called `open` on this handle, as opposed to another handle for the same path.
+    /// Whether the application called `open` on this handle. If not, the bus was opened through another
+    /// handle for the same path.
     is_own: bool,
 }
 
@@ -316,8 +317,8 @@ impl DistributedMessageBus {
     }
 }
 
-/// Returns the address that other clients should connect to. This is `bound` unless `advertise` is set, in
-/// which case a port of zero is replaced by the port of `bound`.
+/// Returns the address that other clients should connect to, which is `advertise` if it is set and `bound`
+/// otherwise. If `advertise` has port 0, the port of `bound` is used instead.
 fn advertised(advertise: Option<&str>, bound: String) -> String {
     let Some(advertise) = advertise else { return bound };
     match (advertise.strip_suffix(":0"), bound.rsplit_once(':')) {

@@ -466,7 +466,8 @@ impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
         }
     }
 
-    /// Prepares to check whether writing `value` erases unknown fields. See [`ErasedFields::rewrite`].
+    /// Prepares a check for whether writing `value` would erase stored fields that the type `T` doesn't have.
+    /// See [`ErasedFields::rewrite`].
     fn rewrite(&self, value: Option<&Bytes>) -> Option<Rewrite> {
         self.erased_fields.rewrite::<T>(value?)
     }

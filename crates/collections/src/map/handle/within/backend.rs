@@ -21,8 +21,8 @@ use crate::map::table::{Span, Table, When};
 #[derive(Clone, Default)]
 pub(super) struct Overlay {
     pub(super) is_cleared: bool,
-    /// The latest value that the transaction wrote to each key, or `None` if it removed the key. A `clear`
-    /// empties this map.
+    /// The latest value that the transaction wrote to each key, or `None` if it removed the key. Calling
+    /// `clear` in the transaction discards these writes.
     pub(super) writes: BTreeMap<Bytes, Option<Bytes>>,
 }
 
@@ -34,12 +34,13 @@ impl Overlay {
     }
 }
 
-/// A transaction's pending writes to one map. There is at most one write per key, because the writes all get
-/// the same version, and a version must identify a single value.
+/// A transaction's pending writes to one map. All writes in a transaction get the same version, and a version
+/// must identify a single value, so we keep at most one write per key.
 #[derive(Default)]
 struct Effects {
     overlay: Overlay,
-    /// The pending write for each key, with its ID in the transaction and whether it preserves a deadline.
+    /// The pending write for each key. The tuple holds the write's ID in the transaction, the write itself,
+    /// and whether it preserves the entry's deadline.
     writes: BTreeMap<Bytes, (EffectId, Write, bool)>,
 }
 

@@ -176,13 +176,14 @@ impl<K: TableKind> Table<K> {
         let had_deadline = self.expiry.remaining(&key, ClusterTime::ZERO).is_some();
         let has_deadline = if keeps_deadline && held.is_some() { had_deadline } else { keep_ms.is_some() };
         let bytes = |value: &Bytes, expires| match measure {
-            // A deadline stores a second copy of the key.
+            // An entry with a TTL counts its key twice, because the deadline stores a copy of it.
             Measure::Bytes => value.len() + (key.len() + ENTRY_BYTES) * (1 + usize::from(expires)),
             Measure::Memory => entry_memory(&key, value, expires),
         };
         let after = value.map_or(0, |value| bytes(&value, has_deadline));
         let before = held.as_ref().map_or(0, |held| bytes(&held.value, had_deadline));
-        // If the condition fails, the write doesn't free the old entry, so don't predict that it shrinks.
+        // A write whose condition fails leaves the old entry in place, so don't predict that it frees any
+        // space.
         let before =
             if when.holds(held.as_ref().map(|held| held.version)) { before } else { before.min(after) };
         Some(SizeChange { key, before, after })
@@ -264,8 +265,8 @@ impl<K: TableKind> Apply<EndTurn> for Table<K> {
 
 impl<K: TableKind> Apply<Clear> for Table<K> {
     fn apply(&mut self, cx: &mut CommandContext<'_>, _: Clear) {
-        // Keep a clone, which shares its nodes with `expiry`, so that `discard` frees the deadlines below
-        // instead of `clear_all` freeing them here. `discard` frees large values on another thread.
+        // Freeing many deadlines is slow, so leave that to `discard`, which frees large values on another
+        // thread. This clone shares its nodes with `expiry`, which keeps `clear_all` from freeing them.
         let deadlines = self.expiry.clone();
         self.expiry.clear_all(cx);
         let held = mem::take(&mut self.entries);

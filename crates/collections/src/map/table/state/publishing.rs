@@ -97,8 +97,9 @@ impl Watches {
         }
     }
 
-    /// Returns every watched scope that contains at least one of `entries`, possibly along with scopes that
-    /// nobody watches. Iterates over either the entries or the watches, whichever there are fewer of.
+    /// Returns every watched scope that contains at least one of `entries`. The result may also include
+    /// scopes that nobody watches. To save time, this iterates over whichever is smaller: the set of entries
+    /// or the set of watches.
     fn scopes_with(&self, entries: &Entries) -> Vec<Scope> {
         if entries.len() >= self.len() {
             let has_entry = |scope: &&Scope| match scope {

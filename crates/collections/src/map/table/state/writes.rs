@@ -55,8 +55,8 @@ impl When {
 }
 
 impl<K: TableKind> Table<K> {
-    /// Writes or removes a key, passes the outcome to `reply`, and returns its result. If `is_keeping` is
-    /// set, overwriting an entry preserves its deadline.
+    /// Writes or removes a key, and returns the result of calling `reply` with the outcome. If `is_keeping`
+    /// is set, overwriting an entry preserves its deadline.
     fn write<T>(
         &mut self,
         cx: &mut Context<'_>,

@@ -79,7 +79,8 @@ impl Cron {
         }
     }
 
-    /// Converts a tick's span to local time, in milliseconds since 1970 on the zone's clocks.
+    /// Converts a span that ends at a tick (a scheduled time) to local time. The result is in milliseconds
+    /// since the start of 1970 in this time zone.
     ///
     /// Returns `None` if the tick falls on the second occurrence of a local time, after the clocks were set
     /// back.

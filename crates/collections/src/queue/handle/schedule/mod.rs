@@ -189,8 +189,8 @@ impl Schedule {
         }
     }
 
-    /// Returns a warning for each misleading step in a cron expression. `interval_option` is how the reader
-    /// can ask for a fixed interval instead.
+    /// Returns a warning for each misleading step in a cron expression. `interval_option` names the option
+    /// that the user can set to get a fixed interval instead.
     #[cfg(feature = "cron")]
     #[doc(hidden)]
     #[must_use]
@@ -201,7 +201,8 @@ impl Schedule {
         }
     }
 
-    /// Returns those [warnings](Schedule::warnings) that are about a difference from older clients.
+    /// Returns only the [warnings](Schedule::warnings) about steps that older clients may interpret
+    /// differently.
     #[cfg(feature = "cron")]
     #[doc(hidden)]
     #[must_use]
@@ -212,7 +213,8 @@ impl Schedule {
         }
     }
 
-    /// Converts a tick's span to local time, if the schedule has a time zone.
+    /// Converts a span that ends at a tick (a scheduled time) to local time. Returns `None` if the schedule
+    /// has no time zone.
     #[cfg_attr(not(feature = "cron"), expect(unused_variables, reason = "only cron has time zones"))]
     fn local(&self, span: Span) -> Option<Span> {
         match &self.times {
@@ -261,8 +263,9 @@ pub(super) async fn run(
     let mut record = read(queue, name).await?.unwrap_or_default();
     let mut change = schedule.change(&record, wall_clock::now());
     let mut backoff = Backoff::default();
-    // The most recent span whose task was already submitted by a host with different time zone data. The
-    // queue doesn't mark such a span as covered, so this client has to remember it.
+    // The most recent span that the queue skipped as a duplicate, because a host with different time zone
+    // data had already submitted a task for the same local time. The queue doesn't record such a span as
+    // handled, so this client has to remember it.
     let mut repeated = None::<Span>;
     loop {
         if let Some(span) = repeated {
@@ -273,8 +276,8 @@ pub(super) async fn run(
             Step::Pass(span) => (span, None),
             Step::Wait(_) => {
                 wait(queue, schedule, &record).await?;
-                // The read waits until the cluster is available. Only then does the next iteration decide
-                // whether the tick was missed.
+                // This read blocks while the cluster is unavailable. The next iteration therefore takes any
+                // outage into account when it decides whether the tick was missed.
                 match read(queue, name).await? {
                     Some(present) => record = present,
                     None if schedule.is_covered_ahead(&record, wall_clock::now()) => {
@@ -325,8 +328,9 @@ pub(super) async fn run(
     }
 }
 
-/// Sends a tick to the queue. Uses the older `Tick` command if there are no extras and no local time, or if
-/// there are no extras and the servers run version 0.1.2 or older.
+/// Tells the queue about a tick, using `LocalTick` if it has task extras or a local time, and the older
+/// `Tick` command otherwise. Servers of version 0.1.2 or older don't support `LocalTick`, so we fall back to
+/// `Tick` unless that would lose the extras.
 async fn send(
     handle: &Handle<Queue>,
     tick: LocalTick,
@@ -348,8 +352,8 @@ async fn read(queue: &Requests<Queue>, name: &str) -> Result<Option<ScheduleReco
     Ok(found.into_iter().next().map(|(_, record)| record))
 }
 
-/// Waits until a tick is due. If a client with a wrong clock covered the upcoming ticks, returns early so
-/// that the caller notices when an operator resets the schedule.
+/// Waits until a tick is due. Returns early if a client with a wrong clock already marked the upcoming ticks
+/// as handled. The caller then rereads the record, and notices if an operator has reset the schedule.
 async fn wait(
     queue: &Requests<Queue>,
     schedule: &Schedule,

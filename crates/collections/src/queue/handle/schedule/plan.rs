@@ -10,9 +10,9 @@ pub(super) enum Step {
     /// Wait until this time, because no tick is due before it. `None` means that the schedule has no more
     /// ticks.
     Wait(Option<u64>),
-    /// Mark the span as covered, and submit a task for the tick at its end.
+    /// Mark the span as handled, and submit a task for the scheduled time at the end of the span.
     Tick(Span),
-    /// Mark the span as covered without submitting a task.
+    /// Mark the span as handled without submitting a task.
     Pass(Span),
 }
 
@@ -43,15 +43,15 @@ impl Schedule {
         }
     }
 
-    /// Returns the first step for a schedule that differs from the queue's record, or `None` if there is no
-    /// change to record. The step covers the time up to `now`, so that the new schedule doesn't submit ticks
-    /// from before the change.
+    /// Returns the step that records a changed schedule in the queue, or `None` if there is no change to
+    /// record. The step marks all time up to `now` as handled, so that the new schedule doesn't submit tasks
+    /// for times before the change.
     pub(super) fn change(&self, record: &ScheduleRecord, now: u64) -> Option<Step> {
         let from = self.last_covered(&record.covered, now).filter(|_| record.text != self.to_string())?;
         Some(Step::Pass(Span { from: from.min(now), to: now }))
     }
 
-    /// Returns whether the upcoming ticks were already covered by a client whose clock is far ahead.
+    /// Returns whether a client whose clock is far ahead already marked the upcoming ticks as handled.
     pub(super) fn is_covered_ahead(&self, record: &ScheduleRecord, now: u64) -> bool {
         self.last_covered(&record.covered, now).is_some_and(|end| self.is_missed(now, end))
     }
@@ -60,8 +60,9 @@ impl Schedule {
         now.saturating_sub(tick) > self.tolerance_ms
     }
 
-    /// Returns the end of the covered span from which this client should continue. Spans that start far in
-    /// the future come from a wrong clock, so they are ignored for now.
+    /// Returns the time from which this client should look for the next tick, which is the end of a span that
+    /// was already handled. Spans that start far in the future come from a wrong clock, so they are ignored
+    /// for now.
     fn last_covered(&self, spans: &[Span], now: u64) -> Option<u64> {
         let spans =
             &spans[..spans.partition_point(|span| span.from <= now.saturating_add(self.tolerance_ms))];

@@ -15,7 +15,7 @@ struct Field {
     cycle: &'static str,
     first: usize,
     last: usize,
-    /// Names that can be used instead of numbers, starting with the name of `first`.
+    /// The names that can be used instead of numbers, in order. The first name stands for the number `first`.
     aliases: &'static [&'static str],
 }
 
@@ -41,7 +41,7 @@ const WEEKDAY: Field = Field {
     aliases: &["SUN", "MON", "TUE", "WED", "THU", "FRI", "SAT"],
 };
 
-/// The alternative number for Sunday, which lets a range end on that day.
+/// Cron accepts 7 as well as 0 for Sunday, so that a range of weekdays can end on Sunday.
 const LATE_SUNDAY: usize = 7;
 
 /// Returns a warning for each misleading step in a valid expression. `interval_option` names the option with
@@ -121,7 +121,8 @@ impl<'a> Step<'a> {
         let Field { name, units, cycle, .. } = field;
         let period = field.last - field.first + 1;
         let is_misleading = match self.end {
-            // A range such as `9-17/2` has a deliberate gap, so only a step that has no effect is a mistake.
+            // A range such as `9-17/2` leaves a gap on purpose. Warn only if the step is too large to reach a
+            // second value in the range.
             Some(end) if start > field.first || end < field.last => size > end - start && size != period,
             // `30/30` leaves out minute 0, because every hour starts at minute 30 again.
             None if start >= field.first + size && size != period => true,

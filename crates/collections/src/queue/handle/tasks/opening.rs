@@ -22,14 +22,15 @@ pub(super) fn open(
     open_checked(session, path, &own, sharing, move |handle| async move { agree(&handle, wanted).await })
 }
 
-/// Declares the wanted settings, and returns an error if they conflict with the ones that the queue ends up
-/// with.
+/// Proposes the `wanted` settings to the queue. Returns an error if the queue keeps settings that conflict
+/// with them.
 async fn agree(handle: &Handle<Queue>, wanted: Option<QueueSettings>) -> Result<(), ResourceError> {
     let own = wanted.filter(|wanted| *wanted != QueueSettings::default());
     let found = declare(handle, own).await?;
     let Some(wanted) = wanted.filter(|wanted| *wanted != found) else { return Ok(()) };
-    // A client with the default settings is typically a producer, which is only affected by the capacity.
-    // Existing applications rely on the open failing if a capacity was declared.
+    // A client with the default settings is typically a producer, and capacity is the only setting that
+    // affects producers. If the queue has a declared capacity, opening it must still fail, because existing
+    // applications rely on that.
     if own.is_none() && (found.get_capacity().is_none() || !are_declared(handle).await?) {
         return Ok(());
     }
@@ -55,8 +56,9 @@ async fn agree(handle: &Handle<Queue>, wanted: Option<QueueSettings>) -> Result<
     Ok(())
 }
 
-/// Returns whether a client has declared the settings since the queue was last opened while empty and unused.
-/// Returns `false` for servers of version 0.1.2 or older, which don't support the query.
+/// Returns whether a client has declared the queue's settings. A declaration can be reset when the queue is
+/// reopened while it is empty and unused. Returns `false` for servers of version 0.1.2 or older, which don't
+/// support the query.
 async fn are_declared(handle: &Handle<Queue>) -> Result<bool, ResourceError> {
     match handle.query(&Status {}, Consistency::Linearizable).reply().await {
         Err(ResourceError::NotUnderstood { .. }) => Ok(false),
@@ -64,8 +66,8 @@ async fn are_declared(handle: &Handle<Queue>) -> Result<bool, ResourceError> {
     }
 }
 
-/// Extends the queue if necessary, and sends it the settings that a request to open it can't carry. Returns
-/// the settings that the queue has afterward.
+/// Enables the queue's task queue features if necessary, and sends the settings that aren't part of the
+/// request to open a queue. Returns the queue's resulting settings.
 async fn declare(
     handle: &Handle<Queue>,
     wanted: Option<QueueSettings>,

@@ -44,7 +44,7 @@ pub struct TaskOptions {
     headers: BTreeMap<String, String>,
 }
 
-/// A task and its extras, in the form that commands carry.
+/// A task together with its `Extras` (group, headers and rerun flag), as it is sent in commands.
 pub(in crate::queue::handle) type FullTask = (NewTask, Extras);
 
 impl TaskOptions {
@@ -242,8 +242,10 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         )
     }
 
-    /// Like [`submit_all_with`](DistributedTaskQueue::submit_all_with), but the error for a batch that can
-    /// never fit explains that, instead of being [`QueueError::Full`]. The command line uses this method.
+    /// Like [`submit_all_with`](DistributedTaskQueue::submit_all_with), but returns a descriptive error
+    /// instead of [`QueueError::Full`] if the batch can never fit.
+    ///
+    /// The `atomix` command uses this method.
     #[doc(hidden)]
     pub fn submit_all_explained(
         &self,
@@ -365,7 +367,7 @@ fn reported_as_full(queue: &Handle<Queue>, oversized: Oversized) -> QueueError {
 /// The first error among the commands of a batch.
 struct Interruption {
     error: QueueError,
-    /// Describes how far the batch got, if other commands may have had a different effect.
+    /// A message that says how many tasks were submitted, or `None` if `error` applies to the whole batch.
     progress: Option<String>,
 }
 

@@ -16,8 +16,8 @@ use pin_project_lite::pin_project;
 use super::failure::Failure;
 
 pin_project! {
-    /// Wraps the future `F` of a handler call. The wrapper is `Send` if the witness `W`, which is the future
-    /// of the same call made by value, is `Send`.
+    /// Wraps `F`, the future returned by a call to a handler, so that it can be `Send`. `W` is the future
+    /// that the same call would return if it consumed the handler. The wrapper is `Send` whenever `W` is.
     pub(super) struct HandlerFuture<F, W> {
         #[pin]
         future: F,

@@ -49,7 +49,8 @@ pub(super) struct Claimant {
 }
 
 impl<T: DeserializeOwned> DistributedTaskQueue<T> {
-    /// Immediately requests a task, after reporting any attempts that were lost with an earlier session.
+    /// Immediately requests a task. First reports any attempts that were interrupted when an earlier session
+    /// was lost.
     pub(super) fn claim(
         &self,
         claimant: &Claimant,
@@ -63,7 +64,8 @@ impl<T: DeserializeOwned> DistributedTaskQueue<T> {
         let acquittal = lost.report(queue.handle());
         let request = queue.request_from(claimant.location, &Claim { wait, reader }, until);
         async move {
-            // Don't let the report of lost attempts delay the result, because only the request has a timeout.
+            // Stop waiting for the report of lost attempts once the request has a result, because the report
+            // has no timeout.
             let answer = match select(pin!(acquittal), pin!(request)).await {
                 Either::Left(((), request)) => request.await,
                 Either::Right((answer, _)) => answer,
@@ -107,8 +109,8 @@ impl<T: DeserializeOwned> DistributedTaskQueue<T> {
     }
 }
 
-/// Returns a hash of a type's name, fields and variants. A collision is harmless, because a task that only
-/// one of the two types can decode just waits longer.
+/// Returns a hash of a type's name, fields and variants. If two types have the same hash, the only
+/// consequence is a longer wait for tasks that just one of them can decode.
 fn reader_of<T: DeserializeOwned>() -> Reader {
     // Building the outline runs the application's `Deserialize` code on made-up values, so it may panic.
     let outline = catch_unwind(|| Outline::default().with::<T>().lines()).unwrap_or_default();
@@ -182,8 +184,8 @@ impl TaskClaim {
         })
     }
 
-    /// Records the attempt as lost if its session ended or may have ended, so that the queue can be told that
-    /// this process survived.
+    /// Records the attempt as lost if its session ended or may have ended. We later report this to the queue,
+    /// so that it doesn't mistake the lost session for a crash.
     pub(super) fn note_if_lost(&self) {
         if matches!(self.hold.loss(), Some(Loss::Lapsed | Loss::SessionEnded(_))) {
             self.lost.add([(self.attempt.id(), self.attempt.number())]);
@@ -258,7 +260,8 @@ impl TaskClaim {
     fn end_with(self, call: Call<bool>) -> Report {
         self.note_if_lost();
         Box::pin(async move {
-            // On an error, dropping the hold returns the task to the queue, unless the command took effect.
+            // If the command fails, `self.hold` is dropped, which returns the task to the queue unless the
+            // command took effect after all.
             let (_, has_counted) = call.await?;
             self.hold.ended();
             Ok(has_counted)

@@ -20,11 +20,12 @@ use crate::queue::settings::milliseconds;
 /// The marker that replaces the middle of an error message that is too long.
 const GAP: &str = "\n[...]\n";
 
-/// Converts a type-erased pointer to an error of one specific type into a pointer to a trait object.
+/// A function that casts a type-erased pointer back to a specific error type, and returns it as a
+/// `dyn Error`.
 type Cast = fn(*const ()) -> *const (dyn Error + 'static);
 
-/// The error types that other crates registered with [`Failure::recognize`], because this crate can't refer
-/// to them.
+/// The error types that were registered with [`Failure::recognize`]. Other crates have to register their
+/// types because this crate can't refer to them directly.
 static REGISTERED_TYPES: Mutex<BTreeMap<TypeId, Cast>> = Mutex::new(BTreeMap::new());
 
 /// The error that a task handler returns. It says why the attempt failed and when the task should run again.

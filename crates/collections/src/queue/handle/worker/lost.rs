@@ -1,4 +1,4 @@
-//! Tells the queue about attempts that were lost with a session even though the process kept running.
+//! Tells the queue when attempts were interrupted by a lost session rather than by a crash.
 //!
 //! The queue only sees that a session ended. Without these reports, it would mistake two outages for two
 //! crashes, and suspect the tasks of causing them.

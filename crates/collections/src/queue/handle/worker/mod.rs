@@ -57,8 +57,8 @@ pub(super) async fn work<T: Serialize + DeserializeOwned, E>(
     let claimant = Claimant { location, phase: None };
     let mut report = None;
     loop {
-        // Send the previous report and the next request in one round trip. A failed report can be ignored,
-        // because the request also fails if the client can't continue.
+        // Send the previous task's result and the request for the next task in one round trip. We can ignore
+        // an error from the former, because any fatal error also makes the request fail.
         let claimed = match join(OptionFuture::from(report.take()), tasks.next_claim(&claimant)).await.1 {
             Err(QueueError::Resource(ResourceError::NotUnderstood { .. })) => {
                 Box::pin(legacy::attempt(&tasks.queue, location, &mut handler)).await?;
@@ -71,7 +71,8 @@ pub(super) async fn work<T: Serialize + DeserializeOwned, E>(
             let task = tasks.decode(&attempt)?;
             call_mut(&mut handler, task).await.map_err(|error| Failure::of_any(&error))
         };
-        // Box the handler's future, or each nested future would reserve space for another copy of it.
+        // Box the handler's future. Otherwise, each future that wraps it would reserve space for its own
+        // copy.
         report = claimed.run(Box::pin(handling)).await;
     }
 }
@@ -181,7 +182,7 @@ impl<T: Serialize + DeserializeOwned> Worker<T> {
                 }
                 running.handlers.push(handle(&self.tasks, &handler, claimed));
                 running.poll(cx);
-                // The next poll looks at `stop`, and makes further requests.
+                // Ask to be polled again, so that we check `stop` and request more tasks.
                 cx.waker().wake_by_ref();
             }
             Poll::Pending
@@ -291,8 +292,8 @@ async fn handle<T: DeserializeOwned, H: AsyncFn(T, Attempt) -> Result<(), Failur
 struct Handlers<H> {
     handlers: FuturesUnordered<H>,
     reports: FuturesUnordered<Report>,
-    /// The error of the most recent report that failed. It matters only during shutdown, because a running
-    /// worker learns from its next request whether the client can continue.
+    /// The most recent error from reporting a task's result. It is only used during shutdown. Until then, the
+    /// worker detects fatal errors when its next request for a task fails.
     failed_report: Option<QueueError>,
 }
 

@@ -17,7 +17,7 @@ use crate::queue::error::QueueError;
 use crate::queue::handle::capacity::Oversized;
 
 thread_local! {
-    /// The attempt whose handler this thread is polling.
+    /// The rejection record of the attempt whose handler is currently being polled on this thread.
     static CURRENT: RefCell<Option<Arc<Rejections>>> = const { RefCell::new(None) };
 }
 
@@ -53,14 +53,15 @@ fn lock(record: &Mutex<Record>) -> MutexGuard<'_, Record> {
     record.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Notes that a full queue rejected a call. `None` means that the call may succeed later.
+/// Records that a full queue rejected a call. `oversized` is `None` if the call may succeed later.
 pub(in crate::queue::handle) fn note(oversized: Option<Oversized>) {
     CURRENT.with_borrow(|current| {
         lock(current.as_ref().map_or(&OUTSIDE_HANDLERS, |attempt| &attempt.own)).add(oversized);
     });
 }
 
-/// Converts the error of a call that adds one task, and notes it if the queue was full.
+/// Converts the error from adding a single task into a `QueueError`, and records a rejection if the queue was
+/// full.
 pub(in crate::queue::handle) fn noted(error: impl Into<QueueError>) -> QueueError {
     let error = error.into();
     if error == QueueError::Full {
@@ -74,11 +75,11 @@ pub(in crate::queue::handle) fn is_handler_of(path: &str) -> bool {
     CURRENT.with_borrow(|current| current.as_ref().is_some_and(|attempt| attempt.queue == path))
 }
 
-/// The rejections by full queues during one attempt.
+/// Tracks the calls that were rejected during one attempt because a queue was full.
 pub(super) struct Rejections {
     queue: String,
     own: Mutex<Record>,
-    /// The number of rejections outside handlers when the attempt started.
+    /// The value of `OUTSIDE_HANDLERS.count` at the start of the attempt.
     start: u64,
 }
 
@@ -88,7 +89,7 @@ impl Rejections {
         Arc::new(Rejections { queue: queue.into(), own: Mutex::new(Record::EMPTY), start })
     }
 
-    /// Runs `handler`, and collects the notes of the calls that it awaits.
+    /// Runs `handler`, and attributes any rejections that occur while it is being polled to this attempt.
     pub(super) fn watch<F: Future + Unpin>(
         self: Arc<Self>,
         mut handler: F,

@@ -23,8 +23,8 @@ pub(in crate::queue::handle) struct Shortage(Arc<Mutex<State>>);
 #[derive(Default)]
 struct State {
     current: Option<Failures>,
-    /// The number of times each task was postponed. A count outlives the shortage, because a task that fills
-    /// a queue on its own can keep failing while other tasks succeed.
+    /// The number of times each task was postponed. The counts are kept after a shortage ends, because a task
+    /// that fills a queue on its own can keep failing while other tasks succeed.
     postponements: BTreeMap<Index, u32>,
 }
 
@@ -58,7 +58,8 @@ impl Shortage {
     pub(super) fn count_postponement(&self, task: Index) -> Option<u32> {
         let counts = &mut self.lock().postponements;
         if counts.len() >= MAX_REMEMBERED_TASKS && !counts.contains_key(&task) {
-            // Evicting the newest task lets the others reach a warning, however many tasks are waiting.
+            // Evict the newest task. The older ones then keep their counts and eventually trigger a warning,
+            // no matter how many tasks are waiting.
             counts.pop_last();
         }
         let count = counts.entry(task).or_default();

@@ -104,8 +104,8 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Worker<T> {
     }
 }
 
-/// Runs a handler in a new tokio task for as long as its grant is valid. Dropping this future aborts the
-/// tokio task.
+/// Runs a handler in a new tokio task for as long as this client holds the queue's task. Dropping this future
+/// aborts the tokio task.
 ///
 /// The tokio task gets only a weak reference to the hold, so a handler that blocks forever can't delay a
 /// shutdown or a session recovery.
@@ -114,7 +114,7 @@ async fn spawned(
     rejections: Arc<Rejections>,
     handler: impl Future<Output = Result<(), Failure>> + Send + 'static,
 ) -> Result<(), Failure> {
-    // Box the handler's future, or each nested future would reserve space for another copy of it.
+    // Box the handler's future. Otherwise, each future that wraps it would reserve space for its own copy.
     let handler = rejections.watch(Box::pin(handler));
     let guarded = async move { hold.run(handler).await };
     let mut task = JoinSet::new();

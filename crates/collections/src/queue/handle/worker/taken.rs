@@ -138,8 +138,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
                     Ok(task) => return Ok(TakenTask { task, claim: claimed }),
                     Err(failure) => failure,
                 };
-                // A failed report can be ignored, because the next request also fails if the client can't
-                // continue.
+                // We can ignore an error here, because any fatal error also makes the next request fail.
                 let _ = claimed.take().report(Err(failure)).await;
                 next = claim(&tasks);
             }

@@ -21,7 +21,7 @@ struct Report {
     states: usize,
     /// Whether the search reached every state, instead of stopping at its depth limit.
     is_complete: bool,
-    /// The shortest history that breaks each promise.
+    /// For each property that was violated, the shortest history that violates it.
     faults: BTreeMap<Promise, Vec<Step>>,
 }
 
@@ -41,12 +41,14 @@ impl fmt::Display for Report {
     }
 }
 
-/// Visits every state that is at most `depth` steps away from the end of `opening`.
+/// Runs the steps in `opening`, and then visits every state that can be reached in at most `depth` more
+/// steps.
 fn search(registry: Registry, scope: Scope, opening: &[Step], depth: usize) -> Report {
     let mut report = Report { is_complete: true, ..Report::default() };
     let mut seen = BTreeSet::new();
-    // Keeping a whole world for each pending state would take gigabytes, so only its history is kept. Consecutive
-    // histories share most of their steps, so `path` keeps the world after each step of the previous one.
+    // Storing a whole `World` for each pending state would take gigabytes, so we store only its history and
+    // replay it. Consecutive histories share most of their steps, so `path` caches the `World` after each
+    // step of the previous history.
     let mut pending = VecDeque::from([opening.to_vec()]);
     let (mut previous, mut path) = (Vec::new(), vec![World::new(registry, scope)]);
     while let Some(history) = pending.pop_front() {
@@ -97,8 +99,9 @@ fn assert_no_faults(scope: Scope, opening: &[Step], depth: usize) {
 const PAIR: Scope = Scope { slots: &[1, 1], tasks: 3, subtasks: 1, attempts: 2, old_worker: None };
 const UNLIMITED: usize = usize::MAX;
 
-/// It takes seven steps until one worker is busy and the other one keeps failing. Starting there lets a shallow search
-/// reach the waits and releases.
+/// Returns the seven steps that make one worker busy and make the other fail three tasks in a row. Starting
+/// from there, even a shallow search reaches the states in which a last attempt is held back and later
+/// released.
 fn with_a_failing_worker() -> Vec<Step> {
     let failures = (1..4).flat_map(|task| [Step::Ask { worker: 1 }, Step::Fail { worker: 1, task }]);
     [Step::Ask { worker: 0 }].into_iter().chain(failures).collect()

@@ -14,15 +14,16 @@ const FIVE_MINUTES: Duration = Duration::from_secs(300);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Promise {
-    /// A worker that doesn't keep failing never waits while a task that it can read is due.
+    /// A healthy worker never has to wait while a task that it can decode is due.
     HealthyWorkersNeverWait,
-    /// While a task is due and a worker that can read it is asking, some worker takes or finishes a task at least
-    /// every five minutes. Each task has a limited number of attempts, so this bounds the wait of every task.
+    /// If a worker is waiting and a task that it can decode is due, some worker takes or finishes a task at
+    /// least every five minutes. Each task has a limited number of attempts, so no task waits forever.
     ProgressInFiveMinutes,
-    /// The queue never comes to rest with a handler that waits for a task which an idle worker could run.
+    /// The queue never gets stuck with a handler waiting for a subtask that an idle worker could run.
     NoDeadlock,
-    /// While a healthy worker is busy or asking, a worker that keeps failing gets a last attempt only after five
-    /// minutes without progress and without another release, and then it gets the oldest one.
+    /// While a healthy worker is running or requesting tasks, a worker that keeps failing normally gets no
+    /// last attempts. If the healthy workers make no progress for five minutes, it may get the oldest one,
+    /// but at most once every five minutes.
     BacklogIsProtected,
 }
 
@@ -30,10 +31,11 @@ pub(super) enum Promise {
 pub(super) struct Monitor {
     /// The tasks that each worker has failed since its last success.
     failed: Vec<BTreeSet<u8>>,
-    /// When each worker last took or finished a task.
+    /// The time when each worker last took or finished a task.
     progress: Vec<ClusterTime>,
     last_release: ClusterTime,
-    /// Since when a worker has been waiting for a due task, with no progress anywhere.
+    /// The time when the current stall began. During a stall, a worker is waiting for a task that is due, and
+    /// no worker makes progress.
     stalled_since: Option<ClusterTime>,
     pub(super) broken: Vec<Promise>,
 }
@@ -79,7 +81,7 @@ impl Monitor {
 }
 
 impl World {
-    /// Returns the workers that ask for a task although one that they can read is due.
+    /// Returns the workers that are still waiting even though a task that they can decode is due.
     fn starved_workers(&self) -> Vec<usize> {
         let due = || self.queue().waiting.tasks().values().filter(|task| task.details.due <= self.server.now);
         let is_starved = |at: &usize| {
@@ -109,7 +111,7 @@ impl World {
         }
     }
 
-    /// Checks a last attempt that `worker` has just received.
+    /// Checks that `worker` was allowed to receive this task's last attempt.
     pub(super) fn check_last_attempt(&mut self, worker: usize, id: Index, task: &Task) {
         let (now, monitor) = (self.server.now, &self.monitor);
         let healthy = Vec::from_iter(self.workers.iter().enumerate().filter(|(at, peer)| {

@@ -14,9 +14,10 @@ use crate::queue::QueueSettings;
 use crate::queue::op::{Claim, Done, Enqueue, Fail, Leave, NewTask, Reader, Retry, Returned};
 use crate::queue::state::Queue;
 
-/// Time passes in steps of this length, which is half of the longest wait and also the session timeout.
+/// Simulated time advances in steps of this length. One step equals the session timeout, and two steps equal
+/// the longest time that a last attempt is held back.
 pub(super) const PERIOD: Duration = Duration::from_secs(150);
-/// A worker with this reader can't decode the first task.
+/// Identifies the task type of an outdated worker, which can't decode the first task.
 const OLD_READER: Reader = Reader(2);
 
 /// The bounds of a search.
@@ -67,7 +68,8 @@ pub(super) struct Worker {
     caller: Caller,
     reader: Reader,
     pub(super) request: Option<Sequence>,
-    /// The tasks that it runs, each with its request and the subtask that the handler waits for.
+    /// The tasks that the worker is running. Each has the sequence number of its request, and the subtask
+    /// that its handler is waiting for, if any.
     pub(super) running: BTreeMap<u8, (Sequence, Option<u8>)>,
 }
 
@@ -95,7 +97,7 @@ impl World {
         let monitor = Monitor::new(workers.len());
         let mut world = World { scope, server, producer, submitted: 0, workers, monitor };
         (0..scope.tasks).for_each(|_| _ = world.submit());
-        // From now on, a task that fails lines up behind those that haven't run yet.
+        // Advance the clock, so that a task that fails is requeued behind those that haven't run yet.
         world.take(Step::TimePasses);
         world
     }
@@ -207,7 +209,7 @@ impl World {
         })
     }
 
-    /// Returns whether there is a subtask, and it is neither done nor dead.
+    /// Returns `true` if `subtask` is `Some` and that task is still waiting or in progress.
     pub(super) fn is_open(&self, subtask: Option<u8>) -> bool {
         let mut open = self.queue().waiting.tasks().values().chain(self.queue().in_hand.values());
         subtask.is_some_and(|subtask| open.any(|task| task.item.value[0] == subtask))
@@ -217,9 +219,12 @@ impl World {
         std::mem::take(&mut self.monitor.broken)
     }
 
-    /// Returns a hash of what decides who gets which task. It replaces IDs with numbers and times with ages in
-    /// periods, so that the number of states is finite. It ignores the pauses of `Health` and the exact backoff
-    /// of an undecodable task, so the search follows only one of the states that differ just in those.
+    /// Returns a hash of the state that determines which worker gets which task.
+    ///
+    /// To keep the number of states finite, the hash uses task and worker numbers instead of IDs, and ages
+    /// (in multiples of `PERIOD`) instead of times. It ignores the pauses that `Health` imposes and the exact
+    /// backoff of an undecodable task. States that differ only in those details count as one, so the search
+    /// explores just one of them.
     pub(super) fn fingerprint(&self) -> u64 {
         let (queue, now, mut hasher) = (self.queue(), self.server.now, DefaultHasher::new());
         let position = |session: SessionId| self.workers.iter().position(|it| it.caller.session == session);
@@ -250,7 +255,8 @@ impl World {
     }
 }
 
-/// Returns the number of periods between two times. More than two make no difference to the queue.
+/// Returns the number of whole periods between two times. The result is capped at two, because the queue
+/// treats all longer times the same.
 pub(super) fn age(since: ClusterTime, now: ClusterTime) -> u64 {
     if since == ClusterTime::ZERO { 2 } else { (now.since(since).as_secs() / PERIOD.as_secs()).min(2) }
 }

@@ -16,7 +16,8 @@ const COPIED_BYTES: usize = 64 << 10;
 /// Another client that connected to this one to send requests.
 #[derive(Debug, Default)]
 pub(super) struct Caller {
-    /// Whether the caller accepted [`Frame::OFFER`], which means that it supports the newer frames.
+    /// Whether the caller accepted [`Frame::OFFER`], which means that it supports frames such as `Read` and
+    /// `Probe` that legacy clients don't.
     pub(super) is_current: bool,
     /// The number of bytes of replies that we sent but the caller hasn't acknowledged yet.
     unread: usize,

@@ -27,7 +27,7 @@ use crate::bus::op::Place;
 /// A connection is closed if its handshake takes longer than this. A client that we were connecting to then
 /// counts as unreachable.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long we prefer other clients after failing to connect to one.
+/// After we fail to connect to a client, we prefer other clients for this long.
 const AVOID_DURATION: Duration = Duration::from_secs(5);
 /// This client acknowledges replies with a `Read` frame each time it has read this many bytes of them.
 const CONFIRMED_BYTES: usize = 1 << 20;
@@ -134,12 +134,13 @@ struct Open {
     sent: usize,
     /// When we last received a frame on this connection.
     heard: Duration,
-    /// Whether the other client sent [`Frame::OFFER`], which means that it supports the newer frames.
+    /// Whether the other client sent [`Frame::OFFER`], which means that it supports frames such as `Read` and
+    /// `Probe` that legacy clients don't.
     is_current: bool,
     /// The number of bytes of replies that we read but haven't acknowledged yet.
     unconfirmed: usize,
-    /// The consumer names of the requests that timed out or were abandoned. A late response is taken as a
-    /// sign that those consumers are working again.
+    /// The consumer names for which a request timed out or was abandoned. If a late response arrives, we
+    /// assume that those consumers are working again.
     unanswered_names: BTreeSet<Arc<str>>,
 }
 
@@ -148,16 +149,16 @@ struct Open {
 enum Limit {
     Request(u64),
     Greeting(u64),
-    /// The requests and consumers of this name need to be reevaluated.
+    /// It is time to check whether the requests for this consumer name can be sent or should be redirected.
     Service(Arc<str>),
 }
 
 /// This client's incoming and outgoing connections.
 #[derive(Debug, Default)]
 struct Connections {
-    /// The identity in this client's own registration.
+    /// The random number that identifies this client in its registration with the bus.
     own: u64,
-    /// Maps the identity of another client to the ID of the connection that new requests to it use.
+    /// The connection to use for new requests to each client, keyed by that client's identity.
     dialled: BTreeMap<u64, u64>,
     /// The clients that we failed to connect to, each with the time until which we avoid it.
     avoided: BTreeMap<u64, Duration>,
@@ -196,7 +197,8 @@ impl Connections {
 pub struct Core {
     connections: Connections,
     names: BTreeMap<Arc<str>, Service>,
-    /// The names whose requests and consumers need to be reevaluated on the next tick.
+    /// The consumer names whose state changed. The next call to `tick` checks whether their requests can be
+    /// sent or should be redirected.
     changed: BTreeSet<Arc<str>>,
     requests: BTreeMap<u64, Request>,
     last_request: u64,
@@ -356,8 +358,8 @@ impl Core {
                 for number in lost {
                     self.end(number, Err(BusError::Disconnected));
                 }
-                // Probes don't carry over to the next connection, so no `Ready` frame would arrive to end the
-                // penalty for a rejected request. End the penalty now.
+                // A consumer that rejected a request is penalized until it answers our probe with `Ready`.
+                // That answer can't arrive once the connection is gone, so end the penalty now.
                 self.update_all(place, |share| share.progressed(now));
             }
             Some(Link::Caller(Caller { is_current, .. })) => {
@@ -411,8 +413,8 @@ impl Core {
         }
     }
 
-    /// Applies `change` to the `Share` that tracks the consumers of `name` in the client `place`, if there is
-    /// one, and marks the name for reevaluation.
+    /// Applies `change` to the `Share` (load and health record) for `name` of the client whose identity is
+    /// `place`, if there is one. Also marks the name as changed.
     fn update(&mut self, name: &str, place: u64, change: impl FnOnce(&mut Share)) {
         let Some((name, _)) = self.names.get_key_value(name) else { return };
         let name = name.clone();
@@ -422,7 +424,8 @@ impl Core {
         self.changed.insert(name);
     }
 
-    /// Applies `change` to each share of the client `place`, and marks the affected names for reevaluation.
+    /// Applies `change` to every `Share` (per-name load and health) of the client whose identity is `place`,
+    /// and marks the affected names as changed.
     fn update_all(&mut self, place: u64, change: impl Fn(&mut Share)) {
         for (name, service) in &mut self.names {
             if let Some(share) = service.share(place) {
@@ -432,7 +435,8 @@ impl Core {
         }
     }
 
-    /// Returns the ID of the connection to the client `place`, and starts connecting if there is none.
+    /// Returns the ID of the connection to the client whose identity is `place`. Starts connecting if there
+    /// is no connection yet.
     fn link_to(&mut self, now: Duration, place: u64, address: &str) -> u64 {
         if let Some(link) = self.connections.dialled.get(&place) {
             return *link;
@@ -452,8 +456,8 @@ impl Core {
         link
     }
 
-    /// Records that a request that was sent on `link` is no longer outstanding. Closes the connection if it
-    /// was retired and this was its last request.
+    /// Records that one of the requests on `link` has finished. If it was the last one and the connection is
+    /// no longer used for new requests, closes the connection.
     fn leave(&mut self, link: u64) {
         let Some(open) = self.connections.open(link) else { return };
         open.sent -= 1;
@@ -464,8 +468,8 @@ impl Core {
         }
     }
 
-    /// Stops using a connection for new requests, which will open a new one. The connection closes once its
-    /// outstanding requests have finished.
+    /// Stops using a connection for new requests, so the next request opens a new connection. The old one
+    /// closes once its outstanding requests have finished.
     fn retire(&mut self, link: u64) {
         let Some(&mut Open { place, sent, .. }) = self.connections.open(link) else { return };
         self.connections.forget(place, link);

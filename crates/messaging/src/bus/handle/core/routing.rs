@@ -16,8 +16,9 @@ use crate::bus::handle::limits::charge;
 
 /// Longer request timeouts are reduced to this value.
 const MAX_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 60 * 60);
-/// The maximum time that a consumer can go without responding before it counts as stalled. This is also how
-/// long a request can wait before it may exceed a consumer's window.
+/// The maximum time that a consumer can go without responding before it counts as stalled. A request that has
+/// waited this long may also be sent to a consumer that is already at its limit of unanswered requests (its
+/// window).
 const OVERDUE_AFTER: Duration = Duration::from_millis(100);
 /// If a one-way request still hasn't been sent when it times out, its deadline is extended by this much, as
 /// often as necessary.
@@ -85,8 +86,8 @@ impl Core {
         self.notify(number, Notice::OneWay, Frame::OneWay { number });
     }
 
-    /// Abandons a request that the application is no longer waiting for. If the request was already sent, its
-    /// consumer handles other requests first.
+    /// Abandons a request that the application is no longer waiting for. If the request was already sent, the
+    /// consumer gives it a lower priority than other requests.
     pub fn abandon(&mut self, now: Duration, number: u64) {
         // Dispatch first, because a request that was submitted in the same batch of events hasn't had a
         // chance to be sent yet.
@@ -114,7 +115,7 @@ impl Core {
     }
 
     /// Fails a request without waiting any longer for its reply. If the request was assigned to a consumer,
-    /// `judge` is called to update that consumer's share.
+    /// calls `judge` to update our record of that consumer's health.
     fn give_up(&mut self, number: u64, judge: impl FnOnce(&mut Share)) {
         let Some(request) = self.requests.get(&number) else { return };
         let name = request.name.clone();
@@ -138,8 +139,8 @@ impl Core {
         }
     }
 
-    /// Notifies the consumer that a request was sent to. Uses `notice` if the consumer is in this client, and
-    /// `frame` if it is in another client that supports the frame.
+    /// Sends a notification to the consumer that received request `number`. Uses `notice` if the consumer is
+    /// in this client, and `frame` if it is in another client that supports that frame.
     fn notify(&mut self, number: u64, notice: fn(Asker) -> Notice, frame: Frame<'_>) {
         match self.requests.get(&number).map(|request| request.stage) {
             Some(RequestStage::Sent { link: None, .. }) => {
@@ -154,8 +155,8 @@ impl Core {
         }
     }
 
-    /// Accepts another client's offer of the newer frames, and catches up on the one-way marks and probes
-    /// that we couldn't send before.
+    /// Accepts another client's `Frame::OFFER`, which enables the frames that legacy clients don't support.
+    /// Also sends the `OneWay` frames that we couldn't send before, and allows the client to be probed again.
     pub(super) fn accept_offer(&mut self, link: u64, place: u64) {
         for number in self.sent_on(link) {
             if self.requests.get(&number).is_some_and(|request| request.is_one_way) {
@@ -207,8 +208,8 @@ impl Core {
         }
     }
 
-    /// Probes the consumers of `name` that are stalled or full. Returns whether any requests were taken back
-    /// immediately, which happens if they were still waiting for a handshake.
+    /// Probes the consumers of `name` that are stalled or have a full queue. Returns whether any requests
+    /// were requeued immediately, which happens if they were still waiting for a handshake.
     fn probe(&mut self, now: Duration, name: &Arc<str>) -> bool {
         let Some(service) = self.names.get_mut(name) else { return false };
         let mut returned = Vec::new();
@@ -239,7 +240,8 @@ impl Core {
         !returned.is_empty()
     }
 
-    /// Schedules the next reevaluation of `name`. Forgets the name if it has neither consumers nor requests.
+    /// Schedules the next time to dispatch the requests for `name`. Forgets the name if it has neither
+    /// consumers nor requests.
     fn set_alarm(&mut self, now: Duration, name: Arc<str>) {
         let Some(service) = self.names.get_mut(&name) else { return };
         let first = service.waiting.first().and_then(|number| self.requests.get(number));
@@ -263,7 +265,8 @@ impl Core {
         }
     }
 
-    /// Sends a request to the client `place`, or queues it until the connection's handshake completes.
+    /// Sends a request to the client whose identity is `place`, or queues it until the connection's handshake
+    /// completes.
     fn forward(&mut self, now: Duration, number: u64, place: u64, address: &str) {
         let link = if place == self.connections.own { None } else { Some(self.link_to(now, place, address)) };
         let Some(request) = self.requests.get_mut(&number) else { return };
@@ -358,8 +361,8 @@ impl Core {
         }
     }
 
-    /// Requeues a request that no consumer has seen, and excludes the client that it was assigned to from
-    /// further attempts.
+    /// Requeues a request that no consumer has seen, so that it goes to a different client. The client that
+    /// it was assigned to won't be tried again for this request.
     pub(super) fn try_elsewhere(&mut self, now: Duration, number: u64) {
         if let Some(request) = self.requests.get_mut(&number)
             && let RequestStage::Dialling { place, .. } | RequestStage::Sent { place, .. } = request.stage
@@ -369,8 +372,8 @@ impl Core {
         }
     }
 
-    /// Requeues a request that no consumer has seen, ahead of newer requests. `judge` is called to update the
-    /// share that the request was assigned to.
+    /// Requeues a request that no consumer has seen, ahead of newer requests. Calls `judge` to update our
+    /// record of the consumer that the request was assigned to.
     fn take_back(&mut self, number: u64, judge: impl FnOnce(&mut Share)) {
         if let Some((name, place)) = self.release(number) {
             self.update(&name, place, judge);

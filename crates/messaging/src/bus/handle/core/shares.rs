@@ -14,15 +14,15 @@ use std::time::Duration;
 use crate::bus::handle::limits::SENT_BYTES;
 use crate::legacy::LEGACY_QUEUE;
 
-/// The minimum window of a consumer that responded to its last request.
+/// A consumer that responded to its last request is allowed at least this many unanswered requests.
 const MIN_HEALTHY_WINDOW: usize = 4;
 /// How long a consumer gets no requests at all after it rejects one.
 const PAUSE: Duration = Duration::from_millis(50);
-/// How long other consumers are preferred after one rejects a request. The penalty ends early if the consumer
-/// responds or reports that it is ready.
+/// After a consumer rejects a request, we prefer other consumers for this long. The penalty ends early if the
+/// consumer responds or reports that it is ready.
 const REFUSING: Duration = Duration::from_secs(5);
-/// How long other consumers are preferred after one loses a request. The time doubles for each consecutive
-/// penalty, up to `DOUBLINGS` times.
+/// After a consumer drops a request or lets it time out, we prefer other consumers for this long. The time
+/// doubles for each consecutive penalty, up to `DOUBLINGS` times.
 const FAILING: Duration = Duration::from_secs(1);
 const DOUBLINGS: u32 = 4;
 
@@ -43,12 +43,12 @@ pub(super) enum Peer {
     Unreachable,
     /// No connection has been established yet.
     Unknown,
-    /// The other client hasn't offered the newer frames, so it may not support flow control.
+    /// The other client hasn't sent `Frame::OFFER`, so it may be an older version without flow control.
     Legacy,
     Current,
 }
 
-/// The load and health of one client's consumers for one name.
+/// Tracks the load and health of the consumers that one client has registered under one name.
 #[derive(Debug, Default)]
 pub(super) struct Share {
     pub(super) place: u64,
@@ -58,12 +58,13 @@ pub(super) struct Share {
     unanswered: BTreeMap<u64, usize>,
     /// The sum of the sizes in `unanswered`.
     bytes: usize,
-    /// The number of unanswered requests at which new requests wait or go to other consumers. The window is 1
-    /// until the consumer responds, and drops back to 1 when it rejects or loses a request.
+    /// The limit on unanswered requests. Once it is reached, new requests wait or go to other consumers. The
+    /// window is 1 until the consumer responds, and drops back to 1 if a request is rejected, is dropped or
+    /// times out.
     window: usize,
-    /// When the next response becomes overdue. Abandoning a request doesn't reset this time.
+    /// The time when the next response becomes overdue. Abandoning a request doesn't reset this time.
     due: Option<Duration>,
-    /// How long after one response the next one becomes overdue.
+    /// How long the consumer can go without responding before it counts as stalled.
     overdue_after: Duration,
     answered_at: Duration,
     paused_until: Duration,
@@ -73,7 +74,7 @@ pub(super) struct Share {
     losses: u32,
     /// Whether we probed the consumer since we last assigned it a request.
     is_probed: bool,
-    /// Whether we sent a recall that hasn't returned any request yet.
+    /// Whether we asked the consumer to return its queued requests, and none has come back yet.
     is_recalled: bool,
 }
 
@@ -101,7 +102,7 @@ impl Share {
         self.bytes -= self.unanswered.remove(&number).unwrap_or(0);
     }
 
-    /// Restarts the time until the next response is overdue, and ends any penalty for a rejected request.
+    /// Resets the deadline for the next response, and ends any penalty for a rejected request.
     ///
     /// Called when the consumer responds, when a connection to it opens or closes, and when a request is
     /// redirected because it had no consumer or couldn't be reached.
@@ -110,8 +111,8 @@ impl Share {
         self.refusing_until = Duration::ZERO;
     }
 
-    /// Records a response. The window grows if `has_backlog` is set, and otherwise shrinks if the consumer
-    /// has no requests left.
+    /// Records a response. If `has_backlog` is set, raises the limit on unanswered requests (the window).
+    /// Otherwise, lowers the limit if the consumer has no requests left.
     pub(super) fn answered(&mut self, now: Duration, has_backlog: bool) {
         self.progressed(now);
         self.answered_at = now;
@@ -161,8 +162,8 @@ impl Share {
         self.refusing_until = Duration::ZERO;
     }
 
-    /// Allows the consumer to be probed again. Probes that were due before the connection supported them were
-    /// never sent.
+    /// Allows the consumer to be probed again. This is needed because a probe is skipped if we don't yet know
+    /// that the other client supports probes.
     pub(super) fn probe_again(&mut self) {
         self.is_probed = false;
         self.is_recalled = false;
@@ -206,7 +207,7 @@ impl Share {
 /// The result of choosing a consumer for a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Choice {
-    /// Send the request to the share at this index in `Service::shares`.
+    /// Send the request to the consumer at this index in `Service::shares`.
     Share(usize),
     /// The request must wait until a consumer has capacity.
     Later,
@@ -218,11 +219,12 @@ pub(super) enum Choice {
 #[derive(Debug, Default)]
 pub(super) struct Service {
     pub(super) shares: Vec<Share>,
-    /// The index of the share that wins the next tie, so that equally good consumers are used round-robin.
+    /// The index in `shares` of the consumer that wins the next tie, so that equally good consumers are used
+    /// round-robin.
     next_share: usize,
     /// The numbers of the requests that aren't assigned to a consumer yet, oldest first.
     pub(super) waiting: BTreeSet<u64>,
-    /// When the core is next scheduled to reevaluate this name.
+    /// The time when `Core` is next scheduled to dispatch the requests for this name.
     pub(super) alarm: Option<Duration>,
 }
 
@@ -231,8 +233,8 @@ impl Service {
         self.shares.iter_mut().find(|share| share.place == place)
     }
 
-    /// Returns whether there is more work for the client `place`, because requests are either unassigned or
-    /// waiting at another consumer that has stalled.
+    /// Returns whether there is more work for the client whose identity is `place`. This is the case if any
+    /// requests are unassigned, or are waiting at another consumer that has stalled.
     pub(super) fn has_backlog(&self, now: Duration, place: u64) -> bool {
         !self.waiting.is_empty()
             || self.shares.iter().any(|share| share.place != place && share.is_stalled(now))
@@ -279,7 +281,8 @@ impl Service {
         }
     }
 
-    /// Returns the clients to probe now, each with the number of requests to recall from it.
+    /// Returns the clients to probe now, each with the maximum number of queued requests that we want it to
+    /// return.
     ///
     /// We probe consumers that are stalled or full. Requests are recalled only from stalled consumers, and
     /// only if healthy ones have capacity for them.

@@ -121,7 +121,7 @@ impl Leaf {
     }
 
     /// Replaces the `old` range of the buffer with the concatenation of `parts`. `following` is the index of
-    /// the first record after that range, from which positions have to be adjusted.
+    /// the first record after that range. The positions of that record and all later ones are adjusted.
     fn splice(&mut self, old: Range<usize>, parts: &[&[u8]], following: usize) {
         let end = old.start + parts.iter().map(|part| part.len()).sum::<usize>();
         if end != old.end {
@@ -133,7 +133,8 @@ impl Leaf {
             }
             self.bytes.copy_within(rest, end);
             self.bytes.truncate(length);
-            // Tolerate some spare capacity, so that a value whose length varies rarely causes a reallocation.
+            // Tolerate some spare capacity, so that small changes in a value's length don't usually require a
+            // reallocation.
             if self.bytes.capacity() > length + length / 8 {
                 self.bytes.shrink_to_fit();
             }
@@ -146,8 +147,8 @@ impl Leaf {
         }
     }
 
-    /// Adjusts the positions of the records from index `place` onward, after their bytes were moved by the
-    /// distance from offset `from` to offset `to`.
+    /// Adds `to - from` to the offsets of the record at index `place` and of all later records. Call this
+    /// after moving their bytes from offset `from` to offset `to`.
     fn shift(&mut self, place: usize, from: usize, to: usize) {
         let distance = offset(to).wrapping_sub(offset(from));
         for position in &mut self.positions[place..] {

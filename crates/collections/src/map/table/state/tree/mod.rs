@@ -209,8 +209,8 @@ impl Node {
         }
     }
 
-    /// Returns the indexes of this leaf's records in the range, or of this branch's children that may overlap
-    /// it.
+    /// For a leaf, returns the indexes of the records in the key range `from..to`. For a branch, returns the
+    /// indexes of the children that may overlap that range.
     fn places(&self, from: &[u8], to: Option<&[u8]>) -> Range<usize> {
         match self {
             Node::Leaf(leaf) => {
@@ -270,7 +270,8 @@ fn merge(children: &mut Vec<Child>, place: usize) -> bool {
     match (Arc::make_mut(&mut children[place].node), &*node) {
         (Node::Leaf(earlier), Node::Leaf(later)) => earlier.absorb(later),
         (Node::Branch(earlier), Node::Branch(later)) => {
-            // A first child's separator is ignored by searches and may be stale, so use its parent's.
+            // Searches ignore the separator of a branch's first child, so it may be stale. Use the separator
+            // of the branch itself instead.
             earlier.push(Child { separator, node: later[0].node.clone() });
             earlier.extend_from_slice(&later[1..]);
         }
@@ -316,7 +317,7 @@ pub(super) struct TreeBuilder {
 }
 
 impl TreeBuilder {
-    /// Appends a record. Returns `false` and adds nothing unless `key` is greater than all previous keys.
+    /// Appends a record. If `key` isn't greater than all previous keys, adds nothing and returns `false`.
     #[must_use]
     pub(super) fn push(&mut self, key: &[u8], value: [&[u8]; 2]) -> bool {
         if let Some(last) = self.open.len().checked_sub(1).map(|place| self.open.key(place)) {
