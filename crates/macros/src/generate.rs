@@ -26,8 +26,8 @@ pub(crate) fn all(definition: &Definition) -> Result<TokenStream> {
     Ok(quote! { #block #operations #state #handle #within })
 }
 
-/// Returns a span at `part` of the author's code, so that the compiler reports errors in the generated code
-/// there.
+/// Returns a span that points at `part` of the author's code. The compiler reports errors in generated code
+/// with this span at that location.
 fn at(part: &impl Spanned) -> Span {
     Span::call_site().located_at(part.span())
 }
@@ -227,9 +227,9 @@ impl Writer<'_> {
         quote!(#revision #right #readers #frees)
     }
 
-    /// Generates a slice of the operation numbers in `listed`, followed by those of the commands that have
-    /// `flag`. Returns `None` if the attribute has no such list, in which case the trait's default already
-    /// uses the flag.
+    /// Generates a slice of operation numbers that contains `listed`, followed by the commands that have
+    /// `flag`. Returns `None` if the attribute has no such list, because the trait's default value already
+    /// covers the flagged commands.
     fn numbers(&self, listed: Option<&ExprArray>, flag: &str) -> Option<TokenStream> {
         let listed = listed?.elems.iter();
         let has_flag = |operation: &&Operation| operation.flags.iter().any(|written| written == flag);

@@ -142,9 +142,9 @@
 //! | Store an application's values | [`Opaque`], [`ordered`] | [`encoding`] |
 //! | Manage resources and permissions | | [`management`], [`permissions`], [`revocation`] |
 
-// `client` runs on clients, and `server` runs on servers. Neither may import the other, which
-// `cargo xtask layers` checks. Both use `state`, `wire` and `encoding`. A feature such as `fencing` uses the
-// same module name in each directory that implements part of it. The other files in this directory only
+// The `client` module runs on clients, and `server` runs on servers. Neither may import the other, which
+// `cargo xtask layers` checks. Both use `state`, `wire` and `encoding`. A feature such as `fencing` has a
+// module of that name in each directory that implements part of it. The other files in this directory only
 // document a feature and re-export its public items.
 
 #![forbid(unsafe_code)]

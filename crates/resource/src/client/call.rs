@@ -55,9 +55,11 @@ pub(crate) struct UntypedCall {
     pub(crate) attempt: Option<Attempt>,
     /// Set if the write is attributed to a transaction or update closure.
     pub(crate) own_write: Option<Arc<OwnWrite>>,
-    /// Keeps the instance open during the call, because a query could otherwise reach the server after the
-    /// command that closes the instance. A deferred instance also supplies the error if the call never
-    /// reached the resource.
+    /// Keeps the instance open until the call finishes. Otherwise, the command that closes the instance could
+    /// reach the server before this call's query does.
+    ///
+    /// If opening the resource was deferred and the call never reached it, the instance also provides the
+    /// error to report.
     pub(crate) instance: Option<Arc<OpenInstance>>,
 }
 

@@ -22,8 +22,8 @@ use crate::error::ResourceError;
 
 /// The pause between attempts to open the resource while a call is waiting for it.
 const PAUSE: Duration = Duration::from_millis(250);
-/// The pause between attempts while only event streams are waiting. This is also the minimum pause if the
-/// leader didn't report the resource type as pending.
+/// The pause between attempts to open the resource while only event streams are waiting for it. This is also
+/// the minimum pause unless the leader reports that some server supports the resource type.
 const LONG_PAUSE: Duration = Duration::from_secs(2);
 /// The pause between attempts while nothing is waiting. It is long because an upgrade hold can last for days,
 /// and an application may have many handles.
@@ -117,8 +117,9 @@ impl Deferred {
     /// Returns the error to report for a call that never reached the resource.
     pub(crate) fn error(&self) -> ResourceError {
         match self.result.get() {
-            // Report why opening the resource failed, unless that was a *not done* error such as the end of
-            // this session. In that case, the call may have moved on to a newer session and failed there.
+            // Report the error that prevented the resource from opening. The exception is a *not done* error,
+            // such as the end of this session, because the call may then have been retried in a newer session
+            // and failed there.
             Some(Err(error)) if !matches!(error, ResourceError::NotDone(_)) => error.clone(),
             _ => ResourceError::UnknownKind(self.kind),
         }

@@ -67,8 +67,8 @@ pub fn send(
     session: &dyn Session,
     command: &Command,
 ) -> impl Future<Output = Result<(Index, Answer), ResourceError>> + Send + use<> {
-    // A caller's other requests share this session. Commands that renew or release something use the
-    // session's reserved capacity, so that those requests can't block them.
+    // This session also carries the caller's other requests, which could fill it up. Commands that renew or
+    // release something therefore use the session's reserved capacity.
     let completion = if command.keeps_or_frees() {
         session.submit_reserved(command.encode(), &mut |_| ())
     } else {

@@ -62,8 +62,8 @@ impl Rewrite {
         if handle.has_warned.load(Ordering::Relaxed) {
             return;
         }
-        // The search passes made-up values to the application's `Deserialize` implementation. If that
-        // panics, the caller must still learn that its write succeeded.
+        // `erased_names` passes made-up values to the application's `Deserialize` implementation, which may
+        // panic. Catch the panic, because the caller must still learn that its write succeeded.
         let written = &*written;
         let names = catch_unwind(|| erased_names(stored, written, round_trip)).unwrap_or_default();
         if names.is_empty() || handle.has_warned.swap(true, Ordering::Relaxed) {

@@ -42,7 +42,7 @@ pub trait FencedHandle {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Form {
     /// The command is a [`Fenced`](crate::fencing::Fenced) operation that already contains its token. The
-    /// client only adds a *mark*, which older servers ignore.
+    /// client only adds a *mark*, which is a one-bit flag that older servers ignore.
     Marked,
     /// The command has no token of its own, so it is wrapped in an operation that carries this one.
     Wrapped(FencingToken),

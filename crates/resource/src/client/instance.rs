@@ -34,8 +34,8 @@ pub(crate) struct OpenInstance {
     /// The fencing announcement, which must precede this instance's fenced commands.
     pub(crate) announcement: Announcement,
     close: Option<Bytes>,
-    /// Whether the resource was [unwritten] when it was opened. The servers may remove such a resource
-    /// between two of the client's sessions.
+    /// Whether the resource was still [unwritten], meaning that no client had written to it, when it was
+    /// opened. The servers may remove such a resource while the client is between sessions.
     is_unwritten: bool,
 }
 
@@ -142,8 +142,8 @@ impl InstanceRef {
         }
     }
 
-    /// Returns `true` if this reference points to the same resource as the more recently opened `later`, or
-    /// will do so once the ongoing session recovery completes.
+    /// Returns `true` if `self` refers to the same resource as `later`, which was opened more recently. Also
+    /// returns `true` if that will be the case once the current session recovery completes.
     pub(crate) fn continues_as(&self, later: &InstanceRef) -> bool {
         let instance = self.current();
         let later = later.current();
@@ -207,8 +207,8 @@ impl ReopenRequest {
         if may_be_removed || exists(session, path).await?.is_some() {
             let open =
                 if last.is_unwritten { unwritten::reopening(open, last.resource) } else { open.clone() };
-            // If the resource was deleted after the `exists` check, this request creates an empty one. The
-            // handle doesn't use that resource, because its ID differs.
+            // If the resource was deleted after the `exists` check, this request creates a new, empty
+            // resource. The new resource has a different ID, so the handle won't use it.
             let outcome = session.submit(open, &mut |_| ()).await?;
             if let Ok(instance) = self.opening.instance_in(session, &outcome.body) {
                 let is_same_resource = instance.resource == last.resource;

@@ -82,11 +82,11 @@ pub enum Resumed {
     Resumed,
     /// There is no stopped resource at the path.
     NotStopped,
-    /// The resource remains stopped, because not all servers run newer code than they did when it stopped.
-    /// See [`Resource::REVISION`](crate::Resource::REVISION).
+    /// The resource remains stopped, because at least one server hasn't been upgraded to a newer code
+    /// revision since the resource stopped. See [`Resource::REVISION`](crate::Resource::REVISION).
     SameCode,
-    /// The resource stopped again, because its code panicked while handling a timer or the end of a session
-    /// that it had missed while it was stopped.
+    /// The resource stopped again. Its code panicked while catching up on the timers and ended sessions that
+    /// it had missed.
     StoppedAgain,
 }
 

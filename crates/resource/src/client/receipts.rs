@@ -31,10 +31,11 @@ pub trait Keyable {
 pub enum Finding {
     /// The key was new, and the servers stored an idempotency record for this request.
     Recorded,
-    /// An earlier request already performed the write. This request received that write's log index and
-    /// reply. The bytes are the note stored with the record.
+    /// An earlier request already performed the write, so this request received the original log index and
+    /// reply. The bytes are the note that was stored in the idempotency record.
     Replayed(Bytes),
-    /// An earlier request ended without a write and stored this note. No write with this key can take effect.
+    /// An earlier request finished without writing anything, and stored this note in the idempotency record.
+    /// The key can no longer be used for a write.
     Noted(Bytes),
     /// [`KeyedRequest::close`] was called too late, because an earlier request already performed the write.
     /// Repeat the write to get its reply.
@@ -60,7 +61,8 @@ struct Shared {
 #[derive(Default)]
 struct Progress {
     note: Bytes,
-    /// Whether a write of this request is in flight or may have left an idempotency record.
+    /// Whether the idempotency key is already in use, because a write with it is in flight or may have been
+    /// recorded.
     is_taken: bool,
     finding: Option<Finding>,
 }
@@ -117,7 +119,7 @@ impl KeyedRequest {
         }
     }
 
-    /// Starts a write, and claims the key for it unless an earlier write already has.
+    /// Starts a write. The write claims the idempotency key, unless an earlier write already claimed it.
     pub(crate) fn attempt(&self) -> Attempt {
         let mut progress = self.progress();
         let is_allowed = !std::mem::replace(&mut progress.is_taken, true);
@@ -152,8 +154,8 @@ fn finding_of(verdict: Verdict) -> Option<Finding> {
 #[derive(Clone)]
 pub(crate) struct Attempt {
     request: KeyedRequest,
-    /// `false` if an earlier write may have left an idempotency record. This write must then not be sent,
-    /// because it would receive the earlier write's reply.
+    /// Whether this write may be sent. It must not be sent if an earlier write may have left an idempotency
+    /// record, because it would then receive the earlier write's reply.
     is_allowed: bool,
 }
 

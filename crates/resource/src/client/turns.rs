@@ -167,8 +167,8 @@ pub struct Update<'a> {
     session: &'a Arc<dyn Session>,
     key: KeyHash,
     ticket: u64,
-    /// The number of attempts started so far. When the next attempt starts, this is also the number of failed
-    /// writes.
+    /// The number of attempts started so far. If another attempt is needed, the writes of all these attempts
+    /// failed.
     attempts: u32,
     /// When the latest attempt started.
     attempted_at: LocalTime,
@@ -243,8 +243,7 @@ impl Update<'_> {
         self.read_after_pause(handle, get).await
     }
 
-    /// Runs the application's update closure through `call`, which should pass it the result of the latest
-    /// read.
+    /// Runs `call`, which should invoke the application's update closure with the result of the latest read.
     ///
     /// Writes that the closure makes are recorded, so that the update can detect a conflict that the closure
     /// caused itself.
@@ -252,8 +251,8 @@ impl Update<'_> {
         self.closure.enter(call)
     }
 
-    /// Records the read for the next attempt. Fails if the closure's own write caused the previous attempt to
-    /// fail, or may have.
+    /// Records the read for the next attempt. Returns an error if the previous attempt may have failed
+    /// because of a write that the closure itself made.
     fn note_read<R: Resource>(&self, handle: &Handle<R>, get: &impl Operation) -> Result<(), ResourceError> {
         self.closure.allow_retry(None)?;
         let read = handle.read_of_update(get);

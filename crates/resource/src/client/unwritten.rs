@@ -14,7 +14,8 @@ use bytes::Bytes;
 use crate::wire::marks::marked_opening;
 use crate::wire::unwritten::Note;
 
-/// Converts `open` into a request that reopens the unwritten `resource` in a new session.
+/// Converts `open` into a request that reopens `resource` in a new session. Use this for a resource that no
+/// client had written to.
 pub(crate) fn reopening(open: &Bytes, resource: ResourceId) -> Bytes {
     let Ok(Envelope::Open(open)) = Envelope::decode(open) else {
         unreachable!("a handle should be able to decode its own open request")

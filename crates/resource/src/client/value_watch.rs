@@ -261,8 +261,9 @@ impl<R: Resource, P: DeserializeOwned + Send + 'static, T: Send + 'static> Watch
         let events = handle.sized_events(move |index, event, bytes| match event.map(read) {
             Ok(WatchEvent::Value(value)) => feed.push_sized((index, Ok(value)), bytes),
             Ok(WatchEvent::Nothing) => {}
-            // Queue the lag with its index instead of ending the stream. If it predates this watch, it
-            // belongs to an older watch on the same instance and will be skipped.
+            // Don't end the stream yet, but queue the `Lagged` error with its log index. If that index
+            // predates this watch, the error belongs to an older watch on the same instance and will be
+            // skipped.
             Err(ResourceError::Lagged) => feed.push((index, Err(Stop::Lost(StreamEnd::Lagged)))),
             Ok(WatchEvent::End) => {
                 feed.push((index, Err(Stop::Finished)));

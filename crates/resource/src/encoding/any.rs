@@ -26,8 +26,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, ser};
 pub enum Any {
     /// `None` or `()`.
     Null,
-    /// `Some` wrapped around [`Any::Null`], as in `Some(None)`. Around any other value, `Some` isn't encoded
-    /// at all.
+    /// A `Some` that contains [`Any::Null`], as in `Some(None)`. For any other value, the encoding omits the
+    /// `Some`.
     Some(Box<Any>),
     /// A boolean.
     Bool(bool),
@@ -68,8 +68,8 @@ impl Serialize for Entries<'_> {
 impl Serialize for Any {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         if !serializer.is_human_readable() && !matches!(self, Any::Text(_)) {
-            // This serializer is postcard, which maps from Atomix 0.1.0 use. `Any` always decodes postcard as
-            // a string, so reject every other type.
+            // The serializer is postcard, which is used by maps that Atomix 0.1.0 created. `Any` can read
+            // postcard data back only as a string, so reject every other type.
             return Err(ser::Error::custom(
                 "a map that was created by Atomix 0.1.0 only accepts a string here",
             ));

@@ -11,8 +11,8 @@ use super::error::EncodingError;
 use super::{decode_value, deserializer, encode_state, encode_value, serializer, token, value};
 use crate::Operations;
 
-/// The maximum nesting depth of lists and maps in self-describing data that a client sends. It is half the
-/// usual limit, so that a response can contain that data and still be within the limit.
+/// The maximum nesting depth of lists and maps in self-describing data that a client sends. This is half the
+/// usual limit, which leaves room for a response to nest the same data more deeply.
 const CLIENT_DEPTH: u32 = token::DEPTH / 2;
 
 /// The format in which a resource type encodes its operations, responses, events, configuration and

@@ -17,7 +17,7 @@ use super::stack;
 use super::stack::{MAX_STACK_BYTES, StackBudget};
 use super::token::{Input, Integer, Read, Token};
 
-/// The maximum number of options and newtypes around a single token.
+/// The maximum number of options and newtypes that may wrap a single value.
 ///
 /// Without this limit, decoding anything but `None` as `struct Chain(Option<Box<Chain>>)` would recurse
 /// forever. The limit allows for the 255 nested options that the formats can represent, with several newtypes
@@ -100,8 +100,8 @@ impl<'d, F: Read> Decoder<'d, F> {
 
     /// Converts an integer to a float whose significand has `bits` bits.
     fn float_of(&self, value: Integer, bits: u32) -> Result<f64> {
-        // Released servers reject the integer 0 here. We must too, because all servers have to apply a log
-        // entry in the same way.
+        // Servers of earlier releases reject the integer 0 here. We must reject it too, because all servers
+        // have to apply a log entry in the same way.
         if self.is_request && matches!(value, Integer::Positive(0)) {
             return Err(EncodingError::new(
                 "the integer 0 isn't accepted as a floating-point argument; send 0.0 instead",

@@ -68,8 +68,8 @@ impl Encoder {
         }
         let read: T = decode_value(&bytes).map_err(EncodingError::on_reading_back)?;
         let again = Self::UNLIMITED.value(&read)?;
-        // The round trip may lose data, because a type can drop some on purpose, for example by skipping a
-        // field. It must not add any.
+        // The round trip is allowed to lose data, because a type may omit some on purpose, for example by
+        // skipping a field. However, the round trip must not add data.
         if again != bytes
             && (again.len() > bytes.len() || has_more(&decode_value(&again)?, &decode_value(&bytes)?))
         {
@@ -148,8 +148,8 @@ impl EncodingError {
     }
 }
 
-/// Returns whether a `Q` is known to always decode as an equal `T`, so that the round-trip check can be
-/// skipped.
+/// Returns whether encoding a `Q` and decoding it as a `T` is known to preserve the value. If so, the
+/// round-trip check can be skipped.
 ///
 /// This compares type names, because `TypeId` would require the types to be `'static`. An application's types
 /// can't match by accident, since their names start with the name of their crate.

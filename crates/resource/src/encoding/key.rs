@@ -18,8 +18,10 @@ use super::token::{END, Group, Input, Integer, Read, Token, Write, text};
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Key;
 
-/// The first byte of each token. For an integer, this byte also gives the sign and the length: it is
-/// [`ZERO`](code::ZERO) plus `n` for a positive integer of `n` bytes, and minus `n` for a negative one.
+/// The type codes, one of which starts each token.
+///
+/// An integer's code also gives its sign and length. A positive integer of `n` bytes has the code
+/// [`ZERO`](code::ZERO) plus `n`, and a negative one has `ZERO` minus `n`.
 mod code {
     pub(super) const NULL: u8 = 0x01;
     pub(super) const NULL_INSIDE_SOME: u8 = 0x02;

@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 use crate::encoding::{Encoder, EncodingError, decode_value};
 use crate::error::ResourceError;
 
-/// An `Opaque` is created without a client, so no client's size limit applies yet. This limit rejects only
-/// values that are too large for any client to queue on a connection.
+/// The encoder for opaque values. An `Opaque` is created without a client, so the client's size limit isn't
+/// known yet. This encoder rejects only values that are too large for any client to send.
 const ENCODER: Encoder = Encoder::new(32 << 20);
 
 /// An encoded value that a resource stores without ever reading it. Only clients encode and decode the value.

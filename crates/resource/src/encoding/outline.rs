@@ -17,8 +17,8 @@ use serde::de::{
     SeqAccess, VariantAccess, Visitor,
 };
 
-/// The number of times to deserialize each type. An enum advances to its next variant each time it is
-/// reached.
+/// The number of times to deserialize each type. Repeating this explores all enum variants, because an enum
+/// produces its next variant each time it is deserialized.
 const PASSES: usize = 256;
 
 /// Identifies a type by its name and the names of its fields or variants. The name alone isn't enough,
@@ -42,7 +42,7 @@ struct NamedType {
     /// The name and type description of each field or variant. A description is empty until a pass reaches
     /// it.
     members: Vec<(&'static str, String)>,
-    /// For an enum, the number of times that it was deserialized, which selects the next variant.
+    /// How many times this enum has been deserialized. The count determines which variant it produces next.
     reads: usize,
 }
 

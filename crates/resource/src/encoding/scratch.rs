@@ -1,12 +1,12 @@
-//! A reusable per-thread buffer for the encoders. With it, a short result costs one allocation of exactly the
-//! right size, whereas a new buffer would have to grow several times.
+//! A per-thread buffer that the encoders reuse. Encoding a short value then needs only one allocation of
+//! exactly the right size, whereas a new buffer would have to grow several times.
 
 use std::cell::Cell;
 
 use bytes::Bytes;
 
-/// The largest capacity of a buffer that is kept for reuse. A larger buffer becomes the result instead of
-/// being copied.
+/// The maximum capacity of a buffer that is kept for reuse. A larger buffer is returned to the caller, which
+/// also avoids copying its contents.
 const KEPT_BYTES: usize = 8 << 10;
 
 thread_local! {

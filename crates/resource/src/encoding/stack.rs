@@ -12,8 +12,8 @@ use self::system::{CAN_SWITCH, Stack};
 /// The number of bytes of the caller's own stack that an encoder or decoder may use before it switches
 /// stacks.
 const FIRST_STACK_BYTES: usize = 128 << 10;
-/// Extra bytes at the end of each stack, beyond its budget, for the frames that are pushed between two
-/// checks.
+/// The extra space at the end of each stack, in bytes. Stack use is only checked periodically, so this space
+/// covers the frames that are pushed between two checks.
 const RESERVE: usize = 4 << 20;
 /// The maximum stack size for one value, in bytes. A 1 MiB command needs less than this, even in a debug
 /// build.
@@ -25,8 +25,8 @@ const LARGE_SIZES: [usize; 4] = [1 << 30, 256 << 20, 64 << 20, 16 << 20];
 static UNUSED: Mutex<Vec<Stack>> = Mutex::new(Vec::new());
 
 thread_local! {
-    /// The address at which the current stack's `RESERVE` starts, or zero while the thread is on its own
-    /// stack.
+    /// The address where the `RESERVE` area of the current stack starts. Zero if the thread is running on its
+    /// original stack.
     static FLOOR: Cell<usize> = const { Cell::new(0) };
 }
 
@@ -75,8 +75,8 @@ pub(crate) fn with_budget<T>(max: usize, mut attempt: impl FnMut(&StackBudget) -
     }
     let mut result = None;
     repeat_until_it_fits(max, &mut |budget| {
-        // Drop a discarded result here, on the stack that built it. It may be too deep to drop on a smaller
-        // one.
+        // If the result is discarded, drop it here, on the stack that it was built on. It may be nested too
+        // deeply to be dropped on a smaller stack.
         result = Some(attempt(budget)).filter(|_| budget.is_last_attempt());
     });
     result.expect("the last attempt keeps its result")
@@ -128,8 +128,8 @@ pub(crate) fn is_nearly_full() -> bool {
     position() < FLOOR.get()
 }
 
-/// Allocates the largest of the `LARGE_SIZES` for which the system could provide four times as much. A
-/// process with limited address space therefore keeps most of that space.
+/// Allocates a stack with the largest suitable size in `LARGE_SIZES`. A size is suitable only if the system
+/// could allocate four times as much, so that the stack doesn't use up a limited address space.
 fn large_stack() -> Option<Stack> {
     let is_modest = |size: &usize| size.checked_mul(4).and_then(Stack::new).is_some();
     LARGE_SIZES.into_iter().find(is_modest).and_then(Stack::new)

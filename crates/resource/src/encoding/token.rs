@@ -11,7 +11,7 @@ pub(super) const DEPTH: u32 = 128;
 /// A scalar, or the start of a list or map.
 #[derive(Debug)]
 pub(super) enum Token<'a> {
-    /// `None` or `()`, wrapped in this many `Some`s.
+    /// `None` or `()`. The number says how many `Some`s wrap it.
     Null(u8),
     Bool(bool),
     Integer(Integer),

@@ -22,7 +22,9 @@ use super::value::Value;
 /// Decodes a value as the application's type and encodes it again. Returns `None` if either step fails.
 pub(crate) type RoundTrip = fn(&[u8]) -> Option<Bytes>;
 
-/// The list `["atomix-probe", {}]`. A type that reads this list either rejects it or keeps the string.
+/// The encoded list `["atomix-probe", {}]`, which we substitute for a field's value to test whether a type
+/// ignores that field. If the type does read the field, either decoding fails or the string shows up when the
+/// result is encoded again.
 const PROBE: &[u8] = b"\x92\xacatomix-probe\x80";
 /// The string in [`PROBE`].
 const PROBE_TEXT: &[u8] = b"atomix-probe";
@@ -31,7 +33,8 @@ const MAX_PROBES: usize = 64;
 /// Maximum number of probes for one field name, which can occur in every item of a long list.
 const MAX_PROBES_PER_NAME: usize = 4;
 
-/// A hash of the names that lead to a field. List positions are left out, because items can move.
+/// Identifies a field by a hash of its name and the names of the fields that contain it. List positions are
+/// left out, because items can move.
 type Path = u64;
 
 /// An entry of a struct or map whose key is a string and whose value isn't null.
@@ -50,8 +53,8 @@ pub(crate) fn may_have_fields(bytes: &[u8]) -> bool {
     Value::starts_with_group(bytes)
 }
 
-/// Returns the sorted names of the fields that replacing `stored` with `written` erases, and that the type
-/// behind `round_trip` doesn't know.
+/// Returns the sorted names of the unknown fields that are erased when `written` replaces `stored`. A field
+/// is unknown if the application's type, which `round_trip` decodes, doesn't have it.
 ///
 /// The names come without their paths, because a path can contain map keys, which are user data.
 pub(crate) fn erased_names(stored: &[u8], written: &[u8], round_trip: RoundTrip) -> Vec<String> {
@@ -89,7 +92,8 @@ fn missing_fields<'a>(stored: &'a [u8], known: &[u8], written: &[u8]) -> Vec<Fie
     missing
 }
 
-/// Returns the names of the `missing` fields that the type ignores, except for fields inside such a field.
+/// Probes the `missing` fields, and returns the names of those that the type really ignores. If an ignored
+/// field contains other fields, only the outer one is reported.
 fn confirmed(mut missing: Vec<Field<'_>>, is_ignored: impl Fn(&Field<'_>) -> bool) -> Vec<String> {
     missing.sort_by_key(|field| field.depth);
     let mut names = BTreeSet::new();
@@ -118,7 +122,8 @@ fn confirmed(mut missing: Vec<Field<'_>>, is_ignored: impl Fn(&Field<'_>) -> boo
     names.into_iter().map(|name| String::from_utf8_lossy(name).into_owned()).collect()
 }
 
-/// Sums the paths of all fields, so that the result depends on neither their order nor their values.
+/// Returns a fingerprint of which fields a value has. It is the sum of their path hashes, so it doesn't
+/// depend on the order or the values of the fields.
 fn fingerprint(bytes: &[u8]) -> Option<u64> {
     let mut sum = 0u64;
     walk(bytes, &mut |field| sum = sum.wrapping_add(field.path))?;

@@ -45,7 +45,7 @@ pub enum CallError<E> {
 impl<E: Display> Display for CallError<E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            // `E` may have a lifetime, so its `TypeId` isn't available.
+            // Compare type names, because `TypeId` would require `E` to be `'static`.
             CallError::Refused(refusal) if type_name::<E>() == type_name::<FenceRefusal>() => {
                 write!(f, "{REFUSED}{refusal}")
             }
@@ -65,7 +65,7 @@ impl<E: fmt::Debug + Display> std::error::Error for CallError<E> {
         }
     }
 
-    /// Returns an error that records the effect of the call.
+    /// Returns a marker error that tells whether the call took effect.
     ///
     /// Code that has only a `dyn Error` can't downcast it without knowing `E`, so it reads the effect from
     /// here instead. This works even through a `Box` or an `Arc`. The effect isn't part of the `source`

@@ -1,4 +1,4 @@
-//! Recovers the cause of an error that kept only its message.
+//! Determines the cause of an error from its message, for errors that store nothing else.
 //!
 //! Some released variants, such as `atomix::Error::Refused`, hold nothing but a string. This module is the
 //! only place that reads those strings. It compares the *whole* message with the messages that Atomix writes,
@@ -14,10 +14,11 @@ use super::shortage::FullQueue;
 use super::{NOT_DONE, PARTLY_DONE, REFUSED, SENT_AGAIN, UNKNOWN};
 use crate::wire::fencing::FenceRefusal;
 
-/// The message of `FenceError::Stale`, without its tokens. That type is in a crate that depends on this one.
+/// The message of `FenceError::Stale`, with the two token values left out. We can't refer to that type
+/// directly, because its crate depends on this one.
 const STALE_AT_FENCE: &str = "token  is out of date: a holder with token  has been here";
 
-/// A cause of an error that applications or workers react to.
+/// The error causes that applications or task queue workers need to recognize.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Cause {
     FullQueue,
@@ -35,8 +36,8 @@ impl Cause {
         }
     }
 
-    /// Returns the cause that the string in `PartlyDone` or `Unknown` reports. That string may describe the
-    /// call's progress, followed by a colon and the message of the step that failed.
+    /// Extracts the cause from the string in a `PartlyDone` or `Unknown` error. The string may start by
+    /// describing how far the call got, followed by a colon and the message of the step that failed.
     pub(crate) fn of_interruption(reason: &str) -> Option<Cause> {
         let reason = reason.strip_prefix(PARTLY_DONE).unwrap_or(reason);
         let reason = reason.strip_suffix(SENT_AGAIN).unwrap_or(reason);
@@ -80,8 +81,8 @@ fn without_numbers(text: &str) -> String {
     text.replace(|letter: char| letter.is_ascii_digit(), "")
 }
 
-/// Puts an application's `text` in quotes if, after `prefix`, it would read exactly like one of the messages
-/// that this module recognizes.
+/// Puts an application's `text` in quotes if `prefix` followed by `text` would otherwise be mistaken for one
+/// of the Atomix messages that this module recognizes.
 pub(crate) fn quoted_if_ambiguous(prefix: &str, text: String) -> String {
     if Cause::of_message(&format!("{prefix}{text}")).is_some() { format!("\"{text}\"") } else { text }
 }

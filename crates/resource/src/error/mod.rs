@@ -206,7 +206,8 @@ impl std::error::Error for ResourceError {
 }
 
 impl ResourceError {
-    /// Returns the cause of an error that kept only the message of another error.
+    /// If this error only contains the message of another error, returns the cause that the message
+    /// describes.
     fn cause_in_text(&self) -> Option<Cause> {
         match self {
             Self::Declined(message) => Cause::of_message(message),
@@ -233,8 +234,8 @@ impl ResourceError {
         }
     }
 
-    /// Adjusts the error of a command that the client resends automatically. If the rejection was temporary,
-    /// the command may still take effect, so its outcome becomes unknown.
+    /// Adjusts the error for a command that the client will resend automatically. A temporary rejection
+    /// becomes an unknown outcome, because the resent command may still take effect.
     pub(crate) fn sent_again(self) -> Self {
         use NotDone::{Busy, Full, OverQuota, TooFast, TooManyBytes};
         match self {

@@ -1,5 +1,5 @@
-//! The server side of fencing. The registry checks a fenced command's token with its lock, and applies the
-//! command in the same log entry.
+//! The server side of fencing. The registry checks a fenced command's token with the lock that issued it, and
+//! applies the command in the same log entry.
 //!
 //! These checks start only after a client logs an *announcement*. Older servers stop at that entry, which
 //! keeps them from silently diverging.
@@ -26,7 +26,8 @@ use crate::wire::fencing::{self as wire, FenceRefusal, FencingToken};
 /// servers have the same state and can read the snapshots.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Tokens {
-    /// Whether a client has announced that it will send commands whose tokens are checked with their locks.
+    /// Whether any client has sent the fencing announcement, which tells the servers to start checking each
+    /// token with the lock that issued it.
     is_announced: bool,
     /// The latest token that each resource granted. The registry tracks this because a lock forgets a token
     /// when its holder releases it.
@@ -56,9 +57,10 @@ impl State {
 
     /// Records that a resource granted the current log index as a token.
     pub(crate) fn record_token(&mut self, cx: &EntryContext<'_>, resource: ResourceId) {
-        // The announcement can't recover the tokens of a custom lock that doesn't list them, so record those
-        // tokens even before the announcement. Applications built on releases without this feature have no
-        // such lock, so they can't diverge.
+        // Tokens are normally recorded only after the fencing announcement, which asks each lock for its
+        // current tokens. A custom lock that doesn't report its tokens can't provide them then, so record
+        // those from the start. This can't make servers diverge, because an application that was built before
+        // this feature has no such lock.
         let forgets_tokens = || {
             let slot = self.resources.get(&resource).filter(|slot| is_user_defined(slot.kind));
             slot.is_some_and(|slot| guarded(|| slot.machine.held_tokens()).is_ok_and(|held| held.is_none()))
@@ -68,8 +70,8 @@ impl State {
         }
     }
 
-    /// Applies an announcement and returns the response. The first announcement records the highest token
-    /// that is currently held on each lock, and enables recording for later ones.
+    /// Applies a fencing announcement and returns the response. The first announcement records the highest
+    /// token that is currently held on each lock. From then on, every new token is recorded as it is issued.
     pub(crate) fn announce_fencing(&mut self) -> Bytes {
         if std::mem::replace(&mut self.tokens.is_announced, true) {
             return wire::accepted();
@@ -83,8 +85,8 @@ impl State {
         wire::accepted()
     }
 
-    /// Checks a token with its lock (L16). Returns `None` if the lock is a custom resource that doesn't
-    /// report its tokens.
+    /// Checks a token with the lock that issued it (L16). Returns `None` if the lock is a custom resource
+    /// that doesn't report its tokens.
     fn ask_lock(&self, FencingToken { lock, token }: FencingToken) -> Option<Result<(), FenceRefusal>> {
         let Some(slot) = self.resources.get(&lock) else { return Some(Err(FenceRefusal::NoSuchLock)) };
         if let Some(answer) = slot.machine.judge_token(token) {
@@ -104,7 +106,8 @@ impl State {
         if held.contains(&token) {
             return Some(Ok(()));
         }
-        // A token that was released before the first announcement was never recorded, so it is rejected too.
+        // This also rejects a token that was released before the first announcement, because such a token was
+        // never recorded.
         Some(Err(match held.into_iter().chain(recorded).max() {
             Some(greatest) if lock.0 < token.0 && token < greatest => {
                 FenceRefusal::OutOfDate { token, greatest }
@@ -115,8 +118,8 @@ impl State {
 }
 
 impl Registry {
-    /// Applies an operation. After the announcement, the token of a wrapped or marked operation is checked
-    /// with its lock first.
+    /// Applies an operation. If the operation is fenced and a client has sent the fencing announcement, first
+    /// checks the token with the lock that issued it.
     pub(crate) fn apply_operation(
         &mut self,
         cx: &mut EntryContext<'_>,
@@ -135,7 +138,8 @@ impl Registry {
         self.command(cx, session, operation, body, checked).into_bytes()
     }
 
-    /// Extracts the token from the body of a marked operation and checks it with its lock.
+    /// Extracts the fencing token from the body of a marked operation, and checks it with the lock that
+    /// issued it.
     fn check_token(&self, session: SessionId, operation: Operation, body: &Bytes) -> Option<TokenCheck> {
         let resource = self.state.instance_of(session, operation.instance)?;
         let token = wire::token_in(self.state.resources.get(&resource)?.machine.encoding(), body)?;

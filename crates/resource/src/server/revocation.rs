@@ -28,7 +28,8 @@ use crate::wire::revocation::{Holding, Order, OrderReply, Progress, Selection, n
 const REMEMBERED: usize = 1_024;
 /// The maximum number of holders whose clients are described in a response, so that it fits in a frame.
 const DESCRIBED: usize = 100;
-/// The maximum grace period. Its timer remains for the whole period, even if the holder releases its grants.
+/// The maximum grace period. A limit is needed because the timer stays pending for the whole period, even if
+/// the holder releases its grants sooner.
 const MAX_GRACE: Duration = limits::SESSION_TIMEOUT_MAX;
 
 /// The revocations and expulsions in progress.
@@ -94,7 +95,7 @@ impl Revocations {
 }
 
 impl State {
-    /// Applies an operator's order and returns the response.
+    /// Applies an operator's command to revoke grants or end a session, and returns the response.
     pub(crate) fn apply_order(
         &mut self,
         cx: &mut EntryContext<'_>,
@@ -105,8 +106,9 @@ impl State {
             Ok(Order::Revoke(selection)) => {
                 ("revoke", open.path.clone(), self.revoke(cx, operator, &open.path, selection))
             }
-            // The leader checked the operator's permission only at `open.path`, so require the path for which
-            // that check demands `manage` on `/`.
+            // Ending a session requires `manage` permission on `/`. The leader checked the operator's
+            // permission only for `open.path`, so accept only the path of the ACL resource, which requires
+            // that permission.
             Ok(Order::End(session)) if open.path == permissions::PATH => {
                 ("session-end", format!("session {session}"), self.end(cx, operator, session))
             }
@@ -186,7 +188,8 @@ impl State {
         OrderReply::Revoked { operator: Box::new(cx.client_of(operator).unwrap_or_default()), holdings }
     }
 
-    /// Starts the grace period for grants that a resource revoked without an operator's order (L29).
+    /// Starts the grace period for grants that were revoked by the resource itself, rather than by an
+    /// operator (L29).
     pub(crate) fn enforce_revocation(
         &mut self,
         cx: &mut EntryContext<'_>,
@@ -218,7 +221,8 @@ impl State {
         }
     }
 
-    /// Responds to a query that asks whether an order has completed.
+    /// Responds to a query that asks whether a revocation has completed, or whether an expelled session has
+    /// ended.
     pub(crate) fn progress(&self, progress: &Progress) -> Bytes {
         Progress::answer(match *progress {
             Progress::Handover { ref path, session, through } => {
@@ -252,7 +256,8 @@ impl State {
 }
 
 impl Selection {
-    /// Returns the sessions that hold a selected grant, each with its highest selected token.
+    /// Returns the sessions that hold any of the selected grants, each with the highest token among those
+    /// grants.
     fn holders_among(&self, grants: &[(Caller, Index)]) -> BTreeMap<SessionId, Index> {
         let mut holders = BTreeMap::new();
         for (holder, token) in grants {

@@ -18,8 +18,8 @@ use crate::server::registry::Registry;
 use crate::state::operation::Reply;
 use crate::wire::unwritten::Note;
 
-/// How many deletions the registry remembers. Once a deletion is forgotten, a handle that recovers its
-/// session creates the deleted resource again.
+/// How many deleted resources the registry remembers. If a deletion has been forgotten, a handle that reopens
+/// the resource during session recovery creates it again.
 const MAX_DELETED: usize = 4_096;
 
 /// The replicated state for removing unwritten resources.
@@ -29,13 +29,14 @@ pub(crate) struct Unwritten {
     /// The unwritten resources. Invariant: each of them exists.
     #[serde(with = "crate::state::ordered")]
     resources: OrdMap<ResourceId, ()>,
-    /// The resources that clients deleted most recently, oldest first. Includes only deletions after the
-    /// announcement, and only types that can be unwritten.
+    /// The resources that clients deleted most recently, oldest first. This includes only types that can be
+    /// removed while unwritten, and only deletions since a client's announcement enabled such removals.
     deleted: VecDeque<ResourceId>,
 }
 
 impl Unwritten {
-    /// Returns whether the announcement was applied. Older servers stop at that log entry.
+    /// Returns whether a client's announcement has enabled the removal of unwritten resources. Servers that
+    /// are too old to support removals stop when they reach that log entry.
     pub(crate) fn is_announced(&self) -> bool {
         self.is_announced
     }
@@ -102,8 +103,8 @@ impl Registry {
         let OpenReply::Opened { resource, .. } = reply else { return codec::to_bytes(&reply) };
         // A resource's ID is the index of the log entry that created it.
         let is_new = resource.0 == cx.index().0;
-        // A read-only client couldn't create the resource again, so don't treat the resource as unwritten if
-        // such a client can access the path.
+        // If a read-only client can access the path, don't treat the resource as unwritten. Such a client
+        // couldn't create the resource again after it was removed.
         let is_for_readers =
             is_new && is_marked && self.permissions().is_some_and(|rules| rules.has_reader_of(&open.path));
         let unwritten = &mut self.state.unwritten;
@@ -123,8 +124,8 @@ impl Registry {
         self.kinds.get(kind).is_some_and(|kind| kind.is_removed_unwritten)
     }
 
-    /// Applies an announcement. The first one enables removals, starting with the unwritten resources that
-    /// are unused now.
+    /// Applies a client's announcement, which enables the removal of unwritten resources. The first
+    /// announcement also removes those that no session has open.
     pub(crate) fn announce_removals(&mut self) -> Bytes {
         if !std::mem::replace(&mut self.state.unwritten.is_announced, true) {
             for (resource, ()) in self.state.unwritten.resources.clone() {

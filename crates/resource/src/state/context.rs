@@ -150,20 +150,21 @@ pub struct Context<'a> {
     pub(crate) ending: &'a OrdMap<SessionId, Option<ResourceId>>,
     /// Used to check whether a session was expelled.
     pub(crate) revocations: &'a Revocations,
-    /// Used to check whether a delegated session's request is absent.
+    /// Used to check whether a delegated session's request is *absent*, meaning that no gateway is polling
+    /// for it.
     pub(crate) delegations: &'a Delegations,
     /// Set to `true` to have the registry delete the resource after this call.
     pub(crate) finished: &'a mut bool,
     /// Set to `true` when the resource issues a fencing token during this call.
     pub(crate) has_granted: &'a mut bool,
-    /// The sessions whose revocation the resource asked to enforce during this call, each with its highest
+    /// The sessions that the resource passed to `enforce_revocation` during this call, each with its highest
     /// revoked token.
     pub(crate) overdue: &'a mut Vec<(SessionId, Index)>,
     /// The requests that the current transaction will complete if it commits.
     pub(crate) completions: &'a [Caller],
     pub(crate) garbage: &'a mut Garbage,
-    /// The result of checking the command's fencing token with its lock, or `None` if the registry didn't
-    /// check it.
+    /// The result of checking the command's fencing token with the lock that issued it. `None` if the
+    /// registry didn't check the token.
     pub(crate) checked: Option<TokenCheck>,
 }
 
@@ -304,7 +305,8 @@ impl Context<'_> {
         self.recorded_flag(self.entry.is_congested(session))
     }
 
-    /// Returns the size of the events that count toward the limit of [`Deadlines`](crate::parts::Deadlines).
+    /// Returns the size of the events published so far, in bytes. [`Deadlines`](crate::parts::Deadlines) uses
+    /// it to decide when to stop expiring keys.
     ///
     /// Once the [`EVENT_ROOM`] feature is enabled, this includes the events that other resources published in
     /// the same log entry, because a client receives all of an entry's events in one frame.
@@ -406,8 +408,8 @@ impl Context<'_> {
         self.entry.timeout_of(session)
     }
 
-    /// Returns `Some` if a waiting request is absent (L31), and `None` if the request can be granted as
-    /// usual.
+    /// Returns `Some` if a waiting request is *absent*, meaning that it belongs to a delegated session and no
+    /// gateway is polling for it (L31). Returns `None` if the request can be granted as usual.
     pub(crate) fn absence(&self, request: Caller) -> Option<Absence> {
         let absence = self.delegations.absence(request.session, request.instance)?;
         self.is_on(Feature::AbsentCallers).then_some(absence)
@@ -423,8 +425,7 @@ impl Context<'_> {
         self.completions
     }
 
-    /// Requires a session to release its revoked locks or permits. This applies to those with fencing tokens
-    /// up to and including `through`.
+    /// Requires a session to release the revoked locks or permits whose fencing tokens are at most `through`.
     ///
     /// If the session doesn't release them in time, it is expelled, just as after an operator's
     /// [revocation](crate::revocation).

@@ -10,12 +10,13 @@ use crate::state::context::Caller;
 /// it. An absent request isn't granted anything (L31).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Absence {
-    /// The request is absent for the first time. Its caller may never return, so any later request can
-    /// overtake it.
+    /// This is the first time that no poll is waiting for the request. The caller may never poll again, so
+    /// any later request can overtake this one.
     First,
-    /// The request returned from an earlier absence, so its caller is polling in a loop. Later requests can
-    /// overtake it only while the capacity that it wants is free. Otherwise, new readers could starve a
-    /// writer by acquiring the lock between the writer's polls.
+    /// The request was absent before and was then polled again, so its caller is polling in a loop.
+    ///
+    /// Later requests can overtake this one only while the capacity that it wants is free. Without that
+    /// restriction, new readers could starve a writer by acquiring the lock between the writer's polls.
     Repeated,
 }
 
@@ -55,7 +56,8 @@ pub enum Standing {
     Waiting,
     /// The request was granted, and still holds what it asked for.
     Held(Held),
-    /// What the request holds was revoked. No other request can get it until it is released.
+    /// The request's lock or permit was revoked. No other request can acquire it until the holder releases
+    /// it.
     Revoked,
     /// The request is neither waiting nor holding anything.
     Gone,
@@ -71,6 +73,6 @@ pub struct Held {
     pub until: Option<ClusterTime>,
     /// A description in the resource type's own encoding. It is included in the response to every renewal.
     pub details: Bytes,
-    /// The data that was handed out. It is left out of the responses to renewals.
+    /// The data that the resource delivered with the grant. It is left out of renewal responses.
     pub data: Bytes,
 }

@@ -105,8 +105,9 @@ impl Fences {
         Ok(())
     }
 
-    /// Records a token that its lock already accepted, unless a higher token is recorded. The higher token
-    /// may come from another current holder, or from a command that wasn't checked with the lock.
+    /// Records a token that the issuing lock already accepted, unless a higher token is recorded. A higher
+    /// token is possible if the lock has another current holder, or if an earlier command's token wasn't
+    /// checked with the lock.
     fn record(
         &mut self,
         cx: &Context<'_>,

@@ -20,8 +20,8 @@ pub enum Flag {
     /// The command may appear several times in one transaction. See
     /// [`Resource::REPEATABLE_COMMANDS`](crate::Resource::REPEATABLE_COMMANDS).
     repeatable,
-    /// The command has changed nothing when it returns `Err`, so a transaction that it aborts doesn't have to
-    /// undo it.
+    /// The command never changes anything if it returns `Err`. If the error aborts a transaction, the command
+    /// therefore doesn't have to be undone.
     checks_first,
     /// This operation of a built-in resource type is allowed in transactions.
     ///

@@ -110,7 +110,8 @@ pub enum Precondition {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Influence {
     None,
-    /// The write changes the result, unless the key's presence before the write equals `is_present`.
+    /// Whether the write changes the result depends on whether the key exists beforehand. If that matches
+    /// `is_present`, the result is unchanged.
     Unless {
         key: Bytes,
         is_present: bool,

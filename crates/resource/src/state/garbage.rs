@@ -3,7 +3,8 @@
 
 use std::fmt;
 
-/// The size in bytes at which freeing a value takes longer than waking another thread to do it.
+/// The minimum size of a value that is freed on another thread, in bytes. Smaller values take less time to
+/// free than waking that thread would.
 const LARGE: u64 = 64 << 10;
 
 /// The large values that were removed from the state and are waiting to be freed.

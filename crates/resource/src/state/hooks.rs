@@ -96,8 +96,8 @@ pub struct Hooks<R: Resource> {
     pub queue_gauges: fn(&R, ClusterTime) -> Option<QueueGauges>,
     /// Allows [delegated sessions](crate::delegation) to hold this resource type's locks or permits.
     pub holdable: Option<Holdable<R>>,
-    /// Called when a waiting request becomes [absent](crate::delegation) or returns, so that the resource can
-    /// grant any requests that can now proceed.
+    /// Called when a gateway stops polling for a waiting request, which makes it [absent](crate::delegation),
+    /// or starts again. The resource should then grant any requests that can proceed.
     ///
     /// A resource type that sets `holdable` needs this hook if its requests wait in
     /// [`Grants`](crate::grant::Grants).

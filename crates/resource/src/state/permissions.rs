@@ -91,8 +91,8 @@ impl Permissions {
         &from[..from.partition_point(|rule| rule.client == client)]
     }
 
-    /// Returns the shortest prefix of the rules that give `client` the `needed` permission at `path`, or
-    /// `None` if the client doesn't have that permission.
+    /// Among the rules that give `client` the `needed` permission at `path`, returns the shortest prefix.
+    /// Returns `None` if the client doesn't have that permission.
     pub(crate) fn prefix_for(&self, client: &str, needed: Right, path: &str) -> Option<&str> {
         let covers = |rule: &&Rule| rule.right.includes(needed) && is_below(path, &rule.prefix);
         self.rules_of(client).iter().find(covers).map(|rule| rule.prefix.as_str())

@@ -8,7 +8,8 @@ use std::cell::{Cell, RefCell};
 use atomix_protocol::{InstanceId, SessionId};
 use rand::rngs::Xoshiro256PlusPlus;
 
-/// Everything that one call got from its context, other than the log index, the time and the code revision.
+/// The values (*answers*) that one call got from its context, other than the log index, the time and the code
+/// revision.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Answers {
     /// The answers in the order in which they were returned, each converted to one or more numbers.
@@ -25,7 +26,7 @@ impl Answers {
     }
 }
 
-/// Records the answers of a call, or plays them back.
+/// Records the values that a context returns during a call, or plays them back when the call is replayed.
 #[derive(Debug, Default)]
 pub(crate) struct Recorder {
     answers: RefCell<Answers>,
@@ -62,8 +63,7 @@ impl Recorder {
     /// Like [`Recorder::number`], but for a list of instances.
     pub(crate) fn instances(&self, present: &[(SessionId, InstanceId)]) -> Vec<(SessionId, InstanceId)> {
         let count = self.number(present.len() as u64);
-        // A replay that diverged from the original call may read an unrelated answer as the length, so cap
-        // it.
+        // If a replay diverged from the original call, `count` may be an unrelated recorded value, so cap it.
         let max = present.len().max(self.answers.borrow().numbers.len());
         let instance = |place| {
             let (session, instance) = present.get(place).copied().unwrap_or((SessionId(0), InstanceId(0)));

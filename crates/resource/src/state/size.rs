@@ -11,10 +11,11 @@ use crate::state::fencing::{Fenceable, Fenced};
 
 /// The approximate size of one holder, waiter or watcher in a snapshot, in bytes.
 const REQUEST_BYTES: usize = 32;
-/// The assumed memory overhead of each item in a measured state, in addition to its encoded size.
+/// The assumed memory overhead per item, in bytes, for a state whose size was measured by encoding it.
 const MEASURED_ITEM: u64 = 256;
-/// Caps the overhead of a measured state at this many bytes per encoded byte, not counting each item's first
-/// byte. The cap keeps tiny items, such as the numbers in a list, from being charged like map entries.
+/// The maximum memory overhead that is assumed per encoded byte, for a state whose size was measured by
+/// encoding it. Each item's first byte isn't counted. This cap keeps tiny items, such as the numbers in a
+/// list, from being charged as much as map entries.
 const MEASURED_BYTE: u64 = 24;
 /// How many levels of structs, tuples, variants and options `count_entries` searches for collections.
 const DEPTH: u8 = 8;

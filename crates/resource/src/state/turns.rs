@@ -33,7 +33,7 @@ pub struct Turns {
     requests: OrdMap<Caller, (Index, TurnRequest)>,
     /// The reservations ordered by key and then by arrival. Invariant: derived from `requests`.
     queues: OrdSet<(KeyHash, Index, Caller)>,
-    /// When the active reservation for each key expires. Invariant: has exactly the keys that are in
+    /// The time when each key's active reservation expires. Invariant: contains exactly the keys that are in
     /// `queues`.
     ends: Deadlines<KeyHash>,
 }

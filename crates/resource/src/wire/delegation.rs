@@ -11,8 +11,8 @@ use crate::state::operation::Operation;
 use crate::wire::path::is_valid_path;
 use crate::wire::receipts::{Hash, hash};
 
-/// The fixed sequence number of a delegated session's requests. A resource sees this number whenever such a
-/// session requests a lock, permit or other grant.
+/// The sequence number that a resource sees whenever a delegated session requests a lock, permit or other
+/// grant. It is the same for every such request.
 pub const REQUEST: Sequence = Sequence(1);
 /// The [`Action::End`] code for a task that was completed. A transaction that completes the task records the
 /// same code.
@@ -90,15 +90,15 @@ pub enum Action {
     Renew,
     /// Closes the session and releases everything that it holds.
     Close,
-    /// Renews the named grant. If the session neither holds the grant nor waits for it, this requests the
-    /// grant.
+    /// Requests a lock, permit or other grant. If the session already has a request or grant with the same
+    /// name, this polls the request or renews the grant instead.
     Ask(Box<Ask>, Poll),
     /// Continues polling for the request that has these [terms](Ask::terms).
     ///
     /// This action never creates a request, because the caller may have released the grant in the meantime.
     Resume(Name, Hash, Poll),
-    /// Ends the poll with this number because its caller went away. If a grant was promised only to this
-    /// poll, the grant is released.
+    /// Ends the poll with this number, because the caller is no longer waiting for it. If a grant was
+    /// reported only in this poll's response, the grant is released.
     Abandon(Name, u64),
     /// Cancels a request that is still waiting.
     Withdraw(Name),
@@ -191,7 +191,7 @@ pub enum Answer {
     Waiting,
     /// The request wasn't granted before the wait ended.
     Busy,
-    /// The resource ended the wait. Repeating the request returns the reason.
+    /// The resource dropped the waiting request. To find out why, repeat the request.
     Dismissed,
     /// The resource was deleted while the request was waiting.
     Deleted,
@@ -215,9 +215,10 @@ pub enum Answer {
     NoSuchGrant,
     /// The session lost the grant.
     Lost,
-    /// The grant of the task ended too long ago for the servers to know how it ended.
+    /// The session's hold on the task ended too long ago, so the servers no longer know how it ended.
     Forgotten,
-    /// The grant of the task already ended in a different way, which this code identifies.
+    /// The caller already ended its hold on the task in a different way. The value is the code that it sent
+    /// then.
     EndedOtherwise(u8),
 }
 
@@ -253,8 +254,8 @@ pub struct Promise {
     pub number: u64,
     /// The name under which the grant was requested.
     pub name: Name,
-    /// How long the grant is guaranteed not to go to another request, in milliseconds of cluster time. The
-    /// period starts at this response's log entry.
+    /// How long the caller is guaranteed to keep the grant, in milliseconds of cluster time. The period
+    /// starts at the log entry that produced this response.
     pub valid_ms: u64,
     /// The ID of the resource that issued the grant.
     pub resource: ResourceId,

@@ -116,8 +116,8 @@ pub(crate) fn refusal_in(reply: &[u8]) -> Option<FenceRefusal> {
     codec::from_bytes(reply.strip_prefix(&[REFUSED])?).ok()
 }
 
-/// Encodes the *announcement*, which tells the servers to start checking tokens with their locks. `path` can
-/// be any path that the client has open.
+/// Encodes the *announcement*, which tells the servers to start checking each token with the lock that issued
+/// it. `path` can be any path that the client has open.
 pub(crate) fn announcement(path: &str) -> Bytes {
     let path = path.into();
     let kind = Feature::Fencing.name().into();

@@ -63,7 +63,7 @@ pub enum Refusal {
     /// has.
     #[error("the request asks for more than the resource's total capacity")]
     TooMany,
-    /// The round at a barrier can't complete, because another party left it.
+    /// The barrier's current round can't complete, because another party left.
     #[error("another party left the barrier")]
     Broken,
     /// The resource revoked the grant that this request had received. See

@@ -30,15 +30,17 @@ use crate::wire::transaction::support::SupportQuery;
 /// a feature as if it were a resource type, with its arguments as the configuration. The leader therefore
 /// rejects it until all servers support the feature, and an older server stops at the entry (M2).
 pub(crate) enum Request {
-    /// Opens a resource. A mark means that the client can recreate the resource if it is removed while
-    /// unwritten. For resource types with the `opened_unused` hook, it means that the configuration must be
-    /// left as it is.
+    /// Opens a resource.
+    ///
+    /// The request can be *marked* with a one-bit flag, which means that the client can recreate the resource
+    /// if it is removed before its first write. For resource types with the `opened_unused` hook, the flag
+    /// instead means that the configuration must not be changed.
     Open {
         open: OpenResource,
         is_marked: bool,
     },
-    /// An operation on an open resource. A mark asks the servers to check the operation's fencing token with
-    /// its lock.
+    /// An operation on an open resource. If it is *marked* with a one-bit flag, the servers check its fencing
+    /// token with the lock that issued it.
     Operation {
         operation: Operation,
         body: Bytes,
@@ -46,7 +48,7 @@ pub(crate) enum Request {
     },
     Delete(DeleteResource),
     Resume(Resume),
-    /// Makes the servers check fencing tokens with their locks from now on.
+    /// Tells the servers to start checking each fencing token with the lock that issued it.
     AnnounceFencing(OpenResource),
     /// Makes the servers remove unwritten resources from now on, once no session has them open.
     AnnounceRemovals(OpenResource),

@@ -78,9 +78,9 @@ pub(crate) struct Holding {
 /// A query that asks whether an [`Order`] has completed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Progress {
-    /// Complete once the session holds no grant at `path` whose token is at most `through`.
+    /// Asks whether the session has released all of its grants at `path` whose tokens are at most `through`.
     Handover { path: String, session: SessionId, through: Index },
-    /// Complete once the expelled session has ended.
+    /// Asks whether the expelled session has ended.
     Ending(SessionId),
 }
 

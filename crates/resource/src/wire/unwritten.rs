@@ -19,12 +19,14 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The extra byte at the end of the response when a marked request opens an unwritten resource.
+/// An extra byte at the end of the response to a marked open request. It tells the client that the resource
+/// is *unwritten*, meaning that no client has written to it yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Note {
     /// The resource may be removed once no session has it open.
     Unwritten,
-    /// The resource is unwritten, but removals aren't enabled yet. The client should send the announcement.
+    /// The resource is unwritten, but removals aren't enabled yet. The client should send the announcement
+    /// that enables them.
     Unannounced,
 }
 

@@ -46,7 +46,8 @@ struct Grant {
     requests: Arc<dyn AnyRequests>,
     request: Sequence,
     index: Index,
-    /// The index up to which grants are revoked. This grant is revoked once the value reaches `index`.
+    /// All grants that were issued at or before this log index are revoked. This grant is therefore revoked
+    /// once the value reaches `index`.
     revoked: watch::Receiver<Index>,
     /// Keeps `revoked` up to date if the resource revokes grants individually.
     _revocable: Option<Revocable>,
@@ -54,8 +55,8 @@ struct Grant {
     over: AtomicBool,
     /// Whether a [`WeakHold`] has released the grant.
     is_given_back: AtomicBool,
-    /// Prevents the client from opening a new session (S14). Otherwise, the application could carry on as if
-    /// it still held the grant.
+    /// Blocks session recovery while the application has this hold (S14). If the client opened a new session,
+    /// the application could carry on as if it still held the grant.
     guard: Mutex<Option<Guard>>,
 }
 
@@ -87,8 +88,8 @@ pub enum Loss {
     Lapsed,
 }
 
-/// Lets you call `join()` on the future that `run` returns. The conversion is valid for every error, because
-/// `Lost` claims only that the outcome is *unknown*.
+/// Lets you call `join()` on the future that `run` returns. Any error can be converted, because `Lost` says
+/// only that the outcome is *unknown*.
 impl From<ResourceError> for Lost {
     fn from(_: ResourceError) -> Self {
         Lost

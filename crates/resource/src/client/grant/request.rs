@@ -96,9 +96,9 @@ impl<G> Request<G> {
         let session_ended = || Denied::Resource(requests.session_ended());
         let mut time_up = pin!(sleep_until(session.clone(), until));
         let (index, grant) = self.decision(reply, time_up.as_mut(), session_ended).await?;
-        // Create the `Hold` only after this wait. The application hasn't seen the grant yet, so dropping the
-        // future must still cancel the request. Dropping a `Hold` would release the grant as if it had been
-        // used, which costs a queue item one of its attempts.
+        // Wait until the session is valid before creating the `Hold`. If the future is dropped during the
+        // wait, the application never saw the grant, so the request must be canceled. Dropping a `Hold` would
+        // release the grant as if it had been used, and a queue would count that as an attempt at the item.
         match before(is_valid(&**session), time_up).await {
             Some(true) => {}
             Some(false) => return Err(session_ended()),

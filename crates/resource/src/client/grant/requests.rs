@@ -86,7 +86,7 @@ pub struct Requests<S: Granting> {
 /// The requests and grants of one session, none of which survive that session.
 struct InSession<S: Granting> {
     _events: Subscription,
-    /// Receives the notices that identify a revocation as coming from an operator.
+    /// The subscription to revocation notices, which tell the client that an operator ordered a revocation.
     _notices: Subscription,
     handle: Handle<S>,
     waiting: Arc<Waiters<S::Grant>>,
@@ -166,8 +166,8 @@ impl<S: Granting> Requests<S> {
     /// each call.
     #[doc(hidden)]
     pub async fn wait_to_recover(&self, denied: &Denied, backoff: &mut Backoff) -> bool {
-        // Without session recovery, this error is how the application learns about an outage, so report it
-        // instead of retrying.
+        // If the client has no session recovery, an unknown outcome is how the application learns about an
+        // outage. Report the error instead of retrying.
         let ends_with_outage = denied.is_unknown() && self.handle.session().client().is_none();
         !ends_with_outage && self.wait_to_retry(denied, backoff).await
     }
@@ -450,11 +450,11 @@ impl<S: Granting> Requests<S> {
 /// Whether a request that failed because its session ended is repeated in the next session.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Repetition {
-    /// Repeat the request even if its outcome is unknown, because any grant would have ended with the
-    /// session.
+    /// Repeat the request even if its outcome is unknown. This is safe because anything that the request was
+    /// granted ended with the old session.
     Always,
-    /// Repeat the request only if it was definitely *not done*, and the client held no guard that the request
-    /// may have relied on.
+    /// Repeat the request only if it definitely had no effect, and only if the client held no guard. The
+    /// request might have relied on the lock or other grant behind such a guard.
     AsWrite,
     Never,
 }
@@ -476,15 +476,17 @@ pub(super) trait AnyRequests: Send + Sync {
     /// See [`Handle::hold_back_recovery_from`].
     fn guard(&self, location: &'static Location<'static>) -> Option<Guard>;
     fn resource(&self) -> ResourceId;
-    /// Returns a receiver for the index up to which all grants are revoked.
+    /// Returns a receiver that tracks revocations. All grants that were issued at or before the log index in
+    /// the receiver are revoked.
     fn revoked(&self) -> watch::Receiver<Index>;
-    /// Returns the index up to which an operator revoked the grants.
+    /// Returns a log index such that an operator revoked all grants that were issued at or before it.
     fn revoked_by_operator(&self) -> Index;
     /// Releases a grant or cancels a waiting request, and returns a future for the confirmation.
     fn leave(&self, request: Sequence) -> Pin<Box<dyn Future<Output = Result<(), ResourceError>> + Send>>;
     /// Like `leave`, but doesn't wait for the reply, so that it can be called from `Drop`.
     fn leave_detached(&self, request: Sequence);
-    /// Cancels a request whose grant, if any, the application hasn't seen.
+    /// Cancels a request. The resource may already have granted it, but the application hasn't seen the
+    /// grant.
     fn cancel(&self, request: Sequence);
     /// Stops waiting for a request's verdict, without notifying the servers.
     fn forget(&self, request: Sequence);

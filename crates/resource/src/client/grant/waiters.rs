@@ -12,7 +12,7 @@ use super::requests::Denied;
 /// The outcome of a request: either the grant's log index and data, or the reason why it was denied.
 pub(super) type Decision<G> = Result<(Index, G), Denied>;
 
-/// The requests that are waiting for an event, and the index up to which grants are revoked.
+/// Tracks the requests that are waiting for a verdict, and which grants have been revoked.
 ///
 /// The event callback and [`Waiters::join`] run while the session's lock is held. This type must therefore
 /// never call into the session, and holds its own lock only for a single access to the table.
@@ -20,7 +20,7 @@ pub(super) struct Waiters<G> {
     requests: Mutex<BTreeMap<Sequence, oneshot::Sender<Decision<G>>>>,
     /// All grants up to this index are revoked.
     revoked: watch::Sender<Index>,
-    /// The index up to which an operator revoked the grants.
+    /// An operator revoked all grants that were issued at or before this log index.
     revoked_by_operator: AtomicU64,
 }
 
@@ -59,7 +59,8 @@ impl<G> Waiters<G> {
         }
     }
 
-    /// Revokes all grants up to the index `through`, even those that haven't reached their requests yet.
+    /// Revokes all grants that were issued at or before the log index `through`. This includes grants that
+    /// the requesting tasks haven't received yet.
     pub(super) fn revoke(&self, through: Index) {
         self.revoked.send_if_modified(|revoked| {
             let is_later = *revoked < through;

@@ -9,7 +9,7 @@ use crate::state::operation::Operation;
 use crate::state::resource::{CodecOf, Resource};
 
 impl<R: Resource> Handle<R> {
-    /// Returns the closures to which a call on this handle is attributed.
+    /// Returns the transaction and update closures that are considered to be making a call on this handle.
     pub(crate) fn enclosing(&self) -> Enclosing {
         self.untyped.enclosing.and_running()
     }
@@ -24,7 +24,8 @@ impl<R: Resource> Handle<R> {
         Enclosing::default().run(|| H::from_handle(self))
     }
 
-    /// Describes the read that an update is about to send, for the log of the update's closure.
+    /// Describes the read that an `update` call is about to send, so that it can be recorded in the closure's
+    /// log.
     pub(crate) fn read_of_update<O: Operation>(&self, query: &O) -> SeenRead {
         let body = CodecOf::<R>::encode_request(&[], query, self.untyped.encoder.max).ok();
         let keys = body.and_then(|body| (R::HOOKS.keys_read)(O::NUMBER, &body, None));

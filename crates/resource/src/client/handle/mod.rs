@@ -425,8 +425,8 @@ impl<R: Resource> Handle<R> {
         self.untyped.instance_ref.session()
     }
 
-    /// Returns the ID of this handle's instance. When a session opens a resource, the servers keep a record
-    /// of that, which is called an *instance*.
+    /// Returns the ID of this handle's instance. An *instance* is the servers' record that a session opened a
+    /// resource.
     #[must_use]
     pub fn instance(&self) -> InstanceId {
         self.untyped.instance_ref.current().id

@@ -170,8 +170,8 @@ impl<R: Resource> Handle<R> {
     }
 }
 
-/// Returns the completion that every operation on `instance` gets if its session couldn't open the resource,
-/// or `None` if the resource is open.
+/// If the session couldn't open the resource, returns the result that every operation on `instance` should
+/// get. Returns `None` if the resource is open.
 pub(crate) fn refusal(instance: &OpenInstance) -> Option<Completion> {
     Some(Completion::ready(match instance.absence? {
         Absence::Deleted => Ok(deleted()),

@@ -36,7 +36,7 @@ pub(crate) struct UntypedHandle {
     pub(super) encoder: Encoder,
     /// The fencing token that this handle's commands carry.
     pub(super) fence: Option<FencingToken>,
-    /// The request whose idempotency key this handle's write carries.
+    /// The request that provides the idempotency key for this handle's write.
     pub(super) keyed: Option<KeyedRequest>,
     /// Whether commands use the session's reserved capacity, so that backpressure doesn't reject them.
     pub(super) is_reserved: bool,
@@ -44,8 +44,8 @@ pub(crate) struct UntypedHandle {
     /// Whether opening the resource was [deferred](crate::client::deferred) when this handle was created. If
     /// it wasn't, calls can skip checking the current instance.
     may_be_deferred: bool,
-    /// The transaction and update closures that cloned this handle. Writes through the handle are attributed
-    /// to them, even from a task that they spawned.
+    /// The transaction and update closures inside which this handle was cloned. A write through the handle
+    /// counts as a write by those closures, even if it comes from a task that they spawned.
     pub(super) enclosing: Enclosing,
 }
 
@@ -144,7 +144,8 @@ impl UntypedHandle {
         ResourceInSession::new(&*self.instance_ref.current().session, self.client.as_ref(), &self.path)
     }
 
-    /// Submits a command, and records it as a write of any enclosing closures.
+    /// Submits a command. If it is sent from inside any transaction or update closures, also records it as a
+    /// write by those closures.
     pub(super) fn command(&self, command: &Request<'_>, submission: Submission<'_>) -> UntypedCall {
         let own_write = self.note(command);
         let is_reserved = self.is_reserved;
@@ -352,8 +353,8 @@ impl Clone for UntypedHandle {
     }
 }
 
-/// An encoded operation whose instance ID may have to be replaced before it is sent, because the resource was
-/// opened later or reopened in a new session.
+/// An encoded operation that is waiting to be sent. Its instance ID may have to be replaced first, if opening
+/// the resource was deferred or if the resource was reopened in a new session.
 #[derive(Clone)]
 struct Encoded {
     kind: CallKind,

@@ -18,8 +18,8 @@ thread_local! {
     static RUNNING: RefCell<Enclosing> = const { RefCell::new(Enclosing(None)) };
 }
 
-/// A set of closures, held as weak references to their logs. A closure drops out of the set when its
-/// transaction or update finishes.
+/// A set of transaction and update closures, stored as weak references to their logs. A closure drops out of
+/// the set when its transaction or update finishes.
 #[derive(Clone, Default)]
 pub(crate) struct Enclosing(Option<Arc<[Weak<ClosureLog>]>>);
 
@@ -64,7 +64,7 @@ impl Enclosing {
         self.0.iter().flat_map(|logs| logs.iter()).filter_map(Weak::upgrade)
     }
 
-    /// Adds a write that is about to be submitted to the log of each closure in this set.
+    /// Records a write in the log of each closure in this set. Call this just before submitting the write.
     pub(crate) fn note(&self, place: ResourceInSession, keys: KeysWritten) -> Arc<OwnWrite> {
         let write = OwnWrite::new(place, keys);
         for log in self.logs() {
@@ -75,14 +75,16 @@ impl Enclosing {
 }
 
 impl ClosureLog {
-    /// Runs `code` as part of this log's closure, in addition to any closures that are already running.
+    /// Runs `code` and attributes its writes to the closure that owns this log, as well as to any closures
+    /// that are already running.
     pub(crate) fn enter<T>(self: &Arc<Self>, code: impl FnOnce() -> T) -> T {
         Enclosing::running().and(&Enclosing(Some([Arc::downgrade(self)].into()))).run(code)
     }
 }
 
 impl Enclosing {
-    /// Runs `code` as part of exactly these closures, hiding any others that are running on this thread.
+    /// Runs `code` and attributes its writes only to the closures in this set. Any other closures that are
+    /// running on this thread are ignored until `code` returns.
     pub(crate) fn run<T>(self, code: impl FnOnce() -> T) -> T {
         /// Restores the previous set of closures when dropped, even after a panic.
         struct Outer(Enclosing);

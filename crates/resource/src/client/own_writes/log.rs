@@ -11,8 +11,8 @@ use crate::client::transaction::error::Part;
 use crate::error::ResourceError;
 use crate::state::footprint::{Influence, KeysRead, KeysWritten};
 
-/// Maximum memory for the writes in one log. Beyond this limit, new writes aren't recorded, so the closure is
-/// treated as a possible cause of any conflict.
+/// The maximum memory that one log may use for writes, in bytes. Once a log reaches this limit, it stops
+/// recording writes. Any conflict might then have been caused by the closure itself, and is treated that way.
 const WRITE_BYTES: usize = 16 << 20;
 
 /// A logical timestamp that orders this process's reads relative to the writes that its closures make.
@@ -66,7 +66,7 @@ pub(crate) struct SeenRead {
     pub(crate) keys: Option<KeysRead>,
     /// When the client requested the result.
     pub(crate) asked_at: Moment,
-    /// The read's part in its transaction, or `None` if the read belongs to an update.
+    /// Identifies the read within its transaction. `None` if the read belongs to an `update` call.
     pub(crate) part: Option<Part>,
 }
 
@@ -90,13 +90,15 @@ impl fmt::Display for SeenRead {
 pub(crate) struct OwnWrite {
     place: ResourceInSession,
     keys: KeysWritten,
-    /// The [`Moment`] at which the write was known to be submitted to its session, or `NEVER` until then.
+    /// The [`Moment`] when the client knew that the write had been submitted to its session. `NEVER` until
+    /// then.
     submitted_at: AtomicU64,
-    /// The [`Moment`] at which the write was known to have taken effect, or `NEVER` until then.
+    /// The [`Moment`] when the client learned that the write had taken effect. `NEVER` until then.
     answered_at: AtomicU64,
     is_not_done: AtomicBool,
-    /// Whether the write belongs to a nested transaction whose commit checks each `Influence::Unless`
-    /// condition. If so, the write takes effect only in the cases where it leaves those reads unchanged.
+    /// Whether this write belongs to a nested transaction whose commit checks the `Influence::Unless`
+    /// conditions. Such a write takes effect only if it leaves the corresponding reads of the outer closure
+    /// unchanged.
     is_checked: AtomicBool,
 }
 
@@ -107,7 +109,7 @@ impl OwnWrite {
         Arc::new(OwnWrite { place, keys, submitted_at, answered_at, is_not_done, is_checked })
     }
 
-    /// Records that the write's commit has the servers check each [`Influence::Unless`] condition.
+    /// Records that the servers will check each [`Influence::Unless`] condition when they commit this write.
     pub(crate) fn checked(&self) {
         self.is_checked.store(true, Ordering::SeqCst);
     }
@@ -134,7 +136,7 @@ impl OwnWrite {
         Moment(self.answered_at.load(Ordering::SeqCst))
     }
 
-    /// Returns the moment from which repeating `read` is guaranteed to see this write.
+    /// Returns the earliest moment when repeating `read` is guaranteed to see this write.
     ///
     /// A session sees its own writes as soon as they are submitted. Another session can rely on seeing a
     /// write only after it has completed.
@@ -168,16 +170,18 @@ pub(crate) struct ClosureLog(Mutex<Entries>);
 struct Entries {
     /// The reads of the current attempt.
     reads: Vec<SeenRead>,
-    /// Whether the current attempt has submitted its commit or was abandoned. Later writes can no longer make
-    /// it conflict.
+    /// Whether the current attempt has submitted its commit or was abandoned. After that, a new write can't
+    /// cause a conflict for the attempt.
     is_attempt_over: bool,
     writes: Vec<Arc<OwnWrite>>,
-    /// The memory used by `writes`, plus the size of the writes that were left out because of `WRITE_BYTES`.
+    /// The total size of the writes in bytes. This includes writes that weren't added to `writes` because the
+    /// log had reached `WRITE_BYTES`.
     write_bytes: usize,
     /// Whether a completed write was removed from `writes` at the start of an attempt.
     has_earlier_writes: bool,
-    /// Whether the closure already caused a conflict by writing through another client. Application tests do
-    /// this on purpose to provoke a retry, so the first such conflict is treated as an ordinary one.
+    /// Whether the closure has already caused a conflict by writing through a different client. An
+    /// application's tests may do this on purpose to force a retry, so the first such conflict is retried
+    /// like any other.
     has_staged_conflict: bool,
 }
 
@@ -187,8 +191,8 @@ impl ClosureLog {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Starts a new attempt, all of whose reads were requested at or after `asked_at`. Writes that completed
-    /// by then can't affect those reads, so they are removed.
+    /// Starts a new attempt. All of its reads are requested at or after `asked_at`, so they already reflect
+    /// any writes that completed by then. Those writes are removed from the log.
     pub(crate) fn begin_attempt(&self, asked_at: Moment) {
         let entries = &mut *self.entries();
         entries.reads.clear();
@@ -223,8 +227,8 @@ impl ClosureLog {
             || entries.writes.iter().any(|write| write.may_be_done())
     }
 
-    /// Returns `true` if the result of `read` may be missing one of the closure's writes that a new request
-    /// would see.
+    /// Returns `true` if `read` may be out of date because of one of the closure's own writes, and repeating
+    /// the read would see that write.
     pub(crate) fn has_outdated(&self, read: &SeenRead) -> bool {
         let is_missed = |write: &Arc<OwnWrite>| {
             write.visible_at(read) != Moment::NEVER && write.influence_on(read) != Influence::None
@@ -232,7 +236,8 @@ impl ClosureLog {
         self.entries().writes.iter().any(is_missed)
     }
 
-    /// Calls `found` for each read of the running attempt that writing `keys` at `place` could change.
+    /// Calls `found` for each read in the current attempt whose result could change if `keys` were written to
+    /// the resource `place`.
     ///
     /// Reads are skipped if the client can't predict the write's influence on them. Reads through a different
     /// client are skipped until the closure has caused its first conflict that way.

@@ -222,8 +222,8 @@ impl<T> EventStream<T> {
     }
 }
 
-/// Methods for watches, which must start receiving events before the log index of their registration is
-/// known. Some of those early events can belong to older watches of the same instance.
+/// Methods for watches. A watch has to start receiving events before it knows the log index of its own
+/// registration, so the first few events may belong to older watches on the same instance.
 impl<T> EventStream<(Index, T)> {
     /// Creates the stream for a watch that isn't registered yet.
     ///

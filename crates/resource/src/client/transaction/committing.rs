@@ -17,11 +17,11 @@ use crate::wire::transaction::{
     Cause, Commit, Condition, Effect, EncodedOperation, Expectation, Failure, Reading, entry_in,
 };
 
-/// How many times one commit may be resubmitted because a stored value equals the expected one but is encoded
-/// differently. See `Draft::accept_equal_value`.
+/// The maximum number of times to resubmit a commit that failed only because a stored value was encoded
+/// differently from the expected one. See `Draft::accept_equal_value`.
 const MAX_COMPARISONS: usize = 64;
 
-/// A request that is in flight, along with its use of the idempotency key, if it has one.
+/// A request that is in flight. The `Attempt` is set if the request has an idempotency key.
 type Submitted = (Completion, Option<Attempt>);
 
 impl Draft {
@@ -102,7 +102,8 @@ impl Draft {
         Ok(self.reads.index)
     }
 
-    /// Lets the handle of the resource that rejected a write improve the error's message.
+    /// If a resource rejected a write, gives that resource's handle a chance to provide a better error
+    /// message.
     async fn diagnosed(&mut self, mut error: TransactionError) -> TransactionError {
         if let TransactionError::Refused(part, refusal) = &mut error
             && let Some(diagnose) = part.path().and_then(|path| self.changes.get_mut(path)?.diagnose.take())

@@ -56,7 +56,8 @@ pub(super) struct DraftEffect {
 #[derive(Default)]
 pub(super) struct Changes {
     pub(super) has_effects: bool,
-    /// Whether the transaction already has a custom resource's command that isn't marked as `repeatable`.
+    /// Whether the transaction already has a command for this custom resource that isn't marked as
+    /// `repeatable`.
     pub(super) has_single_command: bool,
     /// The handle's own record of the writes, which it uses to make later reads reflect them.
     pub(super) local: Option<Box<dyn Any + Send>>,
@@ -73,7 +74,7 @@ pub(super) struct Draft {
     pub(super) effects: Vec<DraftEffect>,
     /// Keyed by path, because several handles can refer to the same resource.
     pub(super) changes: BTreeMap<Arc<str>, Changes>,
-    /// The request whose idempotency key the commit carries.
+    /// The request that provides the idempotency key for the commit.
     pub(super) keyed: Option<crate::client::receipts::KeyedRequest>,
     /// The number of the most recently added part.
     pub(super) parts: usize,
@@ -86,7 +87,7 @@ pub(super) struct Draft {
     /// Wakes the task that runs this attempt's closure. `None` if the application calls `commit` itself
     /// instead of using a closure.
     pub(super) runner: Option<Waker>,
-    /// The log of the closure's reads and outside writes.
+    /// Records the closure's reads, and any writes that it makes outside the transaction.
     pub(super) closure: Weak<ClosureLog>,
     pub(super) nesting: Nesting,
 }
@@ -103,8 +104,8 @@ impl SharedDraft {
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, Draft> {
-        // Poisoning is ignored. The transaction's closure never runs under this lock, so a panic there can't
-        // leave the draft partly updated. Callbacks passed to `Scope::local` do run under the lock.
+        // Ignore poisoning. The transaction's closure never runs under this lock, so a panic in the closure
+        // can't leave the draft partly updated. (Callbacks passed to `Scope::local` do run under the lock.)
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -148,8 +149,8 @@ impl Draft {
         Ok(EncodedOperation { operation: Operation { instance, number }, body })
     }
 
-    /// Counts a new part of `bytes` bytes toward the transaction's limits on its number of parts and its
-    /// size. `max` is the client's size limit for a command.
+    /// Accounts for a new part of `bytes` bytes, and fails if the transaction would have too many parts or be
+    /// too large. `max` is the client's size limit for a command.
     pub(super) fn count(&mut self, part: &Part, bytes: usize, max: usize) -> Result<(), TransactionError> {
         let room = MOST_PARTS - self.conditions.len() - self.effects.len();
         if self.reads.len() >= room {

@@ -162,8 +162,8 @@ struct Name {
     number: usize,
     label: Label,
     path: Option<Arc<str>>,
-    /// Whether the part requires that a guard is held. The label can't tell, because a custom resource may
-    /// use the same method names.
+    /// Whether this part is the condition that a guard is still held. We can't tell from the label, because a
+    /// custom resource may have a method with the same name.
     is_guard: bool,
 }
 
@@ -238,8 +238,8 @@ struct Rejection {
     text: String,
     encoding: Encoding,
     reply: Bytes,
-    /// Whether the message came from a custom resource, in which case it isn't matched against built-in
-    /// causes.
+    /// Whether the message came from a custom resource. Such a message is never compared with the built-in
+    /// error messages to determine its cause.
     is_custom: bool,
 }
 

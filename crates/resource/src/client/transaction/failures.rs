@@ -65,8 +65,10 @@ pub(super) fn decision_in<'a>(
     })
 }
 
-/// Converts the `cause` that the servers reported for `part` into an error. This doesn't look at the part's
-/// reply, so a commit uses `Draft::error_of` to tell conflicts, unmet conditions and rejected writes apart.
+/// Converts the `cause` that the servers reported for `part` into an error.
+///
+/// This function doesn't look at the part's reply, so it can't distinguish between a conflict, an unmet
+/// condition and a rejected write. A commit uses `Draft::error_of` for that.
 pub(super) fn error_of_cause(part: Option<&Part>, cause: &Cause) -> TransactionError {
     let Some(part) = part.cloned() else {
         return ResourceError::Declined(

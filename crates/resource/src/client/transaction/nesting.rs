@@ -20,10 +20,11 @@ use crate::wire::transaction::{Condition, EncodedOperation, Expectation, MOST_PA
 /// A draft's relationship to the closures that enclose it.
 #[derive(Default)]
 pub(super) struct Nesting {
-    /// The closures that added writes to the draft, or that the handles of those writes belong to.
+    /// The closures that enclose the draft's writes. A closure encloses a write if it added the write to the
+    /// draft, or if the write's handle belongs to it.
     pub(super) enclosing: Enclosing,
-    /// The error to report for each condition that protects a read of an enclosing closure, keyed by the
-    /// condition's position in `Draft::conditions`.
+    /// The errors to report if a protective condition fails, keyed by its position in `Draft::conditions`.
+    /// Such a condition checks that the commit won't change something that an enclosing closure read.
     pub(super) refusals: BTreeMap<usize, TransactionError>,
     /// The draft's writes, as recorded in the logs of the enclosing closures.
     pub(super) writes: Vec<Arc<OwnWrite>>,
@@ -33,7 +34,8 @@ pub(super) struct Nesting {
 struct ReadAtRisk {
     /// Describes the read for the error message.
     read: String,
-    /// The condition under which the write leaves the read unchanged, if the servers can check one.
+    /// A condition that guarantees that the write won't change the read's result. `None` if there is no such
+    /// condition that the servers can check.
     unless: Option<Condition>,
 }
 
@@ -69,8 +71,10 @@ impl Draft {
     }
 }
 
-/// Returns the reads of the enclosing closures that `effect` could change. The result has one entry per
-/// distinct condition, and at most one for all the reads that no condition can protect.
+/// Finds the reads in the enclosing closures whose results `effect` could change.
+///
+/// Reads that the same condition would protect share one entry in the result. So do all the reads that no
+/// condition can protect.
 fn reads_at_risk(
     enclosing: &Enclosing,
     effect: &DraftEffect,

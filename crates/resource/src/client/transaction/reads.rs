@@ -41,13 +41,14 @@ pub(super) type Key = (Arc<str>, u16, Bytes);
 pub(super) struct Known {
     pub(super) part: Part,
     pub(super) call: EncodedOperation,
-    /// The cached reply, along with the expectation that checks that it hasn't changed.
+    /// The cached reply, and an `Expectation` that the servers can use to check that the reply hasn't
+    /// changed.
     reply: Option<(Bytes, Expectation)>,
     /// Whether the current attempt requested this read.
     is_wanted: bool,
     /// Whether the current attempt returned the reply to the application.
     is_seen: bool,
-    /// When the current attempt first had a reply available to return.
+    /// The moment when a reply to this read first became available in the current attempt.
     first_ready_at: Option<Moment>,
 }
 
@@ -57,18 +58,19 @@ pub(super) struct Reads {
     known: BTreeMap<Key, Known>,
     /// The log index of the state that the cached replies come from.
     pub(super) index: Index,
-    /// When the client requested the state that the cached replies come from.
+    /// The moment when the client sent the request that produced the cached replies.
     pub(super) asked_at: Moment,
     /// Whether the cached replies may be stale, in which case the next read refreshes all of them.
     pub(super) is_old: bool,
-    /// The reads to send in the next request to the snapshot. Those that have a reply by then are skipped.
+    /// The reads to include in the next request that reads from the snapshot. Any of them that already have a
+    /// reply by then are skipped.
     new: Vec<Key>,
     /// The total size of the cached replies in bytes.
     bytes: usize,
     /// The number of requests in this attempt, not counting those that read from an existing snapshot.
     requests: u32,
-    /// The note that the server attached to its latest response. `None` if the server doesn't support
-    /// snapshots and reservations.
+    /// The extra information about snapshots and reservations that the server attached to its latest
+    /// response. `None` if the server doesn't support them.
     pub(super) note: Option<Note>,
     /// The server's snapshot of the state that the cached replies come from.
     pub(super) snapshot: Option<Lease>,
@@ -79,14 +81,14 @@ pub(super) struct Reads {
     waiters: Arc<Waiters>,
 }
 
-/// When a transaction asks for a snapshot.
+/// Determines when a transaction asks the server for a read snapshot.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 enum SnapshotPolicy {
     #[default]
     AfterSomeRequests,
     /// Ask with the next request, because a read already had a conflict.
     AtOnce,
-    /// Don't ask again, because a snapshot was already lost in a transaction that has no closure.
+    /// Don't ask again. This is used once a transaction that runs without a closure has lost its snapshot.
     Never,
 }
 
@@ -148,8 +150,8 @@ impl Reads {
         }
     }
 
-    /// Returns the reads whose replies the application has seen, each with the expectation that its reply is
-    /// unchanged.
+    /// Returns the reads whose replies the application has seen. Each comes with an `Expectation` for
+    /// checking that its reply hasn't changed.
     pub(super) fn seen(&self) -> impl Iterator<Item = (&Known, &Expectation)> {
         let seen = self.known.values().filter(|known| known.is_seen);
         seen.filter_map(|known| Some((known, &known.reply.as_ref()?.1)))
@@ -192,8 +194,8 @@ impl Draft {
     ) -> Poll<Result<Bytes, TransactionError>> {
         loop {
             match (&self.error, &self.runner) {
-                // Stay pending and wake the runner, which drops the closure's future. That way, the
-                // application never has to handle a conflict itself.
+                // Stay pending, and wake the task that runs the closure so that it drops the closure's
+                // future. That way, the application never has to handle a conflict itself.
                 (Some(TransactionError::Conflict(_)), Some(runner)) => {
                     self.reads.waiters.add(cx.waker());
                     runner.wake_by_ref();
@@ -247,8 +249,8 @@ impl Draft {
         if reads.is_empty() || reads.iter().any(|read| is_user_defined(self.targets.of(read).kind)) {
             return None;
         }
-        // The client tracks the application's own writes only inside a closure. Without one, a stale snapshot
-        // could hide those writes, so the snapshot must still be current.
+        // Outside a closure, the client doesn't track the application's own writes, so a stale snapshot could
+        // hide them. In that case, require that the snapshot is still current.
         let query = SupportQuery::ReadSnapshot { snapshot, reads, must_be_current: self.runner.is_none() };
         let completion = self.targets.submit(Request::Support(query), self.bytes);
         Some((completion, PendingRead { keys, at: None, needs_support: true }))
@@ -328,8 +330,8 @@ impl Draft {
         });
         let (index, replies) = match answer {
             Ok(answer) => answer,
-            // The reads carried over from the previous attempt may have made the request exceed a limit, so
-            // retry without them.
+            // The request included reads that were carried over from the previous attempt. They may have
+            // pushed it over a limit, so retry without them.
             Err(
                 TransactionError::Failed(..)
                 | TransactionError::Resource(ResourceError::NotDone(NotDone::TooLarge)),

@@ -11,7 +11,8 @@ use super::draft::SharedDraft;
 use crate::client::erased_fields::Rewrite;
 use crate::encoding::unknown_fields::may_have_fields;
 
-/// The values that one attempt read, by resource path and key, each with the last write to that key.
+/// The values that one attempt read, keyed by resource path and key. Each value is paired with the attempt's
+/// last write to the same key, if any.
 #[derive(Default)]
 pub(super) struct ReadValues(BTreeMap<(Arc<str>, Bytes), (Bytes, Option<Rewrite>)>);
 

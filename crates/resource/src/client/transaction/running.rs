@@ -18,8 +18,8 @@ use crate::client::retry::pause_after_conflict;
 use crate::client::turns::{Update, Updates};
 use crate::error::ResourceError;
 
-/// How long to keep starting new attempts. The time is measured from the first conflict, and restarts after
-/// the closure has waited in the queue behind the client's other closures.
+/// How long to keep retrying a closure, measured from its first conflict. If the closure has to queue behind
+/// this client's other closures, the timeout restarts after that wait.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) async fn run<T, E, F>(mut closure: impl FnMut(Transaction) -> F) -> Result<T, E>
@@ -48,8 +48,8 @@ where
     }
 }
 
-/// The queue in which one client's conflicting closures wait for each other, and the session to use as its
-/// clock.
+/// The queue in which a client's conflicting closures wait their turn, paired with the session that provides
+/// the clock.
 type Queue = OnceLock<(Arc<Updates>, Arc<dyn Session>)>;
 
 /// The state that one closure keeps across its attempts.
@@ -58,7 +58,7 @@ struct Attempts<'a> {
     shared: Option<SharedDraft>,
     log: Arc<ClosureLog>,
     queue: &'a Queue,
-    /// The closure's place at the front of `queue`, once it has reached it.
+    /// Set once the closure has reached the front of `queue`. It keeps that position until this is dropped.
     place: Option<Update<'a>>,
     turn: Turn,
     conflicts: Conflicts,
@@ -169,8 +169,8 @@ fn last_conflict(conflict: TransactionError, log: &ClosureLog) -> TransactionErr
 #[derive(Default)]
 struct Conflicts {
     first: Option<LocalTime>,
-    /// When the latest attempt started. `None` for the first attempt, which starts before the transaction has
-    /// a session to use as a clock.
+    /// The time when the latest attempt started. `None` for the first attempt, because the transaction
+    /// doesn't have a session to use as a clock yet.
     attempted_at: Option<LocalTime>,
     count: u32,
     /// The number of conflicts that were found by a commit rather than by a read.

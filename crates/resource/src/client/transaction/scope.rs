@@ -129,7 +129,8 @@ impl<R: Resource> Scope<'_, R> {
         }
     }
 
-    /// Returns the record of this resource's reads and writes that the commit checks for erased fields.
+    /// Returns a recorder for the values that the transaction reads and overwrites in this resource. The
+    /// commit uses those values to warn about erased fields.
     #[doc(hidden)]
     #[must_use]
     pub fn rewrites(&self) -> Rewrites {

@@ -38,7 +38,8 @@ impl Target {
     }
 }
 
-/// A request whose operations hold a position in `Targets` in place of an instance ID.
+/// A request that isn't ready to send yet. Instead of an instance ID, each of its operations contains an
+/// index into `Targets`.
 ///
 /// Instance IDs change with each session, so the real ones are filled in only when the request is submitted.
 #[derive(Clone)]
@@ -87,7 +88,8 @@ impl Targets {
         Some(self.0.first()?.instance.session().clone())
     }
 
-    /// Returns the recovering client, or `None` if any of the targets doesn't have one.
+    /// Returns the client that provides session recovery, or `None` unless every target uses session
+    /// recovery.
     pub(super) fn client(&self) -> Option<Arc<RecoveringSession>> {
         self.0.first()?.client.clone().filter(|_| self.0.iter().all(|target| target.client.is_some()))
     }
@@ -98,8 +100,8 @@ impl Targets {
         absent.map(|target| target.path.clone())
     }
 
-    /// Finds the first target that is still a placeholder for a deferred open, and returns the reason why it
-    /// isn't open.
+    /// If a target isn't open yet because opening it was deferred, returns the error that explains why. Only
+    /// the first such target is reported.
     pub(super) fn deferred_error(&self) -> Option<ResourceError> {
         self.0.iter().find_map(|target| Some(target.instance.current().deferred.as_ref()?.error()))
     }

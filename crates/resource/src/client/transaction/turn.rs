@@ -14,14 +14,15 @@ use crate::client::retry::pause_after_conflict;
 use crate::wire::transaction::EncodedOperation;
 use crate::wire::transaction::support::{Answer, MAX_TURN, SupportQuery};
 
-/// A closure alternates between this many attempts without a reservation and this many with one. A closure
-/// that keeps conflicting with plain writes therefore doesn't block other closures the whole time.
+/// A closure makes this many attempts without a reservation, then this many with one, and so on. The
+/// alternation keeps a closure from blocking others indefinitely if it keeps conflicting with plain writes.
 const ATTEMPTS_PER_PHASE: u32 = 3;
 const MIN_TURN: Duration = Duration::from_millis(500);
-/// A reservation lasts this many times as long as the last attempt took, but at least `MIN_TURN` and at most
-/// `MAX_TURN`.
+/// A reservation lasts for the duration of the last attempt multiplied by this factor. The result is clamped
+/// between `MIN_TURN` and `MAX_TURN`.
 const TURN_FACTOR: u32 = 4;
-/// The upper bound of the first random pause between queries while waiting for another closure's reservation.
+/// The maximum length of the first pause when polling for another closure's reservation to end. The actual
+/// pause is random.
 const FIRST_PAUSE: Duration = Duration::from_millis(2);
 /// The maximum number of times that `FIRST_PAUSE` is doubled.
 const MAX_DOUBLINGS: u32 = 5;

@@ -19,8 +19,8 @@ use crate::client::stream::Feed;
 use crate::error::ResourceError;
 use crate::state::resource::Resource;
 
-/// The most that one clear or reload counts toward a change stream's size limit. The cap ensures that such a
-/// batch alone never makes the stream lag.
+/// When a view is cleared or reloaded, the resulting batch counts as at most this many bytes toward a change
+/// stream's size limit. One such batch is therefore never enough to make the stream lag.
 const BATCH_BYTES: usize = limits::STREAM_BYTES / 4;
 
 /// Changes that were applied to the copy together.
@@ -56,7 +56,7 @@ struct ReportedChanges<R: Content> {
 
 pub(super) struct LocalCopy<R: Content> {
     pub(super) values: OrdMap<R::Key, R::Value>,
-    /// The number of the watch whose events update `values`, or 0 if the copy isn't in sync.
+    /// Identifies the watch whose events update `values`. Zero if the copy isn't in sync.
     current: u64,
     /// The changes collected for each read in progress, by watch number.
     ///
@@ -105,8 +105,8 @@ impl<R: Content> LocalCopy<R> {
         self.last
     }
 
-    /// Discards the events that a watch collected up to its registration at index `at`. They were meant for
-    /// other watches on the same instance.
+    /// Records that a watch was registered at the log index `at`. Any events that it collected up to that
+    /// index are discarded, because they were meant for other watches on the same instance.
     pub(super) fn registered(&mut self, number: u64, at: Index) {
         if let Some(reported) = self.reading.get_mut(&number) {
             reported.latest.retain(|_, (index, _)| *index > at);
@@ -251,7 +251,7 @@ type Received<R> = (Index, Result<<R as Resource>::Event, ResourceError>, usize)
 pub(super) struct Sink<R: Content> {
     copy: Arc<Mutex<LocalCopy<R>>>,
     number: u64,
-    /// Buffers the events of a log entry that has several, until the last one arrives.
+    /// If a log entry has several events, they are buffered here until the last one arrives.
     entry: Mutex<Option<Vec<Received<R>>>>,
 }
 
@@ -259,8 +259,8 @@ impl<R: Content> Sink<R> {
     /// Forwards the events of `handle` to `copy`, on behalf of the watch with this number.
     pub(super) fn subscribe(handle: &Handle<R>, copy: Arc<Mutex<LocalCopy<R>>>, number: u64) -> Subscription {
         let sink = Arc::new(Sink { copy, number, entry: Mutex::default() });
-        // Only the event callback owns the sink. If decoding an event panics, dropping that callback
-        // therefore drops the sink too.
+        // Use a weak reference here, so that the event callback is the sink's only owner. If decoding an
+        // event panics and that callback is dropped, the sink is then dropped too.
         let of_marks = Arc::downgrade(&sink);
         let receive_mark = move |_: Index, mark: &Bytes| {
             if let Some(sink) = of_marks.upgrade() {
@@ -280,7 +280,7 @@ impl<R: Content> Sink<R> {
         }
     }
 
-    /// Handles the mark that precedes or follows the events of one log entry.
+    /// Handles a marker that signals the start or the end of one log entry's events.
     ///
     /// The events are applied under a single lock, so that no reader sees only part of a transaction (M7).
     fn receive_mark(&self, mark: &Bytes) {

@@ -29,7 +29,7 @@ pub(super) struct Updater<R: Content> {
     /// The watch whose events keep the copy in sync.
     watch: Mutex<Option<Watch>>,
     status: watch::Receiver<Status>,
-    /// A liveness marker for the background task, which holds the only strong reference while it exists.
+    /// Shows whether the background task still exists. The task holds the only strong reference.
     task: Weak<()>,
     /// Prevents the background task and session recovery from both loading the contents at the same time.
     read_lock: tokio::sync::Mutex<()>,
@@ -115,7 +115,7 @@ impl<R: Content> Updater<R> {
         self.read(&self.handle.present()).await.is_ok() || self.freshness() != Freshness::Old
     }
 
-    /// Loads the contents in the session of `present`, unless the copy is already in sync. Dropping the
+    /// Loads the contents through the handle `present`, unless the copy is already in sync. Dropping the
     /// future leaves the copy unchanged.
     pub(super) async fn read(&self, present: &Handle<R>) -> Result<(), ResourceError> {
         loop {

@@ -36,8 +36,10 @@ impl Bounds {
     pub(crate) const REQUEST: Bounds =
         Bounds { depth: limits::NESTING, empty_items: limits::EMPTY_ITEMS, stack: MAX_STACK_BYTES };
 
-    /// The limits for data that a client reads. The stack limit is lower, because the application will drop
-    /// the value on its own thread's stack. Dropping needs only a fraction of the stack that decoding does.
+    /// The limits for data that a client reads.
+    ///
+    /// The stack limit is lower than for requests, because the application will later drop the value on its
+    /// own thread's stack. Dropping a value takes only a fraction of the stack space that decoding it does.
     pub(crate) const REPLY: Bounds = Bounds { stack: 8 << 20, ..Bounds::REQUEST };
 
     /// The limits for data that is already in the log or a snapshot.
@@ -92,8 +94,8 @@ impl<'a> Budget<'a> {
         self.left.depth += 1;
     }
 
-    /// Counts an item that takes up zero bytes. Fails early if the `following` items of the same collection
-    /// would also exceed the limit.
+    /// Counts an item that encodes to zero bytes. `following` is the number of items left in the same
+    /// collection, which lets this fail early if they would exceed the limit.
     fn count_empty(&mut self, following: usize) -> postcard::Result<()> {
         if following as u64 >= self.left.empty_items {
             return self.exceed(Limit::EmptyItems);
@@ -146,8 +148,8 @@ fn encode_with(
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8], bounds: Bounds) -> Result<T> {
     let mut decoded = None;
     decode_with(bytes, bounds, &mut |reader| {
-        // Drop a rejected value here, on the stack that built it. It may be too deep to drop on a smaller
-        // one.
+        // If the value is rejected, drop it here, on the stack that it was decoded on. It may be nested too
+        // deeply to be dropped on a smaller stack.
         if let Ok(value) = T::deserialize(&mut *reader)
             && reader.is_complete()
         {

@@ -1,5 +1,5 @@
-//! The checks that the leader makes before it logs a delegated session's command: the permissions and levels
-//! that the command needs, and how much it could grow the state.
+//! The checks that the leader makes before it logs a delegated session's command. They determine which
+//! permissions and feature versions the command needs, and how much it could grow the state.
 
 use atomix_protocol::access::Right;
 use atomix_protocol::envelope::OpenResource;
@@ -15,13 +15,13 @@ use crate::state::size::Measure;
 use crate::wire::delegation::{Action, Ask, Call, Command, Name};
 
 impl Registry {
-    /// Returns whether a command is allowed. `may` reports whether the gateway's client, which uses the
-    /// caller's credentials, has a permission at a path.
+    /// Returns whether a command is allowed. `may` reports whether the sender has a permission at a path. The
+    /// sender is the gateway's client, which uses the caller's credentials.
     pub(crate) fn allows_delegation(&self, may: &impl Fn(Right, &str) -> bool, command: &Command) -> bool {
         let Command::Act(key, action) = command else { return true };
-        // Like any other session, a delegated one may continue only while it can read everything that it has
-        // open. A rejection would reveal the path, so check this only if the sender knows the session's
-        // secret.
+        // Like any other session, a delegated session may continue only while it has read permission for
+        // every resource that it has open. Check this only if the sender knows the session's secret, because
+        // a rejection would reveal the resource's path.
         let is_own =
             self.state.delegations.get(key.session).is_some_and(|session| session.secret == key.secret);
         let may_go_on = || !is_own || self.opened_by(key.session).all(|slot| may(Right::Read, &slot.path));
@@ -45,8 +45,8 @@ impl Registry {
         }
     }
 
-    /// Returns the levels that a command needs: the delegation feature, and each operation that the command
-    /// makes the session apply, now or later.
+    /// Returns the feature versions that a command needs. They cover the delegation feature itself, and every
+    /// operation that the session may apply for this command, now or later.
     pub(crate) fn levels_of_delegation(&self, command: &Command) -> Vec<KindLevel> {
         let mut levels = vec![KindLevel { kind: Feature::Delegation.name().into(), level: 1 }];
         let level = |kind: &str, call: &Call| KindLevel { kind: kind.into(), level: call.number };
@@ -64,7 +64,7 @@ impl Registry {
     }
 
     /// Predicts how a command could affect the size of the state. A plain renewal never counts as adding
-    /// data, because a holder must be able to renew at the quota.
+    /// data, because a holder must be able to renew its session even when the quota is reached.
     pub(crate) fn growth_by_delegation(&self, measure: Measure, command: &Command) -> Growth {
         let growth =
             |kind: Option<&Kind>, call: &Call| kind.map(|kind| (kind.growth)(call.number, &call.body));
@@ -93,8 +93,8 @@ impl Registry {
     fn adds_memory(&self, session: SessionId, ask: &Ask) -> bool {
         let resource = self.state.paths.get(ask.name.path.as_str());
         let existing = resource.and_then(|id| self.state.resources.get(id)).map(|slot| slot.machine.clone());
-        // If the resource doesn't exist yet, ask a temporary one. Types that support delegation are cheap to
-        // create.
+        // If the resource doesn't exist yet, create a temporary one to make the prediction. This is cheap for
+        // the types that support delegation.
         let kind = self.kinds.get(ask.resource_kind.as_str()).filter(|kind| kind.delegated.is_some());
         let machine = existing.or_else(|| (kind?.create)(&Bytes::new()).ok());
         let caller = Caller { session, instance: InstanceId(0), sequence: Sequence::ZERO };
@@ -103,8 +103,8 @@ impl Registry {
         change.is_some_and(|change| change.after > change.before)
     }
 
-    /// Returns the open request that a command would make, and the session that it is made for, so that the
-    /// caller's limits can be applied to it.
+    /// If a command would open a resource, returns the delegated session and the open request. They are
+    /// needed to enforce the caller's limits.
     pub(crate) fn opening_by_delegation(&self, command: &Command) -> Option<(SessionId, OpenResource)> {
         let Command::Act(key, Action::Ask(ask, _)) = command else { return None };
         let is_repeated =

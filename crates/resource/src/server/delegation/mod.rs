@@ -80,9 +80,9 @@ impl Registry {
             caller,
             origin,
             ttl_ms,
-            // Cap promises at the session timeout, because a restored cluster waits only for the longest
-            // session timeout before new grants become valid (S13). A longer promise could overlap a new
-            // holder.
+            // Limit promises to the session timeout. A restored cluster waits only for the longest session
+            // timeout before new grants become valid (S13). With a longer promise, the caller could still be
+            // relying on a grant that has a new holder.
             promise_ms: ttl_ms.min(millis(timeout)),
             last_request: cx.time(),
             kept_until: ClusterTime::ZERO,
@@ -108,22 +108,24 @@ impl Registry {
         let found = self.state.delegations.get(key.session);
         let session =
             found.filter(|it| it.secret == key.secret && key.session != sender).ok_or(Answer::Ended)?;
-        // Compare client names too. The gateway computes the key, but only the cluster knows who sent it.
+        // Also compare the client names. The key is computed by the gateway, whereas the sender's name is
+        // known to the cluster itself.
         let name = |session| cx.client_of(session).and_then(|client| client.name);
         let owner = name(key.session);
-        // A named client is identified by its name alone, because its access tokens can change.
+        // If the client has a name, the name is enough to identify it. Its access tokens may have changed
+        // since it opened the session.
         let is_name_enough = owner.is_some() && self.is_on(cx, Feature::AbsentCallers);
         let has_credentials = is_name_enough || session.caller == key.caller;
         if !has_credentials || owner != name(sender) {
             return Err(Answer::Foreign);
         }
         let has_ended = session.is_cut_off || session.end() <= cx.time();
-        // Closing is always allowed, because a caller that closes its session no longer relies on any
-        // promise.
+        // A caller may always close its session, because doing so means that it no longer relies on its
+        // grants.
         if has_ended && *action != Action::Close { Err(Answer::Ended) } else { Ok(()) }
     }
 
-    /// Removes the holding for a task that a transaction completed.
+    /// Removes a delegated session's record of a task, after a transaction completed that task.
     pub(crate) fn retire_completed(&mut self, cx: &mut EntryContext<'_>, take: Caller) {
         self.state.remove_instance(take.instance);
         self.state
@@ -217,8 +219,8 @@ impl Agent<'_, '_> {
         if revoked.is_some() {
             holding.lose(now, true);
         } else if let Stage::Asked(asked) = &mut holding.stage {
-            // The polling gateway may have died, so limit how long an uncollected grant can block other
-            // clients.
+            // The gateway that is polling may have crashed. Limit how long the grant can block other clients
+            // if no gateway comes to collect it.
             asked.until = asked.until.min(now.plus(LINGER));
             holding.wake(self.cx);
         } else {

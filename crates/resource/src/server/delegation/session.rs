@@ -12,17 +12,17 @@ use crate::state::delegation::Absence;
 use crate::wire::delegation::{Call, Name, Origin, wake_address};
 use crate::wire::receipts::{Hash, hash};
 
-/// The maximum time for which a request keeps its position, or a grant waits to be collected, without a poll.
-/// If a gateway dies, other clients may be blocked for this long.
+/// How long a request is kept when no gateway is polling for it, whether it is still queued or was already
+/// granted. If a gateway crashes, other clients may be blocked for this long.
 pub(super) const LINGER: Duration = Duration::from_secs(2);
 /// The extra time that sessions and waiting requests get after a leader change. This is the default session
 /// timeout, within which a gateway either reconnects or loses its own session.
 pub(super) const LEADER_CHANGE_GRACE: Duration = limits::SESSION_TIMEOUT;
-/// How many ended takes a session remembers, so that it can recognize retries. The session also remembers
-/// this many takes that got no task.
+/// How many finished requests for tasks a session remembers, so that it can recognize retries. The limit
+/// applies separately to requests that got a task and to those that didn't.
 const REMEMBERED: usize = 1_024;
-/// The maximum number of concurrent polls for one request. Beyond that, the oldest poll is dropped. It gets
-/// no wake-up event, and learns the result when its gateway resumes it.
+/// The maximum number of concurrent polls for one request. Beyond that, the oldest poll is dropped. A dropped
+/// poll gets no wake-up event, so its gateway learns the result only when it resumes the poll.
 const MAX_POLLS: usize = 8;
 
 /// A delegated session. Snapshots store the fields of this module's types in order, so don't reorder them.
@@ -32,29 +32,30 @@ pub(super) struct Delegate {
     pub(super) caller: Hash,
     pub(super) origin: Origin,
     pub(super) ttl_ms: u64,
-    /// How long a promise lasts: the TTL, capped at the session timeout that the leader granted.
+    /// The maximum time for which the caller may rely on its grants after each request, in milliseconds. This
+    /// is the session's TTL, capped at the session timeout that the leader approved.
     pub(super) promise_ms: u64,
-    /// When the caller's last request was applied. Invariant: no promise extends beyond this time plus
-    /// `promise_ms`.
+    /// The time when the caller's last request was applied. Invariant: the caller was never told that it may
+    /// rely on a grant for more than `promise_ms` after this time.
     pub(super) last_request: ClusterTime,
-    /// The session is kept until at least this time, even without requests. This covers the grace period
-    /// after a leader change, and polls that were dropped because their gateway didn't resume them.
+    /// The session stays open until at least this time, even without requests. The time is extended after a
+    /// leader change, and when a poll is dropped because its gateway didn't resume it.
     pub(super) kept_until: ClusterTime,
-    /// Whether the session rejects all requests except `Close`, and is only waiting for its promises to
-    /// expire.
+    /// Whether the session rejects all requests except `Close`. Such a session stays open only for as long as
+    /// the caller may still be relying on its grants.
     pub(super) is_cut_off: bool,
     /// The number that was most recently assigned to a grant.
     pub(super) last_number: u64,
     /// The session's grants and requests, each keyed by the instance that was opened for it.
     pub(super) holdings: BTreeMap<InstanceId, Holding>,
-    /// The most recently ended takes, oldest first.
+    /// The task grants that ended most recently, oldest first.
     pub(super) ended: VecDeque<EndedTake>,
-    /// The hashed names of recent takes that got no task. They are separate from `ended` so that an idle
-    /// worker's polls don't evict the records of finished tasks.
+    /// The hashed names of recent requests for a task that didn't get one. They are kept separate from
+    /// `ended` so that an idle worker's polls don't evict the records of finished tasks.
     pub(super) empty: VecDeque<ShortHash>,
 }
 
-/// A grant, or the request for one.
+/// A lock, permit or other grant that the session holds or has requested.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Holding {
     pub(super) name: Name,
@@ -68,7 +69,8 @@ pub(super) struct Holding {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "StoredStage", into = "StoredStage")]
 pub(super) enum Stage {
-    /// The grant wasn't promised to the caller yet, although the resource may already have granted it.
+    /// The caller hasn't been told that it holds the grant, although the resource may already have granted
+    /// the request.
     Asked(Asked),
     Promised(Promised),
 }
@@ -106,10 +108,10 @@ impl From<StoredStage> for Stage {
 pub(super) struct Asked {
     /// The polls in progress, each with the time by which its gateway should resume it.
     pub(super) polls: Vec<(PollId, ClusterTime)>,
-    /// When the request will be canceled unless it is polled again.
+    /// The time when the request will be canceled unless it is polled again.
     pub(super) until: ClusterTime,
-    /// Whether the request was absent and then polled again. Never set before the `(0.1.4 absent callers)`
-    /// feature.
+    /// Whether the request was polled again after a period without any poll. This is always `false` until the
+    /// `(0.1.4 absent callers)` feature is enabled.
     #[serde(skip)]
     pub(super) has_returned: bool,
 }
@@ -118,14 +120,16 @@ pub(super) struct Asked {
 pub(super) struct Promised {
     /// The grant's current number. Only a release with this number takes effect.
     pub(super) number: u64,
-    /// The grant's number in the first response. Each later `Ask` or `Resume` for the grant raises `number`,
-    /// unless the grant is a take. Renewing the session doesn't.
+    /// The number that the grant had when it was first reported to the caller. Each later `Ask` or `Resume`
+    /// action increases `number`, unless the grant is for a task. Renewing the session doesn't change it.
     pub(super) first_number: u64,
-    /// When the promise expires. Until then, only the caller can make the session release the grant.
+    /// The caller may rely on the grant until this time. Before then, the session releases the grant only if
+    /// the caller asks it to.
     pub(super) until: ClusterTime,
-    /// The poll that received the grant, as long as no other response has mentioned the grant.
+    /// The poll whose response first reported the grant. Reset to `None` once any other response includes the
+    /// grant.
     pub(super) only_poll: Option<PollId>,
-    /// The bytes that the grant adds to the response to a renewal.
+    /// The size of this grant in a renewal response, in bytes.
     pub(super) bytes: u64,
     pub(super) loss: Option<Lost>,
 }
@@ -144,12 +148,12 @@ pub(super) struct PollId(pub(super) SessionId, pub(super) u64);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct EndedTake {
     pub(super) number: u64,
-    /// The hash of the take's name. `place` is the hash of the name without its key. Storing the full strings
-    /// could take a megabyte per session.
+    /// The hash of the request's name. `place` is the hash of the same name without its key. We store hashes
+    /// because the full strings could take up a megabyte per session.
     name: ShortHash,
     pub(super) place: ShortHash,
-    /// The code with which the caller ended the take, and whether the session still held the task at that
-    /// point. `None` if the take was lost without such a report.
+    /// The code that the caller sent to end the task's grant, and whether the session still held the task at
+    /// that point. `None` if the task was lost without the caller ending it.
     pub(super) report: Option<(u8, bool)>,
 }
 
@@ -179,7 +183,7 @@ impl Delegate {
         Duration::from_millis(self.ttl_ms)
     }
 
-    /// Returns the latest time at which a promise from the last request expires.
+    /// Returns the latest time until which the caller may rely on its grants, based on its last request.
     pub(super) fn promised_until(&self) -> ClusterTime {
         self.last_request.plus(Duration::from_millis(self.promise_ms))
     }
@@ -215,8 +219,8 @@ impl Delegate {
             {
                 let until = match asked.polled_until() {
                     Some(polled_until) => postponed(polled_until.plus(LINGER)),
-                    // The time of the last poll isn't stored, so extend only for the first of a series of
-                    // leader changes.
+                    // We don't know when this request was last polled. If the leader changes several times in
+                    // a row, extend the deadline only the first time.
                     None if is_protected => continue,
                     None => postponed(now),
                 };
@@ -225,27 +229,29 @@ impl Delegate {
         }
     }
 
-    /// Returns the earliest deadline of the session and its holdings.
+    /// Returns the next deadline to handle, which belongs either to the session itself or to one of its
+    /// requests or grants.
     pub(super) fn due(&self) -> ClusterTime {
         self.holdings.values().filter_map(|holding| holding.due(self.ttl())).fold(self.end(), Ord::min)
     }
 
-    /// Returns the holding with this name, unless it is lost.
+    /// Finds the request or grant with this name, ignoring lost grants.
     pub(super) fn find(&self, name: &Name) -> Option<InstanceId> {
         let found =
             self.holdings.iter().find(|(_, holding)| holding.name == *name && holding.loss().is_none());
         found.map(|(instance, _)| *instance)
     }
 
-    /// Returns the promised grants, including lost ones, with their instances and names.
+    /// Returns the grants that the caller was told about, with their instances and names. Lost grants are
+    /// included.
     pub(super) fn grants(&self) -> impl Iterator<Item = (InstanceId, &Name, &Promised)> {
         self.holdings
             .iter()
             .filter_map(|(instance, holding)| Some((*instance, &holding.name, holding.promised()?)))
     }
 
-    /// Returns whether a take already used the key in `name`. A delayed retry must be rejected, or it would
-    /// take a task that no caller is waiting for.
+    /// Returns whether an earlier request for a task already used the key in `name`. A delayed retry must be
+    /// rejected, or it would take a task that no caller is waiting for.
     pub(super) fn has_used(&self, name: &Name) -> bool {
         if name.key.is_none() {
             return false;
@@ -256,14 +262,14 @@ impl Delegate {
             || self.holdings.values().any(|holding| holding.name == *name)
     }
 
-    /// Records that a take got no task, so that its key can't be used again.
+    /// Records that a request for a task didn't get one, so that the request's key can't be used again.
     pub(super) fn note_empty(&mut self, name: &Name) {
         if name.key.is_some() && !self.has_used(name) {
             remember(&mut self.empty, ShortHash::of(name));
         }
     }
 
-    /// Removes a holding. If it was a promised take, remembers how it ended.
+    /// Removes a request or grant. If it was for a task that the caller received, remembers how it ended.
     pub(super) fn retire(&mut self, instance: InstanceId, report: Option<(u8, bool)>) {
         if let Some(Holding { name, stage: Stage::Promised(Promised { number, .. }), .. }) =
             self.holdings.remove(&instance)
@@ -274,7 +280,8 @@ impl Delegate {
         }
     }
 
-    /// Returns whether the session may have forgotten how some of its takes ended.
+    /// Returns whether `ended` is full, in which case the session may have forgotten how its older tasks
+    /// ended.
     pub(super) fn forgets_takes(&self) -> bool {
         self.ended.len() >= REMEMBERED
     }
@@ -285,7 +292,7 @@ impl Holding {
         if let Stage::Asked(asked) = &self.stage { Some(asked) } else { None }
     }
 
-    /// Returns the type of absence if this holding is a request with no poll in progress.
+    /// Returns `Some` if this is an *absent* request, meaning that no gateway is polling for it.
     pub(super) fn absence(&self) -> Option<Absence> {
         let asked = self.asked().filter(|asked| asked.polls.is_empty())?;
         Some(if asked.has_returned { Absence::Repeated } else { Absence::First })
@@ -299,19 +306,21 @@ impl Holding {
         self.promised()?.loss
     }
 
-    /// Returns when to cancel this request, or when to release or forget this grant if it is lost.
+    /// Returns the next deadline. For a request, that is the time to cancel it. For a lost grant, it is the
+    /// time to release the grant or, after that, to forget it. Other grants have no deadline.
     pub(super) fn due(&self, ttl: Duration) -> Option<ClusterTime> {
         match &self.stage {
             Stage::Asked(asked) => Some(asked.until),
-            // Remember a loss for two TTLs, so that a caller that renews on time hears about it more than
-            // once.
+            // Remember a lost grant for twice the session's TTL, so that a caller that renews on time is told
+            // about the loss more than once.
             Stage::Promised(Promised { until, loss, .. }) => {
                 loss.map(|loss| if loss.is_given_back { loss.noticed.plus(2 * ttl) } else { *until })
             }
         }
     }
 
-    /// Marks a promised grant as lost, or makes an unpromised request expire immediately.
+    /// Marks a grant as lost. If the caller hasn't been told about the grant yet, makes the request expire
+    /// immediately instead.
     pub(super) fn lose(&mut self, now: ClusterTime, is_revoked: bool) {
         match &mut self.stage {
             Stage::Asked(asked) => asked.until = now,
@@ -321,7 +330,8 @@ impl Holding {
         }
     }
 
-    /// Sends an event to each gateway that is polling for this holding, so that it resumes its poll.
+    /// Sends an event to each gateway that is polling for this request, which tells the gateway to resume its
+    /// poll.
     pub(super) fn wake(&self, cx: &mut EntryContext<'_>) {
         let polls = self.asked().into_iter().flat_map(|asked| &asked.polls);
         let to = Vec::from_iter(polls.map(|(PollId(gateway, number), _)| (*gateway, wake_address(*number))));

@@ -24,16 +24,16 @@ pub(crate) struct Delegations {
     timer: Option<(TimerId, ClusterTime)>,
     /// Each session's earliest deadline. Invariant: derived from `sessions`, one to one.
     deadlines: OrdSet<(ClusterTime, SessionId)>,
-    /// The sessions that count toward the limits of their gateway and caller, which excludes those that were
-    /// cut off. Invariant: derived from `sessions`.
+    /// The sessions that count toward the session limits of their gateway and caller. Sessions that were cut
+    /// off don't count. Invariant: derived from `sessions`.
     origins: OrdSet<(Origin, SessionId)>,
-    /// The absent requests of each session that has any. Invariant: between log entries, derived from
-    /// `sessions`.
+    /// Each session's *absent* requests, which are those that no gateway is polling for. Invariant: between
+    /// log entries, this is derived from `sessions`.
     ///
     /// These remain here while their session is taken out of the table, because that is when resources look
     /// them up.
     absent: OrdMap<SessionId, BTreeMap<InstanceId, Absence>>,
-    /// The session that the current log entry ends. `None` between entries.
+    /// The session to end in the current log entry. `None` between entries.
     ending: Option<(SessionId, EndReason)>,
 }
 
@@ -55,7 +55,8 @@ impl Delegations {
         self.get(session).map(|delegate| delegate.last_request)
     }
 
-    /// Returns whether a request's grant was promised to its caller, and its session hasn't been cut off.
+    /// Returns whether the caller was told that `request` was granted. Always `false` if the session was cut
+    /// off.
     pub(crate) fn has_promised(&self, request: Caller) -> bool {
         let session = self.get(request.session).filter(|session| !session.is_cut_off);
         session.and_then(|session| session.holdings.get(&request.instance)?.promised()).is_some()
@@ -68,7 +69,7 @@ impl Delegations {
         of_gateway.fold((0, 0), |(all, own), (other, _)| (all + 1, own + u64::from(*other == origin)))
     }
 
-    /// Returns the type of absence if a request has no poll in progress.
+    /// Returns `Some` if the request is *absent*, meaning that no gateway is polling for it.
     #[inline]
     pub(crate) fn absence(&self, session: SessionId, instance: InstanceId) -> Option<Absence> {
         self.absent.get(&session)?.get(&instance).copied()
@@ -137,8 +138,8 @@ impl Delegations {
         self.deadlines.get_min().filter(|(due, _)| *due <= now).map(|(_, session)| *session)
     }
 
-    /// Asks the session table to end a session in the current log entry. An entry can end only one, so this
-    /// replaces any earlier request.
+    /// Asks the session table to end a session in the current log entry. One entry can end only one session,
+    /// so this overrides any earlier call.
     pub(super) fn end(&mut self, session: SessionId, reason: EndReason) {
         self.ending = Some((session, reason));
     }
@@ -148,7 +149,8 @@ impl Delegations {
         self.ending.take()
     }
 
-    /// Stops serving an expelled session. The session ends when its promises expire (L19).
+    /// Stops serving an expelled session. The session ends once its caller can no longer rely on any of its
+    /// grants (L19).
     pub(crate) fn cut_off(&mut self, cx: &mut EntryContext<'_>, session: SessionId) {
         self.change(session, |delegate| {
             delegate.is_cut_off = true;

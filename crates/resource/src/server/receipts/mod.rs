@@ -26,15 +26,15 @@ use crate::wire::receipts::{Hash, Keyed, LEVEL, Verdict, hash};
 use crate::wire::request::Request;
 use crate::wire::transaction::{EncodedOperation, decode_decision};
 
-/// The maximum size of a note that doesn't count as adding data when the quota is reached or the disk is
-/// full.
+/// The maximum size of a *short* gateway note, in bytes. When the quota is reached or the disk is full, a
+/// short note doesn't count as adding data.
 const SHORT_NOTE: usize = 4 << 10;
 
 /// The resources and operations that a request uses, which determine the permissions that it needs.
 #[derive(Default)]
 struct Subject {
     /// The path and type of each resource, paired with the operation number of each command that is sent to
-    /// it. Queries have no number, because a retry may read different pages.
+    /// it. A query's number is left out, because a retry may read different pages.
     parts: BTreeSet<(Arc<str>, &'static str, Option<u16>)>,
     /// The paths at which the request needs write permission.
     written: Vec<Arc<str>>,
@@ -55,7 +55,8 @@ impl Subject {
         hash(self.parts.iter().map(|(path, kind, number)| codec::to_bytes(&(&**path, kind, number))))
     }
 
-    /// Returns the form of a response to store in the receipt, or `None` if no receipt should be stored.
+    /// Converts a response into the form that the idempotency record stores. Returns `None` if no record
+    /// should be stored.
     ///
     /// A command gets a receipt if its resource ran it or its fencing token was rejected. A failed
     /// transaction gets none, because the client may retry it with different conditions.
@@ -105,7 +106,8 @@ impl Registry {
             None => Some(Subject::of_note(&open.path)),
         };
         let Some(subject) = subject else { return Verdict::Deleted.encode(&[]) };
-        // Require a write, or a read-only client could use up the space for receipts.
+        // Accept only requests that write something. Otherwise, a read-only client could use up the space for
+        // idempotency records.
         if !subject.has_write {
             return malformed();
         }
@@ -129,8 +131,8 @@ impl Registry {
         Verdict::Recorded.encode(&reply.unwrap_or_default())
     }
 
-    /// Returns the owner whose share of the space a new receipt counts toward. All servers agree on the
-    /// client's name, because it is in the log entry that opened the session.
+    /// Returns the owner that a new idempotency record is charged to, which is derived from the client's
+    /// name. All servers agree on that name, because it is in the log entry that opened the session.
     fn owner_of(&self, cx: &EntryContext<'_>, session: SessionId) -> Owner {
         let client = cx.client_of(session).filter(|_| self.is_on(cx, Feature::ReceiptShares));
         let Some(name) = client.and_then(|client| client.name) else { return 0 };
@@ -161,15 +163,15 @@ impl Registry {
             Some((_, Request::Commit(open))) if adds_receipt => {
                 let receipt = RECEIPT_MEMORY + keyed.note.len();
                 match self.growth_by_transaction(measure, session, &open.configuration, receipt) {
-                    // The transaction frees enough space to cover its receipt too.
+                    // The transaction frees enough space to make up for its idempotency record too.
                     growth @ (Growth::Replaces | Growth::Exchanges) => return growth,
                     growth => growth,
                 }
             }
             Some((command, _)) => self.growth_by(measure, session, command),
-            // A note records that a request, such as a removal, found nothing to do. If the leader rejected
-            // the note, the outcome would remain unknown and the caller would retry for as long as the quota
-            // was full.
+            // A note without a command records that a request, such as a removal, found nothing to do. Accept
+            // a short one even if the quota is full. Otherwise, the request's outcome would remain unknown,
+            // and the caller would keep retrying until space was freed.
             None if is_short => return Growth::Passing,
             None => Growth::Passing,
         };

@@ -15,11 +15,11 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::wire::receipts::{Hash, KEPT_FOR, MOST_BYTES};
 
-/// The bytes that a receipt counts for in addition to its note and response. This approximates its memory
-/// use.
+/// The number of bytes that each idempotency record is charged in addition to its note and response. This
+/// approximates the record's memory use.
 const RECEIPT_BYTES: usize = 224;
-/// The memory that a receipt uses beyond [`Receipt::bytes`]. This is a separate amount because changing that
-/// method's result would make servers diverge.
+/// The memory that an idempotency record uses beyond what [`Receipt::bytes`] reports. We can't add this
+/// amount to that method, because changing its result would make servers diverge.
 const OVERHEAD_MEMORY: usize = 128;
 /// The memory that a receipt uses, not counting its note and response.
 pub(super) const RECEIPT_MEMORY: usize = RECEIPT_BYTES + OVERHEAD_MEMORY;
@@ -58,8 +58,8 @@ impl Receipt {
 /// All receipts. A snapshot stores them as one list, oldest first.
 #[derive(Clone, Default)]
 pub(crate) struct Receipts {
-    /// The receipts, oldest first, each with its owner and the value of `added_memory` just before it was
-    /// added.
+    /// The receipts, oldest first. Each is stored with its owner, and with the value that `added_memory` had
+    /// just before the receipt was added.
     by_age: Vector<(Arc<Receipt>, Owner, u64)>,
     /// The running total of the memory of all receipts ever added. Only differences between its values are
     /// meaningful.
@@ -68,7 +68,7 @@ pub(crate) struct Receipts {
     by_key: OrdMap<Hash, Arc<Receipt>>,
     /// Invariant: the sum of [`Receipt::bytes`].
     bytes: usize,
-    /// Invariant: the part of `bytes` that belongs to each owner that has receipts.
+    /// How much of `bytes` belongs to each owner. Invariant: contains exactly the owners that have receipts.
     by_owner: OrdMap<Owner, usize>,
 }
 
@@ -91,7 +91,8 @@ impl Receipts {
         first.map_or(0, |(.., added_before)| self.added_memory - added_before)
     }
 
-    /// Returns whether `owner`'s receipts take up at least as much space as remains free.
+    /// Returns whether `owner` has used up its share of the space. That is the case once its receipts take up
+    /// at least as much space as is still free.
     pub(super) fn is_full_for(&self, owner: Owner) -> bool {
         self.bytes + self.by_owner.get(&owner).unwrap_or(&0) >= 2 * MOST_BYTES
     }

@@ -41,8 +41,8 @@ impl Registry {
         machine.downcast_ref()
     }
 
-    /// Returns the resource that an open request is expected to find. Ignores a resource of a different type
-    /// if it could be removed automatically before the request is applied.
+    /// Returns the existing resource that an open request is expected to find. If that resource has a
+    /// different type and might be removed automatically before the request is applied, returns `None`.
     fn existing(&self, open: &OpenResource) -> Option<ResourceId> {
         let resource = *self.state.paths.get(open.path.as_str())?;
         let kind = self.kinds.get(self.state.resources.get(&resource)?.kind)?;
@@ -53,8 +53,8 @@ impl Registry {
     /// Returns the permission that is needed to create the resource in an open request.
     fn right_to_create(&self, open: &OpenResource) -> Right {
         match self.kinds.get(open.kind.as_str()) {
-            // A subscriber may arrive before the first publisher. Read permission is enough, because the
-            // subscriber chooses no settings and the resource is removed once it is unused.
+            // A subscriber may open a topic before the first publisher does. Read permission is enough to
+            // create such a resource, because it has no settings to choose and is removed once it is unused.
             Some(kind) if kind.is_removed_unused && !kind.has_settings && open.configuration.is_empty() => {
                 Right::Read
             }
@@ -63,8 +63,8 @@ impl Registry {
         }
     }
 
-    /// Returns whether the resource exists, and an open request with [`NO_CONFIGURATION`] couldn't recreate
-    /// it if it were removed in the meantime.
+    /// Returns whether an open request with [`NO_CONFIGURATION`] would find an existing resource and could
+    /// never create one. This matters because the resource may be removed before the request is applied.
     fn can_only_find(&self, open: &OpenResource) -> bool {
         let creates = |kind: &Kind| matches!(guarded(|| (kind.create)(&NO_CONFIGURATION)), Ok(Ok(_)));
         self.existing(open).is_some() && !self.kinds.get(open.kind.as_str()).is_some_and(creates)
@@ -83,14 +83,14 @@ impl Registry {
         opened.filter_map(|(_, resource, _)| self.state.resources.get(resource))
     }
 
-    /// Returns whether a client isn't allowed to change a resource, but could delay its writers by not
-    /// acknowledging events.
+    /// Returns whether a client has no permission to change a resource, but could still delay the resource's
+    /// writers by not acknowledging events.
     fn is_awaited_reader(&self, client: &str, kind: &str, path: &str) -> bool {
         self.kinds.get(kind).is_some_and(|kind| kind.confirms_delivery && !self.may(client, kind.right, path))
     }
 
-    /// Counts the resources below the prefix of the ACL rule that allows a client's open request. Counts all
-    /// resources if there is no such rule.
+    /// Finds the ACL rule that allows a client's open request, and counts the resources below that rule's
+    /// prefix. If there is no such rule, counts all resources.
     fn resources_under_rule(&self, client: &str, open: &OpenResource) -> u64 {
         let right_of_kind = self.kinds.get(open.kind.as_str()).map_or(Right::Write, |kind| kind.right);
         let prefix_for = |right| self.permissions()?.prefix_for(client, right, &open.path);
@@ -145,7 +145,8 @@ impl Registry {
         match Request::decode(body) {
             Request::Operation { operation, .. } => self.allows_operation(&may, session, operation, is_query),
             Request::Open { open, .. } if open.kind == Permissions::KIND => may(Right::Manage, PATH),
-            // An announcement carries a path that its client has open, so it is checked like an open request.
+            // An announcement contains the path of a resource that the client has open, so check it like a
+            // request to open that path.
             Request::Open { open, .. } | Request::AnnounceFencing(open) | Request::AnnounceRemovals(open) => {
                 may(self.right_to_create(&open), &open.path)
                     || (may(Right::Read, &open.path) && self.can_only_find(&open))
@@ -224,7 +225,8 @@ impl Access for Registry {
     }
 
     fn missing_right(&self, client: &str, action: Action<'_>) -> Option<MissingRight> {
-        // The checks try the weakest sufficient permission last, so report the last one that was missing.
+        // If several permissions would allow the action, the checks try the weakest one last. That is the one
+        // to report, so remember the last permission that was missing.
         let last = Cell::new(None);
         let may = |right, path: &str| {
             let has = self.may(client, right, path);
@@ -238,8 +240,8 @@ impl Access for Registry {
             return None;
         }
         let missing = last.into_inner()?;
-        // No resource can have the path `/`. Only a backup queries it, to get the latest log index, so report
-        // the permission that a backup needs.
+        // No resource can have the path `/`. The only reason to query that path is to get the latest log
+        // index for a backup, so report the permission that a backup needs.
         if let Action::Query(_, body) = action
             && matches!(Request::decode(body), Request::Query(Query::Exists(path)) if path == "/")
         {

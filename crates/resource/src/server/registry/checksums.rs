@@ -12,7 +12,8 @@ use crate::state::resource::is_user_defined;
 
 /// The maximum number of resources in a page. The server's main loop has to clone a pointer to each one.
 const PAGE_RESOURCES: usize = 4_096;
-/// A page ends once its states reach this many bytes, so that it doesn't occupy the worker thread for long.
+/// A page ends once the states in it add up to this many bytes, so that one page doesn't occupy the worker
+/// thread for long.
 const PAGE_BYTES: u64 = 16 << 20;
 
 impl State {

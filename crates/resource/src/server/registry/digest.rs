@@ -17,9 +17,9 @@ use super::stopped::{StopRecord, guarded};
 use crate::server::registry::Registry;
 use crate::state::resource::is_user_defined;
 
-/// States up to this size are hashed after every log entry that uses them, which pinpoints the first entry at
-/// which the copies differ. Consensus has to wait for this hashing, so larger states are left to the
-/// background comparison.
+/// States up to this size are hashed after every log entry that uses them, so that we can identify the exact
+/// entry where the servers' copies started to differ. This hashing delays consensus, so larger states are
+/// compared only in the background.
 const SMALL: usize = 4 << 10;
 
 /// The maximum number of hashes that can wait for the engine to collect them. Beyond that, the oldest are
@@ -33,7 +33,8 @@ pub(crate) struct Digester {
     made: BTreeMap<DigestKey, u32>,
     /// The resources that were used since their state was last hashed, each with the log entry that used it.
     used: OrdMap<ResourceId, Index>,
-    /// The resources whose states were too large to hash, and haven't been measured as small since.
+    /// The resources whose states were too large to hash. A resource stays in this set until a measurement
+    /// shows that its state is small again.
     large: OrdSet<ResourceId>,
     /// The log index at which each resource was last resumed.
     resumed: OrdMap<ResourceId, Index>,
@@ -42,8 +43,8 @@ pub(crate) struct Digester {
 }
 
 impl Digester {
-    /// Records that the log entry at `index` is about to use a resource. First hashes the state that an
-    /// earlier entry left behind, if that hasn't happened yet.
+    /// Records that the log entry at `index` is about to use a resource. If the resource's state hasn't been
+    /// hashed since an earlier entry used it, hashes the state first.
     pub(crate) fn begin(&mut self, index: Index, id: ResourceId, machine: &dyn Machine) {
         if let Some(earlier) = self.used.insert(id, index).filter(|earlier| *earlier != index) {
             self.hash_if_small(earlier, id, machine);
@@ -58,8 +59,8 @@ impl Digester {
     /// Adds a hash. If one log entry makes several calls to a resource, their hashes are combined.
     fn note(&mut self, key: DigestKey, hash: u32) {
         self.made.entry(key).and_modify(|all| *all = all.rotate_left(1) ^ hash).or_insert(hash);
-        // Never drop a hash of the current entry, because a later call in the same entry would then produce a
-        // hash that covers only some of the calls.
+        // Never drop a hash that belongs to the current log entry. If the entry made another call to that
+        // resource, the combined hash would cover only some of its calls.
         while self.made.len() > KEPT
             && self.made.first_key_value().is_some_and(|(old, _)| old.index < key.index)
         {
@@ -130,8 +131,9 @@ impl Traced for Registry {
         match self.state.stopped.get_mut(resource) {
             Some(stopped) => stopped.is_logged = true,
             None => {
-                // The resource is still running here. If the log says that it panicked, this build got past
-                // the panic, so its state may differ from that of the servers that panicked.
+                // The resource is still running on this server. If the log says that it panicked on other
+                // servers, then this build ran the same call without panicking, so our state may differ from
+                // theirs.
                 self.state.digester.is_wrong |= since.is_some();
                 self.state.stop(cx, *resource, *since, true, reason.clone());
             }

@@ -18,8 +18,8 @@ use crate::wire::fencing as wire;
 use crate::wire::request::Request;
 use crate::wire::transaction::Commit;
 
-/// The maximum length of a command that can count as freeing space without a resource type declaring that it
-/// does.
+/// A command that no resource type classifies counts as freeing space if it is at most this many bytes long.
+/// A longer one counts as adding data.
 const RELEASE_BYTES: usize = 1 << 10;
 
 /// How much data the effects of a transaction add and remove.
@@ -27,11 +27,11 @@ const RELEASE_BYTES: usize = 1 << 10;
 struct Balance {
     /// The bytes that the effects add, beyond what they overwrite.
     added: usize,
-    /// The bytes in the tasks that the transaction completes. These are certain to be freed, because the
-    /// transaction fails otherwise.
+    /// The total size of the tasks that the transaction completes. This space is certain to be freed, because
+    /// the transaction fails if it can't complete them.
     completed: usize,
-    /// The bytes that the other effects remove from each resource, unless an earlier command removes them
-    /// first.
+    /// The number of bytes that the other effects remove from each resource. This isn't certain, because an
+    /// earlier command may remove the same data first.
     removed: BTreeMap<ResourceId, usize>,
     /// The keys whose existing data was already counted, so that nothing is counted twice. An empty key
     /// stands for the whole resource.
@@ -70,8 +70,8 @@ impl Registry {
             | Request::Query(_)
             | Request::Malformed => None,
         };
-        // The remaining cases are mainly deletions, other operator commands, and releases on deleted
-        // resources.
+        // The commands that aren't classified above are mainly deletions, other operator commands, and
+        // releases that are sent to a deleted resource.
         known.unwrap_or(if command.len() <= RELEASE_BYTES { Growth::Frees } else { Growth::Stores })
     }
 
@@ -125,7 +125,8 @@ impl Registry {
                 Measure::Memory => body.len() + memory::REQUEST,
             };
         } else if growth == Growth::Stores && self.state.unwritten.contains(resource) {
-            // The first write makes the resource permanent, so it must count as growth.
+            // After its first write, the resource is no longer removed automatically, so that write must
+            // count as growth.
             change.after += 1;
         }
         Some((resource, growth, change))

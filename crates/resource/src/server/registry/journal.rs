@@ -28,16 +28,17 @@ use crate::state::recorder::{Answers, Recorder};
 /// States up to this size keep no journal between calls, because cloning them is cheaper than recording a
 /// call.
 const SMALL: u64 = 1 << 10;
-/// A journal may grow to this multiple of its state's encoded size, which is roughly the memory that a clone
-/// uses.
+/// A journal may grow to this many times the encoded size of its state. At that point, it uses roughly as
+/// much memory as a clone of the state.
 const BYTES_PER_BYTE: u64 = 2;
 /// The maximum size of one journal, in bytes.
 const MAX_BYTES: u64 = 64 << 20;
-/// How long the calls in a journal may take in total before a new base is due, even if cloning is fast. A
-/// replay takes about as long as the original calls, and blocks other requests.
+/// The total time that a journal's calls may take before it is restarted from a new clone of the state,
+/// provided that cloning is fast. The limit is needed because a replay takes about as long as the original
+/// calls did, and blocks other requests.
 const MIN_REPLAY: Duration = Duration::from_millis(20);
-/// If cloning is slow, the calls in a journal may exceed `MIN_REPLAY` and take up to this multiple of the
-/// time that the clone took. This bounds the share of time that is spent on cloning.
+/// If cloning a state is slow, a journal's calls may take up to this many times as long as the clone did,
+/// even if that exceeds `MIN_REPLAY`. This limits the fraction of time that is spent on cloning.
 const REPLAY_PER_CLONE: u32 = 4;
 /// The minimum time without a call before a journal is dropped, in milliseconds.
 const MIN_IDLE: u64 = 10_000;
@@ -46,8 +47,8 @@ const MIN_IDLE: u64 = 10_000;
 const BYTES_PER_MILLISECOND: u64 = 400;
 /// The time between checks for idle journals, in milliseconds.
 const SWEEP_EVERY: u64 = 1_000;
-/// The total size of all bases, in bytes, at which it is worth waking the server to drop idle journals. Below
-/// this size, they can wait for the next log entry.
+/// If the base states of all journals add up to at least this many bytes, the server wakes up just to drop
+/// idle journals. Otherwise, dropping them can wait for the next log entry.
 const WORTH_WAKING: u64 = 1 << 20;
 
 /// A command, in the form in which it is passed to a resource.
@@ -162,14 +163,16 @@ pub(crate) struct Journal {
     bytes: u64,
     /// The size of the state at the most recent call.
     state_bytes: u64,
-    /// How long it took to apply the log entry that cloned the state, once the server has reported that.
+    /// How long it took to apply the log entry that cloned the state. `None` until the server reports that
+    /// time.
     clone_time: Option<Duration>,
     /// The total time that it took to apply the later log entries in this journal.
     call_time: Duration,
 }
 
 impl Journal {
-    /// Starts a journal at the current state. The actual clone happens when the resource next changes.
+    /// Starts a journal from the current state. The state is shared at first, and isn't actually copied until
+    /// the resource next changes.
     fn at(machine: &AnyMachine) -> Self {
         Journal {
             base: machine.clone(),
@@ -211,9 +214,10 @@ pub(crate) struct Journals {
     all: BTreeMap<ResourceId, Journal>,
     /// The last log entry that extended any journals, and the resources that those journals belong to.
     extended: (Index, Vec<ResourceId>),
-    /// When to check for idle journals next.
+    /// The time of the next check for idle journals.
     next_sweep: ClusterTime,
-    /// The total size of the bases at the last check, plus the size of those added since, in bytes.
+    /// The total size of the journals' base states in bytes. It is recomputed at each check for idle
+    /// journals, and new journals are added to it in between.
     base_bytes: u64,
 }
 

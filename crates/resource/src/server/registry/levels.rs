@@ -1,5 +1,5 @@
-//! Determines which features and code revisions a registry supports, and which levels a request needs (M2,
-//! M3).
+//! Determines which features and code revisions a registry supports, and which feature versions (*levels*) a
+//! request needs (M2, M3).
 
 use atomix_protocol::envelope::Operation;
 use atomix_protocol::feature::{Feature, Offer};
@@ -49,7 +49,8 @@ impl Registry {
         cx.level(feature.name()) > 0 && self.offers(feature)
     }
 
-    /// Returns the code revision of each custom resource type, and level 1 for each offered feature.
+    /// Returns the levels to report for code revisions and features. Each custom resource type reports its
+    /// code revision, and each supported feature reports level 1.
     pub(super) fn revisions_and_features(&self) -> Vec<KindLevel> {
         let revision = |kind: &Kind| Some(KindLevel { kind: revision_of(kind.name), level: kind.revision? });
         let features = Feature::ALL.iter().filter(|feature| self.offers(**feature));
@@ -57,7 +58,8 @@ impl Registry {
         self.kinds.values().filter_map(revision).chain(features).collect()
     }
 
-    /// Returns whether `name` has the form of a feature or revision name rather than a resource type.
+    /// Returns whether `name` looks like the name of a feature or a code revision, rather than a resource
+    /// type.
     ///
     /// Such a name can have a level. A logged request to open it would then stop every server, as if they
     /// were all missing a resource type (M2).
@@ -115,7 +117,8 @@ impl Registry {
         known < operation.number && operation.number <= cx.level(slot.kind)
     }
 
-    /// Returns the resource type, after checking that this binary supports the enabled operation `number`.
+    /// Looks up the resource type `kind`, and checks that this binary supports its operation `number`, which
+    /// the cluster has enabled.
     ///
     /// Panics if it doesn't, because continuing would make this server's state diverge. The engine normally
     /// stops before it gets to such an entry (M2).

@@ -259,7 +259,7 @@ pub(crate) struct Kind {
     pub(crate) name: &'static str,
     /// The highest operation number that this binary supports.
     pub(crate) level: u16,
-    /// The revision of the type's code. `None` for built-in types.
+    /// The code revision of the resource type. `None` for built-in types.
     pub(crate) revision: Option<u16>,
     /// The number of the operation that closes an instance, if there is one.
     pub(crate) close: Option<u16>,
@@ -280,7 +280,7 @@ pub(crate) struct Kind {
     pub(crate) has_settings: bool,
     pub(crate) confirms_delivery: bool,
     /// Returns whether the leader may log the command with this number and body. If the number is `None`, the
-    /// bytes are the configuration of an open request.
+    /// function checks the configuration in an open request instead.
     pub(crate) admits: fn(Option<u16>, &Bytes) -> bool,
     /// Returns how the command with this number and body could affect the size of the state.
     pub(crate) growth: fn(u16, &Bytes) -> Growth,

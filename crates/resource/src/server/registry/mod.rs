@@ -256,8 +256,8 @@ impl Registry {
         })
     }
 
-    /// Runs a query. If the cluster has enabled the operation but this binary doesn't support it, calls
-    /// `lacking` with the resource type and its level to get the response.
+    /// Runs a query. If the cluster has enabled the operation but this binary doesn't support it, `lacking`
+    /// produces the response instead. It receives the resource type and that type's enabled level.
     fn answer_or(
         &self,
         cx: &EntryQueryContext<'_>,

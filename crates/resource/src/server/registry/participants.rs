@@ -13,7 +13,8 @@ use crate::server::revocation::Revocations;
 use crate::state::resource::kind_name;
 
 impl State {
-    /// Returns the participants of each selected resource, starting at the query's position.
+    /// Returns the holders, waiters and watchers of each resource that the query selects. The list starts at
+    /// the position that the query specifies.
     pub(crate) fn participants<'a>(
         &'a self,
         ListParticipants { selection, from, .. }: &ListParticipants,

@@ -9,8 +9,8 @@ use atomix_session::RestoreError;
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 
-/// How many bytes to read at the start of each part. This covers the headers unless the name of a resource
-/// type is very long.
+/// How many bytes to read at the start of each snapshot part. This is enough to include the part's headers,
+/// unless a resource type has a very long name.
 const START_BYTES: u64 = 4 << 10;
 
 pub(super) struct Parts<'a> {
@@ -77,8 +77,8 @@ impl Body<'_> {
         (self.start.len() - self.used) as u64 + self.rest.limit()
     }
 
-    /// Decodes a short value from the front of the body. `of` says whose header this is, for the error
-    /// message.
+    /// Decodes a short header from the front of the body. `of` names the item that the header belongs to, for
+    /// the error message.
     pub(super) fn take_header<T: DeserializeOwned>(&mut self, of: &str) -> Result<T, RestoreError> {
         match postcard::take_from_bytes(&self.start[self.used..]) {
             Ok((header, rest)) => {

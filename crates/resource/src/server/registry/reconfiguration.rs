@@ -14,8 +14,8 @@ use crate::server::registry::Registry;
 use crate::state::resource::Resource;
 
 impl Registry {
-    /// Passes the configuration of an unmarked open request to the resource, if no session has the resource
-    /// open.
+    /// Passes an open request's configuration to the resource, if no session has the resource open. Don't
+    /// call this for a marked request, which asks to keep the existing configuration.
     pub(crate) fn reconfigure_unused(&mut self, cx: &EntryContext<'_>, open: &OpenResource) {
         if !self.kinds.get(open.kind.as_str()).is_some_and(|kind| kind.keeps_configuration) {
             return;

@@ -18,8 +18,10 @@ use serde::{Deserialize, Serialize};
 use super::machine::{AnyMachine, Kind};
 use super::state::{Slot, State};
 
-/// The name of the feature that adds release information to snapshots. A server announces that it can read
-/// this information by listing the name as if it were a resource type.
+/// The name of the feature that records in snapshots which version of each custom resource type's code wrote
+/// them.
+///
+/// A server announces that it can read this information by listing the name as if it were a resource type.
 pub const RELEASES: &str = Feature::Releases.name();
 
 /// The version of a resource type's code.
@@ -36,14 +38,14 @@ impl Release {
     }
 }
 
-/// The release that the cluster had enabled for each custom resource type when a resource of that type was
-/// last used. Empty until the [`RELEASES`] feature is enabled.
+/// The enabled code version (`Release`) of each custom resource type, as of the last time that a resource of
+/// that type was used. Empty until the [`RELEASES`] feature is enabled.
 #[derive(Clone, Default)]
 pub(crate) struct Releases(OrdMap<&'static str, Release>);
 
 impl Releases {
-    /// Records the enabled release when a log entry uses a custom resource. Returns the revision for the
-    /// call's context.
+    /// Records which code version the cluster has enabled for a custom resource that a log entry is using.
+    /// Returns the code revision to put in the call's context.
     pub(crate) fn note(&mut self, entry: &EntryContext<'_>, slot: &Slot) -> u16 {
         let revision = slot.agreed_revision(entry.index(), |name| entry.level(name));
         let agreed = Release { revision, level: entry.level(slot.kind) };
@@ -72,7 +74,8 @@ impl Slot {
     }
 }
 
-/// The releases that a snapshot records for one resource type.
+/// The code versions that a snapshot records for one resource type: the one that the cluster had enabled, and
+/// the one that wrote the snapshot.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(super) struct Origin {
     agreed: Release,
@@ -83,7 +86,7 @@ pub(super) struct Origin {
 pub(super) type Origins = BTreeMap<String, Origin>;
 
 impl State {
-    /// Returns the releases of the custom types that currently have resources.
+    /// Returns the code versions to record in a snapshot, for each custom type that currently has resources.
     pub(super) fn origins(&self) -> Origins {
         let mut origins = Origins::new();
         for slot in self.resources.values() {

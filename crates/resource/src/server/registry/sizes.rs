@@ -25,15 +25,16 @@ use crate::wire::path::counted_prefixes;
 const HEADER_BYTES: usize = 32;
 /// The memory that a resource takes up in the registry's tables, in addition to its path.
 const SLOT_MEMORY: usize = 512;
-/// A page of sizes ends once its paths, type names and numbers reach this many bytes.
+/// A page of results from a size query ends once it contains this many bytes of paths, type names and
+/// numbers.
 const PAGE_BYTES: u64 = 128 << 10;
-/// A size query measures outdated states up to this size itself, so that its response reflects the latest
-/// change.
+/// If a state's recorded size is out of date but no larger than this, a size query measures the state again.
+/// The response then reflects the latest change.
 const SMALL: u64 = 64 << 10;
-/// A page of sizes ends once the query has measured this many bytes.
+/// A page of results from a size query ends once the query has measured this many bytes of state.
 const MEASURED_PER_PAGE: u64 = 512 << 10;
-/// A state above this size is normally measured again only once its new commands add up to its size divided
-/// by [`CHANGED_SHARE`].
+/// A state that is larger than this isn't measured again after every change. Normally, the commands that were
+/// applied to it must first add up to its size divided by [`CHANGED_SHARE`].
 const LARGE: u64 = 1 << 20;
 const CHANGED_SHARE: u64 = 16;
 
@@ -44,9 +45,9 @@ pub(crate) struct Totals {
     bytes: u64,
     /// Invariant: the sum of [`Slot::memory`].
     memory: u64,
-    /// The changes that no measurement covers yet.
+    /// The changes that haven't been measured yet, and that aren't part of the running measurement.
     changed: Changes,
-    /// The changes that the running measurement covers.
+    /// The changes that are being measured right now.
     measuring: Changes,
 }
 
@@ -227,8 +228,8 @@ impl Sizes for Registry {
     fn begin_measuring(&mut self, is_complete: bool) -> Measurement {
         let State { totals, resources, .. } = &mut self.state;
         totals.measuring = Changes::default();
-        // Changing a resource while the measurement shares it forces a copy, so include only those that are
-        // due.
+        // The measurement shares each state with the registry, so changing a resource in the meantime forces
+        // a copy. Include only the resources that are due to be measured.
         let mut copies = Vec::new();
         for (resource, bytes) in mem::take(&mut totals.changed).resources {
             let Some(slot) = resources.get(&resource) else { continue };

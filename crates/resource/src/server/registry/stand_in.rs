@@ -1,4 +1,4 @@
-//! The registry's stand-in, which a server uses while the registry itself is busy with a call on another
+//! A stand-in for the registry, which a server uses while the real registry is busy with a call on another
 //! thread.
 //!
 //! The stand-in has a copy of the ACL rules, and can report which resource was called last.
@@ -73,8 +73,8 @@ impl State {
 }
 
 pub(super) struct RegistryStandIn {
-    /// A registry whose only resource is the ACL. Sharing any other resource would force a clone the next
-    /// time that resource changed.
+    /// A registry that contains only the ACL resource. If the stand-in shared any other resource, the real
+    /// registry would have to copy that resource the next time it changed.
     rules: Registry,
     last_call: LastCall,
 }

@@ -54,15 +54,15 @@ pub(crate) struct State {
     pub(crate) opened: OrdSet<(SessionId, ResourceId, InstanceId)>,
     /// Each session's shared instance of each resource. Invariant: derived from `instances`.
     pub(crate) shared: OrdMap<(SessionId, ResourceId), InstanceId>,
-    /// How many times each shared instance is open, not counting the first time. Only tracked for resource
-    /// types that have a close operation.
+    /// The number of extra times that each shared instance was opened and not yet closed, beyond the first.
+    /// This is tracked only for resource types that have a close operation.
     pub(crate) openings: OrdMap<InstanceId, u64>,
     /// The number of instances of each resource. Invariant: derived from `instances`.
     pub(crate) users: OrdMap<ResourceId, u64>,
     /// The number of instances that each session has open. Invariant: derived from `instances`.
     pub(crate) handles: OrdMap<SessionId, u64>,
-    /// The number of resources below each path prefix of up to four names, for enforcing limits on the number
-    /// of resources. Invariant: derived from `resources`.
+    /// The number of resources below each path prefix, which is used to enforce resource limits. Only
+    /// prefixes with up to four components are counted. Invariant: derived from `resources`.
     pub(crate) below: OrdMap<Arc<str>, u64>,
     /// The resource that stores the ACL rules, cached because every request is checked against them.
     /// Invariant: derived from `resources`.
@@ -70,8 +70,8 @@ pub(crate) struct State {
     /// The resource that set each pending timer. Invariant: contains exactly the session table's pending
     /// timers, except for those that belong to `revocations` and `delegations`.
     pub(crate) timers: OrdMap<TimerId, ResourceId>,
-    /// The sessions that ended but are still being cleaned up. The value is the last resource that finished
-    /// handling the end of the session.
+    /// The sessions that ended but are still being cleaned up. Resources are notified one at a time, and the
+    /// value is the last resource that finished its cleanup for the session.
     pub(crate) ending: OrdMap<SessionId, Option<ResourceId>>,
     /// The resources that were stopped because they panicked or diverged.
     pub(crate) stopped: OrdMap<ResourceId, StopRecord>,
@@ -93,7 +93,8 @@ pub(crate) struct State {
     pub(crate) delegations: Delegations,
     /// The revision and level that the cluster has enabled for each custom resource type.
     pub(crate) releases: Releases,
-    /// The requests, such as taken tasks, that the current transaction completes. Empty between log entries.
+    /// The requests that the current transaction completes, such as a worker's request for the task that it
+    /// finished. Empty between log entries.
     pub(crate) completions: Vec<Caller>,
     /// The journals for undoing calls to custom resources. Not replicated.
     pub(crate) journals: Journals,
@@ -220,8 +221,8 @@ impl State {
         }
     }
 
-    /// Closes an instance once. A shared instance is removed when it has been closed as many times as it was
-    /// opened.
+    /// Handles one request to close an instance. A shared instance is removed only when it has been closed as
+    /// many times as it was opened.
     pub(crate) fn close(&mut self, id: InstanceId) {
         match self.openings.remove(&id) {
             None => self.remove_instance(id),

@@ -56,7 +56,8 @@ impl Registry {
                 self.state.ending.remove(&session);
                 return Slice::Done;
             };
-            // Notify each resource that the session ended before removing the session's instances of it.
+            // Each resource is first told that the session ended. Only then are the session's instances of
+            // that resource removed.
             if cleaned == Some(resource) {
                 self.state.remove_instance(instance);
                 continue;
@@ -107,8 +108,9 @@ impl StateMachine for Registry {
             Request::Delegation(command) if self.is_on(cx, Feature::Delegation) => {
                 self.apply_delegation(cx, session, *command).encode()
             }
-            // A server without the feature treats these as ordinary open requests. Do the same here, so that
-            // all servers reject them with the same response.
+            // If the feature for one of these requests isn't enabled, treat it as an ordinary open request.
+            // Servers that don't have the feature do the same, so all servers reject it with the same
+            // response.
             Request::AnnounceFencing(open)
             | Request::AnnounceRemovals(open)
             | Request::Order(open)
@@ -304,8 +306,10 @@ impl StateMachine for Registry {
         Some(Box::new(RegistryStandIn::of(self)))
     }
 
-    /// Classifies an operation on a custom resource by its type and number. A transaction takes the class of
-    /// its first such operation, or else is classified by the base-2 logarithm of its length.
+    /// Assigns a command to a category, so that the leader can learn how long such commands take.
+    ///
+    /// An operation on a custom resource is categorized by its resource type and number. A transaction uses
+    /// the category of its first such operation or, if it has none, the base-2 logarithm of its length.
     fn timed_operation(&self, session: SessionId, command: &Bytes) -> Option<(&'static str, u16)> {
         let own = |operation: envelope::Operation| {
             let slot = self.state.resources.get(&self.state.instance_of(session, operation.instance)?)?;

@@ -27,10 +27,11 @@ pub(crate) const NOT_REPEATABLE: &str = "The state may contain changes of this e
 pub(crate) struct StopRecord {
     /// The error message that every operation on the resource returns.
     pub(crate) reason: String,
-    /// The log entry at which the resource panicked or couldn't be rolled back. `None` if it diverged.
+    /// The index of the log entry in which the resource panicked or couldn't be rolled back. `None` if the
+    /// resource was stopped because its copies diverged.
     pub(crate) since: Option<Index>,
-    /// Whether the stop is recorded in the log. A logged stop takes effect even if a newer build of the
-    /// application replays the earlier entries without panicking.
+    /// Whether the log records that the resource was stopped. If it does, the resource stops even when a
+    /// newer build of the application replays the earlier entries without panicking.
     pub(crate) is_logged: bool,
     /// The code revision that the cluster had enabled when the resource stopped. Resuming requires a higher
     /// one.
@@ -39,7 +40,7 @@ pub(crate) struct StopRecord {
     pub(crate) missed: Vec<Notification>,
 }
 
-/// Something that the registry tells a resource about, and that needs no response.
+/// A notification that the registry delivers to a resource. Unlike a command, it needs no response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Notification {
     /// One of the resource's timers fired.

@@ -10,11 +10,11 @@ use crate::server::registry::Registry;
 use crate::state::context::Caller;
 use crate::wire::transaction::Commit;
 
-/// The session on whose behalf each effect of a transaction is applied.
+/// Determines which session each of a transaction's writes is applied for.
 pub(crate) struct Actors {
     sender: SessionId,
-    /// The delegated sessions' requests for tasks, keyed by the position of the effect that completes each
-    /// task.
+    /// The tasks that the transaction completes for delegated sessions. Each entry maps the position of the
+    /// write that completes a task to the request that took the task.
     pub(super) takes: BTreeMap<usize, Caller>,
 }
 

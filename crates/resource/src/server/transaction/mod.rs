@@ -124,8 +124,8 @@ impl Registry {
         Commit::decode(commit).is_some_and(|commit| commit.commands().all(admits))
     }
 
-    /// Returns the request that an effect completes, such as the one that took a task, if the transaction can
-    /// commit only when that completion succeeds.
+    /// If a write completes an earlier request, such as the request that took a task, returns that request.
+    /// Returns `None` if the transaction could still commit after the completion failed.
     pub(crate) fn completion_by(&self, session: SessionId, effect: &Effect) -> Option<Caller> {
         let EncodedOperation { operation, body } = &effect.call;
         let kind = self.kinds.get(self.slot_of(session, &effect.call)?.kind)?;
@@ -175,12 +175,13 @@ impl Registry {
                 Ok(())
             }
             Condition::Held(_) | Condition::Granted(..) => Err(Cause::Unmet),
-            // The matching effect checks this instead, because it can tell a deleted queue from a lost task.
+            // The write that completes the task checks this condition instead, because it can distinguish a
+            // deleted queue from a lost task.
             Condition::Delegated(_) => Ok(()),
             Condition::Query(query, expectation) => {
                 let reply = self.evaluate(cx, query, reads)?;
-                // Return the actual response if the client needs it, either to compare the value as its own
-                // type or to report an error status.
+                // Include the actual response if the client needs it. The client may have to compare the
+                // value using the application's type, or to report an error status.
                 let is_needed = matches!(expectation, Expectation::Value(_))
                     || reply.first() != Some(&(OperationStatus::Ok as u8));
                 match expectation.is_met_by(&reply) {
@@ -219,9 +220,10 @@ impl Registry {
         }
     }
 
-    /// Adds the outcome of the conditions to the digest of each custom resource that they refer to. If such a
-    /// resource responds differently on different servers, every resource in the transaction may diverge
-    /// (M6).
+    /// Adds the outcome of the conditions to the digest of each custom resource that they check (M6).
+    ///
+    /// If such a resource responded differently on different servers, the transaction could commit on only
+    /// some of them. Every resource in the transaction could then diverge.
     fn trace_conditions(
         &mut self,
         cx: &EntryContext<'_>,
@@ -311,7 +313,8 @@ impl Registry {
         results: &mut Budget,
     ) -> Result<Option<Bytes>, Cause> {
         self.allow(session, call)?;
-        // Tell a fenced operation that its token passed, so that it records the token for older clients.
+        // If the conditions already checked a fenced operation's token, pass that result on. The resource
+        // then records the token, which older clients rely on.
         let slot = if held.is_empty() { None } else { self.slot_of(session, call) };
         let token = slot.and_then(|slot| token_in(slot.machine.encoding(), &call.body));
         let checked = token.filter(|token| held.contains(token)).map(TokenCheck::passed);

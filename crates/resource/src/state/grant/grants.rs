@@ -92,11 +92,11 @@ pub struct Grants<C: Capacity, E = GrantEvent<()>> {
     /// The log index of the last call to `revoke`. Any grant in `held` whose token is at most this index was
     /// revoked, but hasn't been released yet.
     revoked: Index,
-    /// Invariant: unless `rest` is set, the first request that is eligible for a grant doesn't fit in the
-    /// free capacity.
+    /// The waiting requests. Invariant: unless `rest` is set, the first request that could be granted wants
+    /// more capacity than is free.
     queue: WaitQueue<C::Wants>,
-    /// A timer that is due immediately, so that the next log entry continues granting. Set when `serve`
-    /// reaches its limit.
+    /// Set when `serve` reaches its limit before it has granted every request that fits. The timer is due
+    /// immediately, so that the next log entry continues the work.
     rest: Option<TimerId>,
     /// Set by a forced deletion. No more requests are granted, and the resource is deleted when the last
     /// grant is released.
@@ -175,8 +175,8 @@ impl<C: Capacity, E: From<GrantEvent<()>> + Serialize> Grants<C, E> {
         }
         let waits = self.queue.end_session(cx, session);
         let slice = if ended.len() < PER_ENTRY { waits } else { Slice::More };
-        // `serve` drops all of an ended session's requests from the front of the queue, which could be too
-        // much work for one slice. Call it only if capacity was freed or the cleanup is finished.
+        // `serve` removes all of an ended session's requests from the front of the queue, which could be too
+        // much work for one cleanup step. Call it only if capacity was freed or the cleanup is finished.
         if !ended.is_empty() || slice == Slice::Done {
             self.serve(cx);
         }

@@ -52,7 +52,7 @@ pub struct Deadlines<K: Ord + Clone> {
     by_time: OrdSet<(ClusterTime, K)>,
     /// The pending timer and its time. Invariant: that time is the earliest deadline.
     timer: Option<(TimerId, ClusterTime)>,
-    /// The timer that just fired, until `next_due` returns `None` for it.
+    /// The timer that just fired. It is cleared once `next_due` has returned `None` for that timer.
     fired: Option<TimerId>,
 }
 

@@ -48,8 +48,8 @@ pub struct WaitQueue<T: Clone> {
     arrivals: Arrivals,
 }
 
-/// The log index at which each reordered command started waiting. For any other command, that index is its
-/// position.
+/// Records the log index at which a command started waiting, for commands that were moved within the queue.
+/// Other commands don't need an entry, because their position is that index.
 ///
 /// This is only shown to operators. It isn't part of the replicated state, because the released snapshot
 /// format has no field for it.
@@ -153,8 +153,8 @@ impl<T: Clone> WaitQueue<T> {
         self.next_holder_from(cx, &mut Index(0), |_| true)
     }
 
-    /// Like [`WaitQueue::next_holder`], but resumes the search at `place` and advances it. A series of grants
-    /// therefore doesn't rescan the absent commands that it already skipped.
+    /// Like [`WaitQueue::next_holder`], but starts searching at `place` and advances it. When several
+    /// requests are granted in a row, this avoids rescanning the absent commands that were already skipped.
     ///
     /// An absent command is returned only if this isn't its first absence and `fits` returns `false` for it.
     /// Such a command can't be granted, but it blocks the commands behind it.
@@ -177,8 +177,9 @@ impl<T: Clone> WaitQueue<T> {
         self.first(cx).is_some() && self.first_contender(cx, &mut Index(0), fits).is_some()
     }
 
-    /// Returns the command at the front of the queue. If that command is absent, returns the first command at
-    /// or after `place` that must not be overtaken, and moves `place` to it.
+    /// Returns the first command that later ones must not overtake. That is normally the command at the front
+    /// of the queue. If that one is absent, the search continues from `place`, and moves `place` to the
+    /// command that it finds.
     fn first_contender(
         &self,
         cx: &Context<'_>,
@@ -263,9 +264,9 @@ impl<T: Clone> WaitQueue<T> {
     /// describe in a few words what a command is waiting for.
     pub fn list_in<D: AsRef<str>>(&self, list: &mut Participants, detail: impl Fn(&T) -> D) {
         for (place, (command, wants)) in &self.queue {
-            // After a snapshot is loaded, `arrivals` is empty and a reordered command's position may be too
-            // early. The command can't be older than its instance, whose ID is the log index at which it was
-            // opened.
+            // After a snapshot is loaded, `arrivals` is empty, and the position of a command that was moved
+            // may make it look older than it is. Use the instance ID as a lower bound, because that ID is the
+            // log index at which the instance was opened.
             let since =
                 self.arrivals.0.get(command).copied().unwrap_or(*place).max(Index(command.instance.0));
             list.waiter(command.session).detail(detail(wants)).since_entry(since);

@@ -29,14 +29,15 @@ pub const READ_BYTES: usize = 16 << 20;
 /// The maximum total size of the results in one reply to a transaction, in bytes.
 pub const RESULT_BYTES: usize = 3 << 20;
 
-/// The maximum total size, in bytes, of the responses that one `Reading` returns because they differ from
-/// what the client already has. These don't count toward `RESULT_BYTES`.
+/// The maximum total size of the changed responses that one `Reading` returns, in bytes. A response counts as
+/// changed if it differs from the one that the client already has. These responses don't count toward
+/// `RESULT_BYTES`.
 pub(crate) const CHANGED_BYTES: usize = 512 << 10;
 
 /// The first byte of an encoded [`Decision`].
 const DECISION: u8 = 61;
-/// The longest response that an [`Expectation`] repeats in full, in bytes. A longer response is represented
-/// by its hash.
+/// The maximum length of a response that an [`Expectation`] stores in full, in bytes. For a longer response,
+/// it stores only the hash.
 const SHORT_REPLY: usize = 48;
 
 /// An operation together with its encoded arguments.
@@ -103,8 +104,8 @@ pub(crate) enum Condition {
     Query(EncodedOperation, Expectation),
     /// The fencing token is currently held.
     Held(FencingToken),
-    /// The request with this session ID and sequence number holds a grant with this token. The token alone
-    /// isn't enough, because several grants can share one.
+    /// A specific request, identified by its session ID and sequence number, holds a grant with this token.
+    /// The token alone isn't enough, because several grants can have the same token.
     Granted(FencingToken, SessionId, Sequence),
     /// A delegated session holds the task with this token.
     ///

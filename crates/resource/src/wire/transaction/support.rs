@@ -20,8 +20,8 @@ pub(crate) const MAX_TURN: Duration = Duration::from_secs(4);
 /// Identifies one of a session's read snapshots or reservations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Id {
-    /// The server's applied index when the ID was issued. If two servers issue the same ID, it therefore
-    /// refers to the same state.
+    /// The server's applied index when it issued the ID. This ensures that if two servers issue the same ID,
+    /// both IDs refer to the same state.
     pub(crate) index: Index,
     pub(crate) number: u64,
 }

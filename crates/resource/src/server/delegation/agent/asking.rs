@@ -18,7 +18,7 @@ use crate::wire::receipts::Hash;
 
 /// The maximum total size of the grants in the response to a renewal, in bytes.
 const RENEWAL_BYTES: u64 = limits::REPLY_BYTES as u64 * 3 / 4;
-/// The bytes that a grant adds to the response to a renewal, in addition to its path, key and details.
+/// The size of one grant in a renewal response, in bytes, not counting its path, key and details.
 const GRANT_BYTES: usize = 64;
 
 impl Ask {
@@ -29,7 +29,8 @@ impl Ask {
 }
 
 impl Agent<'_, '_> {
-    /// Requests a grant, or polls the existing holding if the session already has one with this name.
+    /// Requests a lock, permit or other grant. If the session already has a request or grant with this name,
+    /// polls that one instead.
     pub(super) fn ask(&mut self, ask: Ask, gateway: SessionId, poll: Poll) -> Answer {
         if let Some(instance) = self.find(&ask.name) {
             let holding = &self.session.holdings[&instance];
@@ -71,15 +72,15 @@ impl Agent<'_, '_> {
     }
 
     pub(super) fn resume(&mut self, name: &Name, terms: Hash, gateway: SessionId, poll: Poll) -> Answer {
-        // Compare the terms, because the caller may have withdrawn this request and made another with the
-        // same name.
+        // Check that the request's parameters (`terms`) match, because the caller may have withdrawn the
+        // original request and made a different one with the same name.
         match self.find(name).filter(|instance| self.session.holdings[instance].terms == terms) {
             Some(instance) => self.collect(instance, gateway, poll, None),
             None => self.conclude(name),
         }
     }
 
-    /// Ends a poll whose caller went away.
+    /// Ends a poll because the caller is no longer waiting for the response.
     pub(super) fn abandon(&mut self, name: &Name, gateway: SessionId, poll: u64) -> Answer {
         let (poll, now, linger) = (PollId(gateway, poll), self.cx.time(), self.linger());
         let Some(instance) = self.session.find(name) else { return Answer::Done };
@@ -87,7 +88,8 @@ impl Agent<'_, '_> {
             Some(Stage::Promised(promised)) => promised.only_poll == Some(poll),
             Some(Stage::Asked(asked)) => {
                 asked.set_poll(poll, None, now, linger);
-                // Cancel a take immediately, or it could keep a task from workers that are still waiting.
+                // If the request is for a task, cancel it immediately. Otherwise, it could receive a task
+                // that should go to a worker that is still waiting.
                 name.key.is_some() && asked.polls.is_empty()
             }
             None => false,
@@ -100,7 +102,8 @@ impl Agent<'_, '_> {
         Answer::Done
     }
 
-    /// Marks a request as absent if it has no polls left, so that the resource can skip it.
+    /// Marks a request as *absent* if no gateway is polling for it any longer, so that the resource can skip
+    /// it.
     fn begin_absence(&mut self, instance: InstanceId) {
         let is_absent = self.session.holdings.get(&instance).and_then(Holding::absence).is_some();
         if !is_absent || !self.registry.is_on(self.cx, Feature::AbsentCallers) {
@@ -114,7 +117,8 @@ impl Agent<'_, '_> {
         }
     }
 
-    /// Lets an absent request compete from its original position again, because a new poll arrived.
+    /// Handles a new poll for a request that was absent. The request can be granted again, and keeps its
+    /// original position in the queue.
     fn end_absence(&mut self, instance: InstanceId, poll: PollId) {
         let (now, linger) = (self.cx.time(), self.linger());
         if self.registry.state.delegations.absence(self.id, instance).is_some()
@@ -127,7 +131,7 @@ impl Agent<'_, '_> {
         }
     }
 
-    /// Tells a request's resource that the request became absent or returned.
+    /// Tells the resource that a request became absent, or that it is being polled again.
     fn report_presence(&mut self, instance: InstanceId) {
         let state = &mut self.registry.state;
         state.delegations.note_absences(self.id, self.session);
@@ -136,8 +140,9 @@ impl Agent<'_, '_> {
         }
     }
 
-    /// Cancels a request that is still waiting. This never releases a promised grant, because a delayed retry
-    /// could otherwise release a newer one.
+    /// Cancels a request that is still waiting. If the caller was already told that it holds the grant, the
+    /// grant is not released. Otherwise, a delayed retry of this action could release a newer grant with the
+    /// same name.
     pub(super) fn withdraw(&mut self, name: &Name) -> Answer {
         let Some(instance) = self.find(name) else { return Answer::Done };
         if let Some(promised) = self.session.holdings[&instance].promised() {
@@ -147,8 +152,8 @@ impl Agent<'_, '_> {
         Answer::Done
     }
 
-    /// Returns the holding with this name, unless it is lost. Checks with the resource first, because a queue
-    /// can take an item back without publishing an event.
+    /// Finds the request or grant with this name, ignoring lost grants. This checks with the resource first,
+    /// because a queue can take an item back without publishing an event.
     fn find(&mut self, name: &Name) -> Option<InstanceId> {
         self.check(self.session.find(name)?);
         self.session.find(name)
@@ -176,8 +181,8 @@ impl Agent<'_, '_> {
         self.registry.open(self.cx, self.id, open)
     }
 
-    /// Responds to a poll for a holding that isn't lost. If the resource granted the request, this promises
-    /// the grant to the caller.
+    /// Responds to a poll for a request, or for a grant that hasn't been lost. If the resource granted the
+    /// request, the response tells the caller how long it may rely on the grant.
     fn collect(
         &mut self,
         instance: InstanceId,
@@ -195,9 +200,9 @@ impl Agent<'_, '_> {
         let name = name.clone();
         match (stage, standing) {
             (Stage::Promised(promised), _) => {
-                // Renumber the grant. This request may be for the caller's next job, and a delayed release
-                // from the previous job must not end it. A take keeps its number, because its key is never
-                // reused.
+                // Give the grant a new number. The caller may be asking for it again for its next job, and a
+                // delayed release from the previous job must not end it. A grant for a task keeps its number,
+                // because the task's key is never reused.
                 if name.key.is_none() {
                     self.session.last_number += 1;
                     promised.number = self.session.last_number;
@@ -230,7 +235,8 @@ impl Agent<'_, '_> {
         }
     }
 
-    /// Promises a grant to the caller for the first time, unless that would make renewals too large.
+    /// Tells the caller for the first time that it holds a grant. If the additional grant would make the
+    /// session's renewal responses too large, cancels it instead.
     fn promise_first(&mut self, instance: InstanceId, name: &Name, held: &Held, poll: PollId) -> Answer {
         let texts = name.path.len() + name.key.as_ref().map_or(0, String::len) + held.details.len();
         let bytes = (texts + GRANT_BYTES) as u64;

@@ -45,9 +45,10 @@ impl Agent<'_, '_> {
         }
     }
 
-    /// Finds the grant with this number. If there is none, returns the response for the caller as the error.
-    /// `how` is the code with which the caller wants to end the grant, which distinguishes a retry from a
-    /// conflicting request.
+    /// Finds the grant with this number. If there is none, the error is the response to send to the caller.
+    ///
+    /// `how` is the code for the way in which the caller wants to end the grant. If the grant already ended,
+    /// the code shows whether this request is a retry or conflicts with the earlier one.
     fn numbered(&self, place: &Name, number: u64, how: Option<u8>) -> Result<InstanceId, Answer> {
         let session = &*self.session;
         if let Some((instance, name, _)) = session.grants().find(|(_, _, grant)| grant.number == number) {

@@ -19,11 +19,12 @@ use crate::state::delegation::{Commands, Standing};
 use crate::state::operation::Reply;
 use crate::wire::delegation::{Action, Answer, Call, Loss, Promise, REQUEST, Renewal};
 
-/// Once a log entry has published this many bytes of events, it doesn't release any more grants
-/// automatically. Each release may deliver a task to the same worker, whose events must fit in one frame.
+/// Once a log entry has published this many bytes of events, it stops releasing grants automatically. Each
+/// release may deliver another task to the same worker, and all of the entry's events for that worker must
+/// fit in one frame.
 const EVENT_BYTES: u64 = 256 << 10;
 
-/// Selects the commands that are allowed at one step in the life of a holding.
+/// Selects the commands that are allowed for one purpose: requesting a grant, changing it or ending it.
 type Step = fn(Commands) -> &'static [u16];
 
 const REQUESTING: Step = |commands| commands.requests;
@@ -38,8 +39,8 @@ pub(super) struct Agent<'a, 'e> {
     pub(super) session: &'a mut Delegate,
 }
 
-/// Returns the number of milliseconds from `now` that are certain to elapse before `until`. Subtracts one,
-/// because cluster time counts only whole milliseconds (T2).
+/// Returns the minimum number of milliseconds that will elapse between `now` and `until`. This is one less
+/// than their difference, because cluster time counts only whole milliseconds (T2).
 fn validity(now: ClusterTime, until: ClusterTime) -> u64 {
     until.0.saturating_sub(now.0).saturating_sub(1)
 }
@@ -81,8 +82,8 @@ impl Agent<'_, '_> {
         renewal
     }
 
-    /// Promises a grant to the caller, or extends an earlier promise (L31). Returns `None` if the grant is
-    /// lost.
+    /// Guarantees that the caller can rely on a grant for some time, or extends an earlier guarantee (L31).
+    /// Returns `None` if the grant was lost.
     fn promise(&mut self, instance: InstanceId) -> Option<Promise> {
         let (now, promised_until) = (self.cx.time(), self.session.promised_until());
         let resource = self.registry.state.instance_of(self.id, instance);
@@ -108,7 +109,8 @@ impl Agent<'_, '_> {
         })
     }
 
-    /// Marks a promised grant as lost if its resource revoked it or took it back.
+    /// Checks whether the session still holds a grant that the caller was told about. Marks the grant as lost
+    /// if the resource revoked it or took it back.
     pub(super) fn check(&mut self, instance: InstanceId) {
         if !matches!(self.standing(instance), Standing::Held(_))
             && let Some(holding) =
@@ -118,7 +120,7 @@ impl Agent<'_, '_> {
         }
     }
 
-    /// Handles the holdings whose deadlines have passed.
+    /// Handles the requests and grants whose deadlines have passed.
     ///
     /// A request that wasn't polled in time is canceled. A lost grant is released once its promise expires,
     /// and is forgotten some time later.
@@ -132,8 +134,9 @@ impl Agent<'_, '_> {
             let Some(holding) = self.session.holdings.get_mut(&instance) else { continue };
             match &mut holding.stage {
                 Stage::Asked(_) => {
-                    // Canceling the request drops its polls, which must not make the session end sooner. The
-                    // caller may still be waiting for a response, and doesn't renew in the meantime.
+                    // Canceling the request drops its polls, which could make the session expire sooner. Keep
+                    // the current expiration time, because the caller may still be waiting for a response and
+                    // doesn't renew the session while it waits.
                     self.session.kept_until = self.session.end();
                     self.cancel(instance);
                 }
@@ -147,8 +150,8 @@ impl Agent<'_, '_> {
         }
     }
 
-    /// Cancels the session's unpromised requests and, if the caller closed the session, releases the grants
-    /// that have `is_released_at_close` set.
+    /// Cancels the requests that the caller doesn't know to be granted. If the caller closed the session,
+    /// also releases the grants that have `is_released_at_close` set.
     ///
     /// If these holdings were left to the ordinary session cleanup, it would count their tasks as failed
     /// attempts.
@@ -170,7 +173,8 @@ impl Agent<'_, '_> {
         self.cx.published_bytes() < EVENT_BYTES
     }
 
-    /// Removes a holding and applies its cancel command. Use this only if the caller hasn't seen the grant.
+    /// Removes a request and applies its cancel command. Use this only if the caller hasn't been told that
+    /// the request was granted.
     fn cancel(&mut self, instance: InstanceId) {
         if let Some(holding) = self.session.holdings.remove(&instance) {
             holding.wake(self.cx);
@@ -187,7 +191,7 @@ impl Agent<'_, '_> {
         Caller { session: self.id, instance, sequence: REQUEST }
     }
 
-    /// Returns a holding's resource, or `None` if the resource was deleted.
+    /// Returns the resource that `instance` refers to, or `None` if the resource was deleted.
     fn slot(&self, instance: InstanceId) -> Option<&Slot> {
         let state = &self.registry.state;
         state.resources.get(&state.instance_of(self.id, instance)?)
@@ -197,8 +201,8 @@ impl Agent<'_, '_> {
         self.slot(instance).map_or(Standing::Gone, |slot| slot.machine.standing(self.caller(instance)))
     }
 
-    /// Applies a command to a holding's resource, if the resource type allows it at this step. Returns the
-    /// response.
+    /// Applies a command to the resource behind `instance`, and returns the response. The command is rejected
+    /// unless it is one of those that `step` selects.
     fn call(&mut self, instance: InstanceId, step: Step, Call { number, body }: &Call) -> Bytes {
         let commands = self.slot(instance).and_then(|slot| self.registry.kinds.get(slot.kind)?.delegated);
         if commands.is_some_and(|commands| !step(commands).contains(number)) {
@@ -208,7 +212,7 @@ impl Agent<'_, '_> {
         self.registry.command_of(self.cx, caller, *number, body, None).into_bytes()
     }
 
-    /// Applies the command that ends a holding, and removes the holding's instance. Returns `None` on
+    /// Applies the command that ends a request or grant, and then removes its instance. Returns `None` on
     /// success.
     ///
     /// If the request is still active afterward, for example because the resource is stopped, this returns

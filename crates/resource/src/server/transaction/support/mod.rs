@@ -84,8 +84,8 @@ impl Registry {
         answer.encode()
     }
 
-    /// Returns the note that follows the results of a batch of reads. Also tries to take a read snapshot if
-    /// `takes_snapshot` is set.
+    /// Builds the `Note` that is appended to the results of a batch of reads, which tells the client about
+    /// reservations and snapshots. If `takes_snapshot` is set, first tries to take a read snapshot.
     pub(super) fn note_for(&self, cx: &QueryContext<'_>, reading: &Reading, takes_snapshot: bool) -> Note {
         let mut kept = self.support.at(cx.time);
         let is_open = |resource| {

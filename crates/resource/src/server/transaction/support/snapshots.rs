@@ -23,7 +23,8 @@ const MAX_SNAPSHOTS: usize = 64;
 const MAX_PER_SESSION: usize = 16;
 /// The memory that all snapshots together may retain. If the state is larger, its size is the limit instead.
 const MAX_BYTES: u64 = 64 << 20;
-/// The approximate number of bytes in the tree nodes that one change copies.
+/// The approximate size of the tree nodes that have to be copied for one change while a snapshot shares them,
+/// in bytes.
 const COPIED_PER_CHANGE: u64 = 8 << 10;
 
 /// A server's read snapshots.
@@ -31,15 +32,17 @@ const COPIED_PER_CHANGE: u64 = 8 << 10;
 pub(super) struct Snapshots {
     /// The active snapshots, oldest first.
     all: Vec<Snapshot>,
-    /// Ended snapshots that may be expensive to drop. The next change passes them to another thread.
+    /// Snapshots that are no longer in use, but may be expensive to drop. They are passed to another thread
+    /// the next time the state changes.
     ended: Vec<Snapshot>,
-    /// A running estimate of the bytes that changes replaced while snapshots existed.
+    /// An estimate of the total number of bytes that were overwritten or removed while snapshots existed.
     replaced: u64,
     /// The size of the state just before the most recent change.
     state_bytes: u64,
 }
 
-/// A copy of the built-in resources that a session had open, limited to types that support transactions.
+/// A copy of the resources that a session had open. It includes only built-in types that support
+/// transactions.
 struct Snapshot {
     session: SessionId,
     id: Id,
