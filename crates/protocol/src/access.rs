@@ -98,7 +98,8 @@ pub enum Limit {
     Connections,
     /// The number of sessions that one client has open.
     Sessions,
-    /// The number of resources below the path prefix of the ACL rule that allows a client to create them.
+    /// The number of resources under a path prefix. The prefix comes from the ACL rule that lets the client
+    /// create resources there.
     Resources,
     /// The number of resources that one session has open.
     Handles,

@@ -11,7 +11,8 @@ use crate::ids::{BootNonce, GroupId};
 use crate::kinds::ADDRESS_REPORT;
 use crate::{Address, ServerId};
 
-/// What a server found at an address where it looked for a member. The order is part of the wire format.
+/// The result of trying to reach a member at an address. The order of the variants is part of the wire
+/// format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reach {
     /// There is no result yet, or the member hasn't responded there often enough.
@@ -31,13 +32,15 @@ pub enum Reach {
 pub struct AddressReport {
     /// The ID of the member whose address was checked.
     pub server: ServerId,
-    /// The member's process. A report says nothing about any other process with the same data directory.
+    /// Identifies the member's process. The report applies only to this process, not to any other that uses
+    /// the same data directory.
     pub process: BootNonce,
     /// The address that the member advertises.
     pub address: Address,
     /// What the voter found at that address.
     pub reach: Reach,
-    /// Whether the voter is connected to that process through the address in the configuration.
+    /// Whether the voter is currently connected to that process at the address that the cluster configuration
+    /// lists for it.
     pub uses_recorded_address: bool,
 }
 

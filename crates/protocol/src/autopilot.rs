@@ -17,8 +17,8 @@ use crate::{codec, limits};
 
 /// The maximum length of a zone name, in bytes.
 pub const ZONE_BYTES: usize = 128;
-/// The maximum number of seed addresses that a server uses. An empty server also remembers at most this many
-/// servers that sent it a `Discover` request.
+/// The maximum number of seed addresses that a server uses. This also limits how many senders of `Discover`
+/// requests a server remembers while it has no data.
 pub const SEEDS: usize = 256;
 
 /// Whether a server plans to keep running.
@@ -36,7 +36,7 @@ pub enum Intent {
 /// The information about a server that the leader needs in order to choose that server's role.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Profile {
-    /// The number of voters that the server's settings ask for.
+    /// The desired number of voters, according to the server's settings.
     pub voters: u8,
     /// The server's zone (its failure domain), or an empty string if it has none.
     pub zone: String,
@@ -73,16 +73,16 @@ impl Disks {
     }
 }
 
-/// An empty server's response to a `Discover` request. Empty servers use these responses to decide whether to
-/// form a new cluster.
+/// The response that a server without any data sends to a `Discover` request. Such servers use these
+/// responses to decide whether to form a new cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Discovery {
     /// The address that the responding server advertises.
     pub address: Address,
-    /// The number of voters that the responding server's settings ask for.
+    /// The desired number of voters, according to the responding server's settings.
     pub voters: u8,
-    /// Whether the responding server won't form a new cluster, because it knows of an existing one or its
-    /// settings forbid it.
+    /// `true` if the responding server won't form a new cluster, either because it knows of an existing one
+    /// or because its settings forbid it.
     pub expects_cluster: bool,
     /// The responding server's seeds, and the servers that sent it a `Discover` request.
     pub known: Vec<Address>,
@@ -107,10 +107,11 @@ pub enum Message {
     /// The sender's profile, which is the first frame after the handshake on each connection that the sender
     /// opens to a member. A server that is shutting down resends it at every heartbeat.
     Profile(Profile),
-    /// The leader's permission for a departing server to exit, because waiting longer wouldn't help the
-    /// cluster.
+    /// The leader tells a server that is shutting down that it may exit now, because waiting longer wouldn't
+    /// help the cluster.
     Release,
-    /// A request from one empty server for another's [`Discovery`]. Contains the sender's address.
+    /// Asks for the receiver's [`Discovery`]. Servers that have no data yet send this to each other. Contains
+    /// the sender's address.
     Discover(Address),
     /// The response to `Discover`.
     Discovered(Discovery),

@@ -1,4 +1,4 @@
-//! The frame with which a client reports a completed backup to the cluster.
+//! The frame that a client sends to tell the cluster that it completed a backup.
 //!
 //! Servers can't tell when a backup is complete, because only the client knows whether the backup reached its
 //! disk.
@@ -9,7 +9,8 @@ use crate::codec;
 use crate::ids::GroupId;
 use crate::kinds::BACKUP_REPORT;
 
-/// Returns the frame with which a client reports a completed backup. The leader responds with the same frame.
+/// Returns the frame that a client sends to report a completed backup. The leader responds with the same
+/// frame.
 ///
 /// The client needs the `manage` permission at `/`, and the server must have feature level
 /// [`UPGRADES`](crate::handshake::UPGRADES) or newer.

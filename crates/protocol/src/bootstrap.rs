@@ -1,4 +1,5 @@
-//! Messages with which empty servers form a cluster from a fixed list of peers, or join an existing cluster.
+//! The messages that servers without any data use to form a cluster from a fixed list of peers, or to join an
+//! existing cluster.
 //!
 //! Forming a cluster this way requires every listed server to take part (I2).
 

@@ -107,7 +107,7 @@ pub enum ChangeRefused {
     /// voter.
     #[error("a server must be a learner before it becomes a voter")]
     NotALearner,
-    /// The standby (learner) that should be promoted hasn't caught up with the log.
+    /// The standby (learner) can't be promoted because it hasn't caught up with the log.
     #[error("server {server} has not caught up and is still {behind} entries behind")]
     NotCaughtUp {
         /// The ID of the standby.
@@ -115,7 +115,7 @@ pub enum ChangeRefused {
         /// The number of entries that are missing from the standby's log.
         behind: u64,
     },
-    /// Too few voters of the new configuration are currently responding to form a quorum.
+    /// The new configuration wouldn't have a quorum, because too few of its voters are currently responding.
     #[error(
         "only {answering} of {voters} voters in the new configuration are responding, which is not a \
         majority"

@@ -15,7 +15,8 @@ use crate::member::Configuration;
 use crate::peer::SnapshotMeta;
 use crate::status::Status;
 
-/// One leader's period in office, identified by the no-op entry that started it.
+/// One server's period as the Raft leader, identified by the no-op entry that it appended when it was
+/// elected.
 ///
 /// Once two histories of a cluster have diverged, they have no later leadership in common. Clients use this
 /// to detect a cluster that was reset to older data (S12).
@@ -32,7 +33,7 @@ pub struct Leadership {
 pub struct Seen {
     /// The highest log index in any response or event that the client has received.
     pub index: Index,
-    /// The latest leadership that a server reported to the client.
+    /// Identifies the most recent Raft leader that a server told the client about.
     pub leadership: Option<Leadership>,
 }
 
@@ -48,8 +49,9 @@ pub enum ClientRequest {
     Open(OpenSession),
     /// Attaches an open session to this connection.
     Attach(Attach),
-    /// A command or a skip, encoded as a [`SessionEntry`](crate::session::SessionEntry) so that the leader
-    /// can append the bytes to its log unchanged.
+    /// A command, or a skip that uses up a command's sequence number without running anything. It is encoded
+    /// as a [`SessionEntry`](crate::session::SessionEntry) so that the leader can append the bytes to its log
+    /// unchanged.
     Command(Bytes),
     /// A query and its body.
     Query(QueryHeader, Bytes),
@@ -249,15 +251,15 @@ pub enum ClientResponse {
     Denied(Denial),
 }
 
-/// What a server tells its clients about the history of its log, so that they can cope with a restored
-/// cluster.
+/// Information about a server's log that lets clients detect and handle a cluster that was restored from
+/// older data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct History {
-    /// The latest leadership that the server has applied. The server reports a leadership before it sends any
-    /// response that depends on that leader's entries.
+    /// Identifies the most recent leader whose no-op entry the server has applied. The server reports this
+    /// before it sends any response that depends on that leader's entries.
     pub leadership: Option<Leadership>,
-    /// For how many more milliseconds other clients may still rely on sessions that were lost in a restore,
-    /// or zero if there are no such sessions. Newly granted locks aren't valid until then (S13).
+    /// The time until no client can still be relying on a session that was lost in a restore, in
+    /// milliseconds. Newly granted locks aren't valid until then (S13). Zero if there are no such sessions.
     pub settled_in_ms: u64,
 }
 
@@ -388,8 +390,8 @@ pub enum NotLogged {
     Forbidden,
     /// The command can't be decoded.
     Malformed,
-    /// The command opens a resource whose type isn't enabled yet, or it needs something that a majority of
-    /// the servers doesn't support. The client may retry later.
+    /// The command opens a resource whose type isn't enabled yet, or needs a feature that most servers don't
+    /// support. The client may retry later.
     Level,
     /// The leader's disk is full except for its reserved space, or too many other voters have full disks. The
     /// client may retry later.

@@ -1,4 +1,5 @@
-//! The frames with which the leader compares the members' copies of all resources in the background (M14).
+//! The frames that the leader uses to check, in the background, that all members have identical copies of the
+//! resources (M14).
 //!
 //! Only servers with feature level [`UPGRADES`](crate::handshake::UPGRADES) or newer understand these frames.
 
@@ -52,7 +53,7 @@ pub struct Page {
 pub struct ChecksumReport {
     /// The log index from the request.
     pub index: Index,
-    /// The first resource ID from the request.
+    /// The value of `first` in the request that this frame responds to.
     pub first: ResourceId,
     /// A hash of the member's executable.
     pub program: u64,
@@ -63,7 +64,7 @@ pub struct ChecksumReport {
     pub page: Option<Page>,
 }
 
-/// A report for operators about one member's copy of a resource that differed from the other copies.
+/// Tells operators that one member's copy of a resource differed from the other members' copies.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Difference {
     /// The member that has the differing copy.
@@ -72,8 +73,8 @@ pub struct Difference {
     pub path: String,
     /// The time since a comparison last found the difference.
     pub age: Duration,
-    /// Whether a majority of the voters agrees on a different copy. If not, the member is reported because
-    /// its copy differs from the leader's.
+    /// Whether a majority of the voters have identical copies that differ from this member's. If this is
+    /// `false`, the member is reported only because its copy differs from the leader's.
     pub has_majority: bool,
     /// Whether the difference is believed to still exist. This is `false` once the reporting server has seen
     /// the copies match, or has stopped being the leader.

@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::{Index, ResourceId, Term};
 
-/// The feature name with which a server announces that it can compare digests. Features are announced in the
-/// same list as resource types.
+/// The feature name that a server announces to show that it can compare digests. Features are announced in
+/// the same list as resource types.
 pub const DIGESTS: &str = crate::feature::Feature::Digests.name();
 
 /// Identifies what a digest covers. Servers only compare digests that have the same key.
@@ -48,7 +48,8 @@ pub struct DigestReport {
     /// snapshot to replace its state. Only servers older than 0.1.4 do this.
     pub waits: bool,
     /// Whether the follower knows that its state is wrong, because it replayed the log up to a [`Stop`]
-    /// without panicking. Only servers older than 0.1.4 set this, in order to request the leader's state.
+    /// without hitting the panic that stopped the resource. Only servers older than 0.1.4 set this, in order
+    /// to request the leader's state.
     pub wrong: bool,
     /// The digests that were computed since the previous report.
     pub traces: Vec<Digest>,
@@ -67,6 +68,6 @@ pub struct Stop {
     pub since: Option<Index>,
     /// The reason that is reported to clients.
     pub reason: String,
-    /// The term in which the leader made this decision. The entry has no effect in any other term.
+    /// The term in which the leader decided to stop the resource. The entry has no effect in any other term.
     pub decided_in: Term,
 }

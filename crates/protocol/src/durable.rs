@@ -40,15 +40,15 @@ pub struct WriteBatch {
     ///
     /// The log may contain a newer configuration that isn't committed yet.
     pub configuration: Option<Configuration>,
-    /// A change to the index that the log must reach before the server votes again, after it lost part of its
-    /// log.
+    /// Updates the index that the server's log must reach before the server may vote again. A server has such
+    /// an index only after it lost part of its log.
     ///
     /// `Some(Some(index))` sets the index, `Some(None)` clears it, and `None` leaves it unchanged. The index
     /// may be [`REACH_UNKNOWN`].
     pub abstention: Option<Option<Index>>,
     /// The server's term and vote. They must become durable no later than the entries of that term.
     pub hard_state: Option<HardState>,
-    /// The entry after which to truncate the log, so that the log ends with this entry.
+    /// If set, all log entries after this one are removed.
     ///
     /// The log may not contain the entry if a snapshot was installed. In that case, the log becomes empty,
     /// and the next entry to be appended follows this one.

@@ -104,8 +104,8 @@ pub struct Operation {
     pub number: u16,
 }
 
-/// The status at the start of the response to an [`Operation`], which tells whether the operation reached its
-/// resource.
+/// Indicates whether an [`Operation`] reached its resource. The response to an operation starts with this
+/// status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OperationStatus {
     /// The operation reached the resource. The resource's own response follows the status.

@@ -10,8 +10,8 @@ use crate::codec;
 use crate::ids::{GroupId, SessionId};
 use crate::kinds::EXPELLED;
 
-/// The feature name with which a server announces that it can revoke locks and other grants, and expel
-/// sessions.
+/// The feature name that a server announces to show that it can revoke locks and other grants, and end
+/// sessions by force.
 pub const REVOCATIONS: &str = crate::feature::Feature::Revocations.name();
 
 /// Why a session was expelled.
@@ -49,8 +49,8 @@ impl Expelled {
         codec::frame(EXPELLED, GroupId::DEFAULT, self, &[])
     }
 
-    /// Decodes a frame, or returns `None` if it is malformed or has a different type. Any tail that a newer
-    /// version adds is ignored.
+    /// Decodes a frame, or returns `None` if it is malformed or has a different type. Any data that a newer
+    /// version appends is ignored.
     #[must_use]
     pub fn decode(frame: &Bytes) -> Option<Self> {
         let rest = frame.strip_prefix(&[EXPELLED])?.strip_prefix(&GroupId::DEFAULT.0.to_le_bytes())?;

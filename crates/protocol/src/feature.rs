@@ -1,4 +1,5 @@
-//! The list of replicated features, and the other names in the table of levels that aren't resource types.
+//! The features that a cluster can enable, and the other named values that servers track in the same way as
+//! the versions of resource types.
 //!
 //! A *level* is a named version number that is committed in the log. Each resource type has one, and so does
 //! each *feature*, which is a change to how servers apply entries or to what snapshots contain. The leader
@@ -25,8 +26,8 @@ const V0_1_4: Release = Release { version: "0.1.4", handshake_level: handshake::
 const V0_1_5: Release = Release { version: "0.1.5", handshake_level: handshake::LAST_ATTEMPTS };
 const V0_1_6: Release = Release { version: "0.1.6", handshake_level: handshake::BOUNDED_WAITS };
 
-/// The condition under which a server offers a feature to the cluster. Other servers can still apply the
-/// feature, but have no use for it.
+/// Determines which servers announce support for a feature. A server that doesn't meet the condition can
+/// still apply the feature, but has no use for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Offer {
     /// Offered by any state machine that has resource types, because the session table implements the
@@ -54,7 +55,7 @@ macro_rules! features {
             /// can't announce every feature as well, the last features remain disabled.
             pub const ALL: &[Feature] = &[$(Feature::$feature),*];
 
-            /// Returns the name under which the feature's level is announced and logged.
+            /// Returns the name that identifies the feature in the log and in messages between servers.
             #[must_use]
             pub const fn name(self) -> &'static str {
                 match self {
@@ -93,8 +94,8 @@ macro_rules! features {
 // Start the name of a new feature with its version, as in `(0.1.4 example)`. An older binary prints the name
 // when it stops, which tells the operator which version to run instead.
 features! {
-    /// Locks versions older than 0.1.3 out of the data directories, the snapshots and the cluster. See
-    /// [`mark`](crate::mark).
+    /// Prevents versions older than 0.1.3 from using the cluster's data directories and snapshots, and from
+    /// joining the cluster. See [`mark`](crate::mark).
     Mark: "(0.1.3 mark)", V0_1_3, Registry;
     /// Servers check the token of a fenced command against the lock itself.
     Fencing: "(fencing)", V0_1_2, Registry;
@@ -123,12 +124,13 @@ features! {
     /// Task queues slow down failing workers, and keep explicitly configured settings. A transaction that
     /// completes a task can reuse that task's deduplication key and its share of the queue's capacity.
     TaskQueues: "(0.1.3 task queues)", V0_1_3, Registry;
-    /// The cluster keeps the sessions of a gateway's callers, so that any gateway can serve them.
+    /// When a gateway opens a session on behalf of one of its callers, the cluster stores that session so
+    /// that any gateway can serve the caller.
     Delegation: "(0.1.3 delegated sessions)", V0_1_3, Registry;
     /// Resources are notified at each new leader's first entry.
     LeaderChanges: "(0.1.3 leader changes)", V0_1_3, Registry;
-    /// Locks and other grants skip a gateway's caller that is no longer waiting, and repeated leader changes
-    /// don't keep extending an unresponsive holder's deadline.
+    /// Locks and other grants aren't given to a gateway's caller that has stopped waiting. Also, repeated
+    /// leader changes no longer keep extending the deadline of an unresponsive holder.
     ///
     /// In addition, a delegated session belongs to its client's name, if the client has one, and a
     /// transaction can complete a task that such a session holds.
@@ -145,13 +147,14 @@ features! {
     /// An application instance that keeps failing holds at most one share of the shards, even if it joins
     /// under several names.
     OneShare: "(0.1.5 one share)", V0_1_5, Registry;
-    /// Tokens above 2^53 are odd, so a token that a JSON parser has rounded never equals another token.
+    /// Fencing tokens above 2^53 are always odd. A JSON parser that rounds such a token produces an even
+    /// number, so the result can't be mistaken for another token.
     OddTokens: "(0.1.5 odd tokens)", V0_1_5, Registry;
-    /// Only a worker that keeps failing leaves a task's last attempt to a busy worker, and that wait is
-    /// limited.
+    /// A task's last attempt waits for a busy worker only if the worker that would otherwise get it keeps
+    /// failing. The wait also has a time limit.
     BoundedWaits: "(0.1.6 bounded waits)", V0_1_6, Registry;
-    /// A shard that its owner serves without failures never moves to a member that would then have more than
-    /// an even share.
+    /// A shard that is running without failures is never moved to a member that would end up with more than
+    /// an even share of the shards.
     EvenShares: "(0.1.6 even shares)", V0_1_6, Registry;
 }
 
@@ -168,7 +171,8 @@ pub fn is_feature(name: &str) -> bool {
     name.starts_with('(') && name.find(')') == Some(name.len() - 1)
 }
 
-/// A fact that servers store in the table of levels, where every release keeps it without interpreting it.
+/// A piece of information that servers store alongside the versions of features and resource types. Every
+/// version of Atomix preserves these records, even if it doesn't understand them.
 ///
 /// The name of such a level consists of a prefix for the type of record, followed by the record's text.
 /// Unlike an unknown feature, an unknown record doesn't stop a server.
@@ -195,13 +199,13 @@ impl Record {
         }
     }
 
-    /// Returns the name of the level that stores a record of this type with the given text.
+    /// Encodes `text` as a record of this type, and returns the name to store the record under.
     #[must_use]
     pub fn name(self, text: &str) -> String {
         [self.prefix(), text].concat()
     }
 
-    /// Returns the text that is stored in a level's name, or `None` if the level isn't a record of this type.
+    /// Extracts a record's text from its stored name. Returns `None` if `name` isn't a record of this type.
     #[must_use]
     pub fn text_of(self, name: &str) -> Option<&str> {
         name.strip_prefix(self.prefix())
@@ -215,11 +219,11 @@ pub fn is_record(name: &str) -> bool {
     name.starts_with('(') && name.contains(") ")
 }
 
-/// The name under which a server announces 16 bits of its executable's hash to its peers. This level is never
-/// logged.
+/// A name that a server lists among its features in order to send its peers 16 bits of its executable's hash.
+/// This value is never written to the log.
 pub const PROGRAM: &str = "(program)";
-/// The name under which a server announces that it has seen a peer with a different executable since it
-/// started. This level is never logged.
+/// A name that a server lists among its features if it has seen a peer with a different executable since it
+/// started. This value is never written to the log.
 pub const UPGRADE: &str = "(upgrade)";
 
 #[cfg(test)]

@@ -20,26 +20,26 @@ pub const VERSIONS: (u16, u16) = (1, 1);
 /// includes all lower ones.
 pub const FEATURE_LEVEL: u32 = BOUNDED_WAITS;
 
-/// The first feature level at which a task queue limits how long a task's last attempt waits for a worker.
+/// The feature level that added a time limit on how long a task's last attempt waits for a worker.
 pub(crate) const BOUNDED_WAITS: u32 = 9;
 
-/// The first feature level at which a voter checks a member's new address and reports the result to the
-/// leader.
+/// The feature level that added address checks, in which a voter tries a member's new address and reports the
+/// result to the leader.
 #[doc(hidden)]
 pub const ADDRESS_CHECKS: u32 = 9;
 
-/// The first feature level at which a task queue saves a task's last attempt for another worker.
+/// Starting with this feature level, a task queue saves a task's last attempt for another worker.
 #[doc(hidden)]
 pub const LAST_ATTEMPTS: u32 = 8;
 
-/// The first feature level at which the clients of a large cluster keep spare connections.
+/// Starting with this feature level, the clients of a large cluster keep spare connections.
 #[doc(hidden)]
 pub const SPARES: u32 = 8;
 
-/// The first feature level at which a server can skip a gateway's callers that are no longer waiting.
+/// Starting with this feature level, a server can skip a gateway's callers that have stopped waiting.
 pub const ABSENT_CALLERS: u32 = 7;
 
-/// The first feature level at which a server reports the name of its cluster.
+/// Starting with this feature level, a server reports the name of its cluster.
 #[doc(hidden)]
 pub const NAMES: u32 = 7;
 
@@ -50,21 +50,22 @@ pub const NAMES: u32 = 7;
 /// enables a feature that the server doesn't know.
 pub const UPGRADES: u32 = 6;
 
-/// The first feature level at which clients describe themselves, servers act as relays, and servers report
+/// Starting with this feature level, clients describe themselves, and servers can act as relays and report
 /// their versions and settings.
 pub const OPERATORS: u32 = 5;
 
 /// The first feature level that supports [`Denial::NotAMember`](crate::access::Denial::NotAMember).
 pub const NON_MEMBERS: u32 = 4;
 
-/// The first feature level at which a server sends [`ReplyTooLarge`](crate::oversize::ReplyTooLarge).
+/// Starting with this feature level, a server sends [`ReplyTooLarge`](crate::oversize::ReplyTooLarge) in
+/// place of an oversized response.
 pub const OVERSIZE_REPLIES: u32 = 4;
 
 /// The first feature level that supports access tokens, denials, named limits and named counters.
 pub const ACCESS: u32 = 3;
 
-/// The first feature level at which clients and servers compare which part of the cluster's history the
-/// client has seen (S12).
+/// Starting with this feature level, a client reports how much of the cluster's history it has seen, and the
+/// server compares that with its own log (S12).
 pub const LEADERSHIPS: u32 = 2;
 
 /// The role that the sender of a handshake has on the connection.

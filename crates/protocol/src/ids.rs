@@ -92,7 +92,8 @@ counter! {
     Sequence
 }
 counter! {
-    /// The number of a quorum round of one leader. Rounds of different terms can't be compared.
+    /// Identifies a *quorum round*, in which a leader contacts a quorum to confirm that it is still the
+    /// leader. Round numbers from different terms can't be compared.
     Round
 }
 number! {

@@ -58,8 +58,8 @@ pub const REPLY_BYTES: usize = FRAME_BYTES - crate::oversize::HEADER_BYTES;
 /// The maximum nesting depth of options, lists, maps and enum variants in postcard data that a client sends
 /// or reads.
 pub const NESTING: usize = 20_000;
-/// The maximum number of items that encode to zero bytes, such as `()`, in the lists and maps of postcard
-/// data that a client sends or reads.
+/// The maximum number of zero-sized items, such as `()`, that the lists and maps in a postcard value may
+/// contain. The limit applies to data that a client sends or reads.
 pub const EMPTY_ITEMS: u64 = 1 << 22;
 /// The maximum length of a key, in bytes.
 pub const KEY_BYTES: usize = 64 << 10;
@@ -78,21 +78,21 @@ pub const SNAPSHOT_CHUNK_BYTES: usize = 256 << 10;
 pub const SNAPSHOT_BYTES_IN_FLIGHT: u64 = 2 << 20;
 /// The maximum number of commands that a session can have in flight.
 pub const COMMANDS_IN_FLIGHT: u64 = 1_024;
-/// The number of additional in-flight commands that are reserved for the releases and cancellations that are
-/// sent from `Drop`.
+/// The number of extra commands that a session can have in flight, reserved for the releases and
+/// cancellations that `Drop` implementations send.
 pub const COMMANDS_RESERVED: u64 = 64;
-/// The number of bytes of in-flight commands at which a client pauses before sending more. The same limit
-/// applies to queries.
+/// A client pauses sending commands once it has this many bytes of them in flight. The same limit applies to
+/// queries.
 pub const REQUEST_BYTES_IN_FLIGHT: usize = 4 << 20;
 /// The pause between two checks that all members have identical copies of the resources.
 pub const COMPARE_INTERVAL: Duration = Duration::from_secs(60);
-/// The maximum size of the calls that are queued in a client, waiting to be sent, in bytes. Calls beyond this
-/// limit fail as *not done*.
+/// The maximum number of bytes that a client can have queued in calls that it hasn't sent yet. Calls beyond
+/// this limit fail as *not done*.
 pub const WAITING_BYTES: usize = 1 << 30;
 /// The overhead that is counted for each queued call in addition to its body, in bytes.
 pub const WAITING_CALL_BYTES: usize = 256;
-/// The number of unacknowledged response bytes at which a server pauses sending query responses and large
-/// command responses to a client.
+/// Once a client has this many bytes of unacknowledged responses, the server pauses sending it query
+/// responses and large command responses.
 pub const RESULT_BYTES_IN_FLIGHT: u64 = 8 << 20;
 /// The base limit on the number of unacknowledged events in a session.
 ///
@@ -106,21 +106,21 @@ pub const OUTBOX_BYTES: u64 = 16 << 20;
 ///
 /// These events are sent in a single frame. Identical event bodies are counted only once.
 pub const EVENT_BYTES: usize = 3 << 20;
-/// The number of unacknowledged events at which a session stops receiving optional events, which are the
-/// events that a client is allowed to miss.
+/// A session stops receiving optional events once it has this many unacknowledged events. An event is
+/// *optional* if the client is allowed to miss it.
 ///
 /// The value is lower than [`OUTBOX_EVENTS`], so that a client that reads optional events slowly doesn't lose
 /// its session. Every server must make the same decision, so the value will never change.
 pub const OPTIONAL_EVENTS: u64 = OUTBOX_EVENTS / 2;
-/// The size of the unacknowledged events at which a session stops receiving optional events, in bytes. See
+/// A session stops receiving optional events once its unacknowledged events total this many bytes. See
 /// [`OPTIONAL_EVENTS`].
 pub const OPTIONAL_EVENTS_BYTES: u64 = OUTBOX_BYTES / 2;
 /// The maximum size of the optional events that one log entry publishes to a session, in bytes.
 ///
 /// The other half of [`EVENT_BYTES`] is reserved for events that the client must receive.
 pub const OPTIONAL_ENTRY_BYTES: u64 = EVENT_BYTES as u64 / 2;
-/// The number of unacknowledged events at which a session stops receiving optional events, once all servers
-/// support the `(event room)` feature.
+/// The number of unacknowledged events that a session can have before it stops receiving optional events.
+/// This limit applies once all servers support the `(event room)` feature.
 ///
 /// This value then replaces [`OPTIONAL_EVENTS`]. The events of in-flight writes count too, because their
 /// acknowledgments come after those writes in the log. Every server must make the same decision, so the value
@@ -135,7 +135,7 @@ pub const ROOM_BYTES: u64 = 32 << 20;
 pub const ROOM_ENTRY_BYTES: u64 = 7 << 19;
 /// The limit that replaces [`EVENT_BYTES`] once all servers support the `(event room)` feature.
 pub const ROOM_FRAME_BYTES: usize = FRAME_BYTES - (64 << 10);
-/// A capacity for a short queue between a handle and the application.
+/// A suitable capacity for a short queue that passes items from a handle to the application.
 ///
 /// The event streams that handles return use [`STREAM_EVENTS`] instead.
 pub const HANDLE_QUEUE: usize = 1_024;
@@ -151,15 +151,16 @@ pub const STREAM_BYTES: usize = 64 << 20;
 pub const LOCK_WAITERS: usize = 10_000;
 /// The maximum number of open sessions in a cluster.
 pub const SESSIONS: usize = 65_536;
-/// The amount of the log that a server keeps in memory, in bytes.
+/// The number of bytes of log entries that a server keeps in memory.
 pub const LOG_MEMORY_BYTES: u64 = 64 << 20;
-/// The amount of the log that a server keeps from before its newest snapshot, in bytes.
+/// The number of bytes of log entries that a server keeps even though its newest snapshot already includes
+/// them.
 ///
 /// These entries let a follower that is slightly behind catch up without receiving the snapshot.
 pub const LOG_TAIL_BYTES: u64 = 16 << 20;
 /// The size of a log segment file, in bytes.
 pub const SEGMENT_BYTES: u64 = 64 << 20;
-/// The amount of new log at which a server normally takes a snapshot, in bytes.
+/// The number of bytes that the log normally grows by between snapshots.
 ///
 /// A server takes a snapshot when the log since the previous snapshot is larger than both this value and that
 /// snapshot.

@@ -11,16 +11,18 @@ use crate::entry::{Entry, EntryKind};
 use crate::feature::Feature;
 use crate::session::{RAISE_LEVEL, SessionEntry};
 
-/// The bytes at the start of a snapshot that has the mark, which are the name and version of its first part.
+/// The first bytes of a snapshot that has the version mark. They encode the name and version of the
+/// snapshot's first part.
 pub const SNAPSHOT_HEAD: &[u8; 11] = b"\x08sessions\x03\x00";
 
-/// Returns `true` if a batch contains the log entry that enables the mark.
+/// Returns `true` if a batch contains the log entry that enables the version mark, which locks out servers
+/// older than 0.1.3.
 #[must_use]
 pub fn is_in_batch(batch: &WriteBatch) -> bool {
     batch.entries.iter().any(is_entry)
 }
 
-/// Returns `true` if `entry` is the log entry that enables the mark.
+/// Returns `true` if `entry` enables the version mark, which locks out servers older than 0.1.3.
 #[must_use]
 pub fn is_entry(entry: &Entry) -> bool {
     entry.kind == EntryKind::Session
@@ -28,7 +30,8 @@ pub fn is_entry(entry: &Entry) -> bool {
         && matches!(SessionEntry::decode(&entry.payload), Ok(SessionEntry::RaiseLevel(raise)) if raise.kind == Feature::Mark.name())
 }
 
-/// Returns `true` if the snapshot that starts with `head` has the mark.
+/// Returns `true` if the snapshot that starts with `head` has the version mark, which locks out servers older
+/// than 0.1.3.
 #[must_use]
 pub fn is_in_snapshot(head: &[u8]) -> bool {
     head.starts_with(SNAPSHOT_HEAD)

@@ -69,8 +69,8 @@ impl MissingRight {
         &self.path
     }
 
-    /// Returns the permission that is needed to create, change or hold the resource, if the client wasn't
-    /// even allowed to open it.
+    /// If the client wasn't allowed to open the resource at all, returns the permission that it would need in
+    /// order to create, change or hold the resource.
     ///
     /// When a client opens a resource, the server can't tell whether the client only intends to read, so it
     /// reports both permissions.

@@ -22,8 +22,8 @@ pub const HEADER_BYTES: usize = 40;
 /// or event that is nested more than 128 levels deep also stops the resource.
 pub const OVERSIZE: &str = crate::feature::Feature::Oversize.name();
 
-/// The substitute for a response that is too large to send. The command was still applied, or the query was
-/// still evaluated.
+/// The notice that a server sends in place of a response that is too large. The command was still applied, or
+/// the query was still evaluated.
 ///
 /// Only the copy that is sent to the client is replaced. The session table stores the full response, so that
 /// servers of all versions have the same state.
@@ -37,8 +37,8 @@ pub struct ReplyTooLarge {
 }
 
 impl ReplyTooLarge {
-    /// Returns the body to send for a response, which is either `reply` itself or, if that is longer than
-    /// `most` bytes, the encoded substitute.
+    /// Returns the body to send for a response. This is `reply` itself if it is at most `most` bytes long,
+    /// and an encoded `ReplyTooLarge` otherwise.
     #[must_use]
     pub fn limit(reply: Bytes, most: usize) -> Bytes {
         if reply.len() <= most {
@@ -47,7 +47,7 @@ impl ReplyTooLarge {
         codec::tagged(TOO_LARGE, &ReplyTooLarge { bytes: reply.len() as u64, most: most as u64 }, &[])
     }
 
-    /// Decodes the body of a response, or returns `None` if it isn't this substitute.
+    /// Decodes the body of a response, or returns `None` if it isn't a `ReplyTooLarge`.
     #[must_use]
     pub fn decode(body: &Bytes) -> Option<Self> {
         let (_, rest) = codec::split_tag(body).ok().filter(|(tag, _)| *tag == TOO_LARGE)?;

@@ -57,7 +57,7 @@ impl fmt::Display for ClientInfo {
     }
 }
 
-/// The cluster time that has passed since something started.
+/// An elapsed time, such as the age of a session, measured in cluster time.
 ///
 /// The value may be too high by 100 ms or by 1%, whichever is more. It doesn't include periods without a
 /// leader, because cluster time pauses during them.
@@ -152,7 +152,7 @@ pub struct Participant {
     pub detail: String,
     /// The holder's fencing token or epoch, if it has one.
     pub token: Option<Index>,
-    /// Whether what the session holds was revoked, but the holder hasn't released it yet.
+    /// Whether the session's lock or other grant was revoked but hasn't been released yet.
     ///
     /// If a session is ending because of an operator, this is `true` for everything that the session holds or
     /// is waiting for.
@@ -203,8 +203,9 @@ pub enum Selection {
     Below(String),
     /// The holders and waiters of the resource at a path.
     At(String),
-    /// What the caller is waiting behind at a resource: up to [`MOST_AWAITED`] participants from other
-    /// sessions, followed by the caller's own request. Empty if the caller isn't waiting there.
+    /// The holders and waiters that are ahead of the caller at a resource. The list has up to
+    /// [`MOST_AWAITED`] entries from other sessions, followed by the caller's own request. It is empty if the
+    /// caller isn't waiting there.
     Awaited(String),
     /// Everything that one session holds, waits for or watches.
     Session(SessionId),

@@ -70,8 +70,9 @@ pub struct RequestVote {
     pub term: Term,
     /// The last entry of the candidate's log.
     pub last: EntryId,
-    /// If this election is part of a leadership transfer, the round from the [`TimeoutNow`] that started it.
-    /// A voter may then vote even though it still hears from the leader.
+    /// The round number from the [`TimeoutNow`] that started this election, or `None` if the election isn't
+    /// part of a leadership transfer. During a transfer, a server may vote even though it still hears from
+    /// the leader.
     pub transfer: Option<Round>,
 }
 
@@ -100,7 +101,7 @@ pub struct AppendEntries {
     pub last_index: Index,
     /// The leader's current cluster time.
     pub time: ClusterTime,
-    /// For how many milliseconds a follower that acknowledges this message promises not to vote (R3). Zero
+    /// By acknowledging this message, a follower promises not to vote for this many milliseconds (R3). Zero
     /// unless lease reads are enabled.
     pub promise_ms: u32,
     /// The latest quorum round that the leader had started when it sent this message.
@@ -117,9 +118,9 @@ pub struct AppendEntries {
 pub struct AppendEntriesReply {
     /// The responding server's current term.
     pub term: Term,
-    /// The highest quorum round of `term` that the responding server has received. With
-    /// [`AppendOutcome::Durable`], this only counts rounds for which the server made the requested promise
-    /// not to vote.
+    /// The highest round number that the responding server has received from the leader of `term`. If the
+    /// outcome is [`AppendOutcome::Durable`], a round counts only if the server also promised not to vote, as
+    /// the leader requested.
     pub round: Round,
     /// Whether the responding server's disk has free space beyond its reserve. A leader whose own disk is
     /// full transfers leadership to such a server.
@@ -147,8 +148,8 @@ pub enum AppendOutcome {
     },
     /// The responding server is in a later term than the sender.
     StaleTerm,
-    /// The follower received the round, but won't make the requested promise not to vote because the period
-    /// is too long. The result for the entries follows in a separate response.
+    /// The follower received the message, but won't promise to refrain from voting because the requested
+    /// period is too long. A separate response reports whether the entries were stored.
     Unpromised,
 }
 
@@ -194,7 +195,7 @@ pub struct SnapshotMeta {
 pub struct InstallSnapshotReply {
     /// The responding server's current term.
     pub term: Term,
-    /// The highest quorum round of `term` that the responding server has received.
+    /// The highest round number that the responding server has received from the leader of `term`.
     pub round: Round,
     /// The last entry that the snapshot includes, which identifies the snapshot.
     pub last: EntryId,
@@ -221,8 +222,8 @@ pub enum InstallOutcome {
 pub struct TimeoutNow {
     /// The leader's term.
     pub term: Term,
-    /// The leader's last quorum round. The resulting election only overrides promises not to vote that were
-    /// made for this round or earlier ones (R3).
+    /// The number of the leader's last quorum round. In the resulting election, a voter may ignore a promise
+    /// not to vote only if it made that promise in this round or an earlier one (R3).
     pub round: Round,
 }
 

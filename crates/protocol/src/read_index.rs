@@ -1,5 +1,5 @@
-//! The frames with which a follower asks the leader for a *read index*, which is the log index that the
-//! follower must apply before it serves a linearizable read (§6.4, Q6).
+//! The frames that a follower uses to ask the leader for a *read index* (§6.4, Q6). The follower must apply
+//! the log up to that index before it serves a linearizable read.
 //!
 //! Only servers with feature level [`UPGRADES`](crate::handshake::UPGRADES) or newer understand these frames.
 

@@ -1,4 +1,5 @@
-//! The frames with which a server relays a client's connection to a member that the client can't reach (A8).
+//! The frames that let a server relay a client's connection to a member that the client can't reach directly
+//! (A8).
 //!
 //! ```text
 //! client                relay                 member

@@ -35,8 +35,8 @@ pub enum SessionEntry {
     Acknowledge(Vec<Acknowledged>),
     /// Raises the enabled version of a resource type or feature (M3).
     RaiseLevel(RaiseLevel),
-    /// Abandons a session that has too many unacknowledged events, or whose read-only client is too slow to
-    /// acknowledge one (E3, A5).
+    /// Stops sending events to a session that isn't keeping up (E3, A5). Either the session has too many
+    /// unacknowledged events, or its client is read-only and took too long to acknowledge an event.
     ///
     /// The session's events are discarded and it receives no new ones. It then expires as if its client were
     /// unresponsive.
@@ -89,8 +89,8 @@ pub struct Close {
 pub struct Expire {
     /// The ID of the session.
     pub session: SessionId,
-    /// The term in which the leader made this decision. The entry must not be proposed in any other term, and
-    /// has no effect there (R8).
+    /// The term in which the leader decided to create this entry. The entry must not be proposed in any other
+    /// term, and has no effect there (R8).
     pub decided_in: Term,
 }
 
@@ -99,7 +99,7 @@ pub struct Expire {
 pub struct Overflow {
     /// The ID of the session.
     pub session: SessionId,
-    /// The term in which the leader made this decision. The entry has no effect in any other term.
+    /// The term in which the leader decided to create this entry. The entry has no effect in any other term.
     pub decided_in: Term,
 }
 
@@ -122,7 +122,7 @@ pub struct RaiseLevel {
     /// The version that is enabled from this entry on. For a resource type, this is the highest operation
     /// number that may be used.
     pub level: u16,
-    /// The term in which the leader made this decision. The entry has no effect in any other term.
+    /// The term in which the leader decided to create this entry. The entry has no effect in any other term.
     pub decided_in: Term,
 }
 

@@ -50,8 +50,8 @@ pub struct Setup {
     #[doc(hidden)]
     #[serde(skip)]
     pub sides: BTreeMap<String, Vec<Vec<ServerId>>>,
-    /// The stopped voters that can only be replaced by a member with a persistent disk, while no such member
-    /// is available. Servers older than 0.1.6 send none.
+    /// The stopped voters that haven't been replaced because the replacement needs a persistent disk and no
+    /// such member is available. Servers older than 0.1.6 send none.
     #[doc(hidden)]
     #[serde(skip)]
     pub held_votes: Vec<ServerId>,

@@ -1,5 +1,5 @@
-//! The frames for *spare connections*, which are idle connections that the clients of a large cluster keep to
-//! the other voters so that they can fail over without a new handshake (S18).
+//! The frames for *spare connections* (S18). In a large cluster, clients keep idle connections to the voters
+//! other than the leader, so that they can fail over without a new handshake.
 //!
 //! Both sides must have feature level [`SPARES`](crate::handshake::SPARES) or newer.
 
@@ -33,8 +33,8 @@ impl Invitation {
         codec::frame(SPARE_INVITATION, GroupId::DEFAULT, self, &[])
     }
 
-    /// Decodes a frame, or returns `None` if it is malformed or has a different type. Any tail that a newer
-    /// version adds is ignored.
+    /// Decodes a frame, or returns `None` if it is malformed or has a different type. Any data that a newer
+    /// version appends is ignored.
     #[must_use]
     pub fn decode(frame: &Bytes) -> Option<Self> {
         decode(SPARE_INVITATION, frame)
@@ -56,8 +56,8 @@ impl Announcement {
         codec::frame(LEADER_ANNOUNCEMENT, GroupId::DEFAULT, self, &[])
     }
 
-    /// Decodes a frame, or returns `None` if it is malformed or has a different type. Any tail that a newer
-    /// version adds is ignored.
+    /// Decodes a frame, or returns `None` if it is malformed or has a different type. Any data that a newer
+    /// version appends is ignored.
     #[must_use]
     pub fn decode(frame: &Bytes) -> Option<Self> {
         decode(LEADER_ANNOUNCEMENT, frame)
@@ -70,7 +70,7 @@ fn decode<T: DeserializeOwned>(kind: u8, frame: &[u8]) -> Option<T> {
     codec::from_bytes(rest.get(..u32::from_le_bytes(*length) as usize)?).ok()
 }
 
-/// Returns the frame with which a client marks a connection as a spare.
+/// Returns the frame that a client sends to mark a connection as a spare.
 ///
 /// The server sends an [`Announcement`] on that connection if it becomes the leader. It may close the
 /// connection at any time to free up capacity.

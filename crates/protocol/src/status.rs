@@ -78,40 +78,39 @@ pub struct Status {
 }
 
 impl Status {
-    /// The prefix of the message in [`Status::notice`] that says that the server is behind the leader.
+    /// A message in [`Status::notice`] starts with this text when the server is behind the leader.
     // Other versions match on this text, so never reword it.
     pub const CATCHING_UP: &str = "catching up";
-    /// The prefix of the message in [`Status::notice`] that says that the server is waiting to become a
-    /// voter.
+    /// A message in [`Status::notice`] starts with this text when the server is waiting to become a voter.
     // Other versions match on this text, so never reword it.
     pub const NO_VOTE_YET: &str = "no vote yet";
-    /// The prefix of the message in [`Status::notice`] that says that the disk has stopped completing writes.
+    /// A message in [`Status::notice`] starts with this text when the disk has stopped completing writes.
     // Other versions match on this text, so never reword it.
     pub const DISK_HANGS: &str = "the disk hangs";
-    /// The prefix of the message in [`Status::notice`] that says that the disk is slow.
+    /// A message in [`Status::notice`] starts with this text when the disk is slow.
     // Other versions match on this text, so never reword it.
     pub const DISK_IS_SLOW: &str = "the disk is slow";
-    /// The prefix of the message in [`Status::notice`] that says that the running server found corruption in
-    /// its files.
+    /// A message in [`Status::notice`] starts with this text when the running server found corruption in its
+    /// files.
     #[doc(alias = "FILES_CORRUPT")]
     // Other versions match on this text, so never reword it.
     pub const FILES_DAMAGED: &str = "files are corrupt";
-    /// The message in [`Status::notice`] that says that a server with automatic roles is only waiting for the
-    /// next leader to be elected, having kept up with the previous one.
+    /// The message in [`Status::notice`] when a server with automatic roles was keeping up with the previous
+    /// leader and is only waiting for the next one to be elected.
     #[doc(hidden)]
     // Other versions match on this text, so never reword it.
     pub const LEADER_CHANGES: &str = "the leader changes";
-    /// The prefix of the message in [`Status::notice`] that says that a call into a resource's code hasn't
+    /// A message in [`Status::notice`] starts with this text when a call into a resource's code hasn't
     /// returned.
     // Other versions match on this text, so never reword it.
     pub const RESOURCE_HANGS: &str = "a resource hangs";
-    /// The prefix of the message in [`Status::notice`] that says that the server isn't ready because most of
-    /// its seeds belong to another cluster.
+    /// A message in [`Status::notice`] starts with this text when the server isn't ready because most of its
+    /// seeds belong to another cluster.
     #[doc(hidden)]
     // Other versions match on this text, so never reword it.
     pub const OUTNUMBERED: &str = "most seeds belong to another cluster";
-    /// The prefix of the message in [`Status::notice`] that says that an embedded server's own client lost
-    /// its session and can't open another.
+    /// A message in [`Status::notice`] starts with this text when an embedded server's own client lost its
+    /// session and can't open another.
     ///
     /// This message is only visible in the process that embeds the server.
     // Other versions match on this text, so never reword it.

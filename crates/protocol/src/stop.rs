@@ -62,8 +62,8 @@ impl Resume {
     }
 }
 
-/// Returns the name under which a server announces its code revision of a resource type. Revisions are
-/// announced in the same list as resource types.
+/// Returns the name that a server uses to announce which code revision of a resource type it runs. Revisions
+/// are announced in the same list as resource types.
 #[must_use]
 pub fn revision_of(kind: &str) -> String {
     [kind, " (revision)"].concat()

@@ -1,4 +1,4 @@
-//! The tags that identify each type of command and query, and that are stored in its first byte.
+//! The tags that identify each type of command and query. The tag is the first byte of the encoded request.
 //!
 //! These numbers are part of the wire format, and must never be reused. The responses to some queries start
 //! with the same tag as the query.

@@ -34,7 +34,7 @@ pub enum Hold {
 pub enum UpgradeAction {
     /// Returns the status of the upgrade without changing anything.
     Status,
-    /// Holds the current or the next upgrade, starting now. Replaces any existing hold.
+    /// Starts a hold, which keeps the current or the next upgrade from finishing. Replaces any existing hold.
     Hold(Hold),
     /// Enables everything that all members support, and ends the hold.
     ///
@@ -54,7 +54,7 @@ pub struct UpgradeStatus {
     pub waiting_for: Vec<Address>,
     /// The hold that is in effect, if any.
     pub hold: Option<HoldStatus>,
-    /// The longest hold that any connected voter or standby has in its settings.
+    /// The longest upgrade hold that is configured on any connected voter or standby.
     pub setting: Option<Hold>,
     /// The resource types, code revisions and features that this request enabled.
     pub switched_on: Vec<String>,

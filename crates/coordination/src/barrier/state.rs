@@ -101,8 +101,8 @@ impl Barrier {
 
 impl Apply<Arrive> for Barrier {
     fn apply(&mut self, cx: &mut CommandContext<'_>, Arrive { wait }: Arrive) -> Verdict<bool> {
-        // A waiting party's session may have ended without being cleaned up yet. That party must break the
-        // round rather than count toward it.
+        // A party can still be in the queue after its session ended, because the cleanup may not have run
+        // yet. Break the round in that case, instead of counting the party as having arrived.
         if self.arrived.queue().commands().any(|party| cx.has_ended(party.session)) {
             self.arrived.refuse_all(cx, Refusal::Broken);
         }

@@ -6,7 +6,7 @@ use atomix_resource::{Bytes, Caller, InstanceId, Sequence, SessionId, Slice, ord
 use imbl::OrdMap;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// The maximum number of candidates whose data is removed in one log entry when their session ends.
+/// When a session ends, each log entry removes the data of at most this many of its candidates.
 const PER_SLICE: usize = 1_024;
 
 /// The data that candidates attached. A candidate without data has no entry.
@@ -56,7 +56,7 @@ impl Serialize for CandidateData {
     }
 }
 
-/// Treats a decoding error as an empty map.
+/// Deserializes the candidates' data, falling back to an empty map if decoding fails.
 ///
 /// If no candidate has data, the snapshot ends before this field, which postcard reports as an error. A
 /// corrupt snapshot is still rejected, because a restored state must encode to the bytes that it was read

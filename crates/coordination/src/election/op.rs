@@ -15,8 +15,10 @@ operations! {
     commands {
         /// Registers a candidate, which waits until it is elected.
         1: Stand() -> Verdict<()> [without_data],
-        /// Ends the candidacy or leadership that the same resource instance started with a [`Stand`]. Returns
-        /// whether it existed.
+        /// Withdraws the candidate that the caller registered with [`Stand`], even if it is already the
+        /// leader. Returns whether the candidate existed.
+        ///
+        /// The `Stand` must have been sent through the same resource instance.
         2: Leave(candidate: Sequence) -> bool [for_readers, frees],
         /// Evicts the current leader if it has the given epoch. Returns whether it did.
         3: Evict(epoch: Token) -> bool [frees],
@@ -25,7 +27,7 @@ operations! {
         4: Promote(session: SessionId) -> bool [without_data],
         /// Subscribes the caller to leader changes, and returns the current leader.
         5: Watch() -> Option<Leader> [for_readers],
-        /// Cancels a [`Watch`] that the same resource instance sent.
+        /// Cancels an earlier [`Watch`] from the same resource instance.
         6: Unwatch(watch: Sequence) -> () [for_readers, frees],
         /// Registers a candidate with encoded data, and otherwise works like [`Stand`]. Data that is too
         /// large is rejected with `TooMany`.

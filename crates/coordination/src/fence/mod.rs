@@ -95,7 +95,8 @@ impl FenceError {
     }
 }
 
-/// Every `FenceError` counts as not done, because the receiver must reject the request after any of them.
+/// The effect of a `FenceError` is always `NotDone`, because the application must reject the request whenever
+/// the fence returns an error.
 impl HasEffect for FenceError {
     fn effect(&self) -> Effect {
         match self {

@@ -26,22 +26,23 @@ operations! {
         4: Remove(id: String) -> bool [frees],
         /// Subscribes the caller to changes in the group's members.
         5: Watch() -> () [for_readers],
-        /// Cancels a [`Watch`] that the same resource instance sent.
+        /// Cancels an earlier [`Watch`] from the same resource instance.
         6: Unwatch(watch: Sequence) -> () [for_readers, frees],
         /// Announces that the caller now runs tasks with the given names. Returns `false` if the caller was
         /// already serving tasks.
         7: Serve(names: Vec<String>) -> bool [frees],
-        /// Cancels a [`Serve`] that the same resource instance sent. Its unfinished tasks are lost.
+        /// Cancels an earlier [`Serve`] from the same resource instance. Any tasks that the caller hasn't
+        /// finished are lost.
         8: StopServing(serve: Sequence) -> () [for_readers, frees],
         /// Asks a member to run a task after the given delay.
         9: Execute(to: String, name: String, body: Bytes, after_ms: u64) -> Verdict<TaskEnd>,
         /// Reports the result of a task. Returns whether the task was assigned to the caller.
         10: Finish(task: Index, end: TaskEnd) -> bool [for_readers, frees],
-        /// Cancels an [`Execute`] that the same resource instance sent. Returns `true` if the task was
+        /// Cancels an earlier [`Execute`] from the same resource instance. Returns `true` if the task was
         /// canceled before it reached the member.
         11: Cancel(task: Sequence) -> bool [for_readers, frees],
-        /// Reports which work is stalled for a [`Serve`] that the same resource instance sent, replacing any
-        /// earlier report.
+        /// Tells the group which of the caller's handlers and tasks are stalled, replacing any earlier
+        /// report. `serve` identifies an earlier [`Serve`] from the same resource instance.
         ///
         /// Once a member has sent its first report, the group notifies it of abandoned tasks, and makes its
         /// large outputs wait when the caller is slow.
@@ -72,7 +73,7 @@ pub enum How {
     Again {
         /// The ID that the member had before.
         id: String,
-        /// `None` for a temporary member. For a persistent member, `Some` with its `forget_after_ms` setting.
+        /// The `forget_after_ms` setting of a persistent member, or `None` if the member is temporary.
         persistence: Option<Option<u64>>,
         /// The resource instance that the client used in its previous session.
         before: InstanceId,

@@ -11,27 +11,30 @@ use atomix_resource::{Apply, Handle, LocalTime, Operation};
 
 use super::inner::{GuardInner, LostGuards};
 
-/// One client's pending requests and lost guards for one resource.
+/// The state that a client keeps while it competes for a lock or a similar resource: its pending requests,
+/// and the guards that it lost but hasn't dropped yet.
 ///
 /// The client's handles to the resource share this value, so each event is decoded only once, no matter how
 /// many handles the application opened.
 pub(crate) struct Contender<S: Granting> {
     pub(crate) requests: Arc<Requests<S>>,
     pub(crate) lost: LostGuards,
-    /// The number of permits, number of parties or initial count that the handles were opened with.
+    /// The number that the application passed when it opened the resource: a semaphore's permits, a barrier's
+    /// parties or a latch's initial count.
     configuration: Option<u64>,
 }
 
 impl<S: Granting> Contender<S> {
-    /// Returns the contender for a handle that was opened without a configuration.
+    /// Returns the `Contender` that `handle` should use, for a resource that was opened without a
+    /// configuration.
     pub(crate) fn of(handle: &Handle<S>) -> Arc<Self> {
         Self::configured(handle, None)
     }
 
-    /// Returns the contender for a handle that was opened with `configuration`.
+    /// Returns the `Contender` that `handle` should use, for a resource that was opened with `configuration`.
     ///
-    /// After a session recovery, a contender reopens the resource with its original configuration. A handle
-    /// whose configuration differs from that of the shared contender therefore gets a separate one.
+    /// Handles normally share one `Contender`, which reopens the resource with its original configuration
+    /// after a session recovery. A handle with a different configuration therefore needs a separate one.
     pub(crate) fn configured(handle: &Handle<S>, configuration: Option<u64>) -> Arc<Self> {
         let create = || {
             let lost = LostGuards::new(handle.path());
@@ -85,7 +88,7 @@ impl<S: Granting> fmt::Debug for Contender<S> {
 }
 
 /// A future that resolves to a guard when its request is granted. Dropping the future cancels the request, or
-/// releases the grant if the request already succeeded.
+/// releases the lock, permits or leadership if the request already succeeded.
 pub(crate) struct PendingGuard {
     pending: Pending<()>,
     contender: Arc<dyn AsRef<LostGuards> + Send + Sync>,

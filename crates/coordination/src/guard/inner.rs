@@ -48,8 +48,8 @@ pub(crate) struct Usage {
 }
 
 impl Usage {
-    /// Releases the grant if it is lost, unless another task was the last to use the guard. Returns whether
-    /// the application still holds the grant.
+    /// Releases the lock, permit or leadership if the guard is lost, unless a different task used the guard
+    /// last. Returns whether the application still holds it.
     pub(crate) fn give_up_if_lost(&self) -> bool {
         let latest = *self.latest.lock();
         if latest.is_none_or(|user| user == User::current()) {
@@ -65,7 +65,8 @@ pub(crate) struct GuardInner {
     record: Record,
 }
 
-/// Tracks a guard's use. Adds the guard to [`LostGuards`] when it reports its loss, and removes it on drop.
+/// Tracks how a guard is used. The guard is listed in [`LostGuards`] from the time that it reports its loss
+/// until it is dropped.
 struct Record {
     usage: Arc<Usage>,
     contender: Arc<dyn AsRef<LostGuards> + Send + Sync>,
@@ -88,7 +89,7 @@ impl GuardInner {
         GuardInner { hold, record: Record { usage: Arc::new(usage), contender } }
     }
 
-    /// Records that the current task used the guard, and returns the underlying grant.
+    /// Records that the current task used the guard, and returns the `Hold` that the guard wraps.
     pub(crate) fn used(&self) -> &Hold {
         self.record.used();
         &self.hold
@@ -128,7 +129,7 @@ impl GuardInner {
 }
 
 impl Record {
-    /// Records that the current task used the guard, and returns the guard's first user.
+    /// Records that the current task used the guard, and returns the first task that ever used it.
     fn used(&self) -> User {
         let current = User::current();
         let first = *self.usage.user.get_or_init(|| current);
@@ -139,7 +140,8 @@ impl Record {
         first
     }
 
-    /// Records that the application learned about the loss. `user` must be the guard's first user.
+    /// Records that the application knows that the guard is lost. `user` must be the first task that used the
+    /// guard.
     fn lost(&self, user: User) {
         if !self.usage.is_lost.swap(true, Ordering::AcqRel) {
             let mut kept = (*self.contender).as_ref().kept.lock();
@@ -163,7 +165,8 @@ impl Drop for Record {
     }
 }
 
-/// The guards for one resource that the application knows are lost but hasn't dropped yet.
+/// Tracks one resource's lost guards from the time that the application learns of the loss until it drops
+/// them.
 pub(crate) struct LostGuards {
     path: Box<str>,
     kept: Mutex<LostGuardTable>,
@@ -173,8 +176,8 @@ pub(crate) struct LostGuards {
 struct LostGuardTable {
     /// The lost guards, grouped by the first task that used each one.
     by_user: HashMap<User, Vec<Arc<Usage>>>,
-    /// Whether a request has already checked for a guard to warn about. Each new loss resets this flag, so
-    /// there is at most one warning per loss.
+    /// Whether we already checked if a lost guard might block a new request, and logged a warning if so. Each
+    /// new loss resets this flag, so there is at most one warning per loss.
     is_logged: bool,
 }
 

@@ -220,7 +220,7 @@ assert_eq!(guard.run(std::future::pending::<()>()).await, Err(Lost));
             /// the work may have finished. If the guard was already lost before the call, `work` is never
             /// polled.
             pub async fn run<F: Future>(&self, work: F) -> Result<F::Output, Lost> {
-                // Box the work, or each nested future would reserve space for its own copy.
+                // Box `work`, because each nested future would otherwise reserve space for its own copy.
                 self.0.run(Box::pin(work)).await
             }
         }

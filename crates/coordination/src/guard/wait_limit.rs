@@ -29,7 +29,8 @@ impl WaitLimit {
     }
 }
 
-/// Awaits `request`. Returns `None` if it timed out, or if it couldn't be granted and asked not to wait.
+/// Awaits `request`. Returns `None` if the request timed out, or if it was a non-blocking request that
+/// couldn't be granted immediately.
 pub(crate) async fn attempt<T>(
     request: impl Future<Output = Result<T, Denied>>,
 ) -> Result<Option<T>, LockError> {

@@ -15,8 +15,8 @@ operations! {
         1: CountDown(by: u64) -> u64 [frees],
         /// Waits until the count reaches zero.
         2: Await(wait: Wait) -> Verdict<()> [for_readers],
-        /// Cancels an [`Await`] that the same resource instance sent. Returns whether that request was still
-        /// waiting.
+        /// Cancels an earlier [`Await`] from the same resource instance. Returns whether that request was
+        /// still waiting.
         3: Leave(request: Sequence) -> bool [for_readers, frees],
     }
     queries {

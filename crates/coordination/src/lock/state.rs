@@ -16,7 +16,8 @@ use serde::{Deserialize, Serialize};
 
 use super::operations::{Acquire, Inspect, Inspection, Leave, LockOperations, Share, Shares};
 
-/// The total number of shares in a lock. An exclusive holder takes all of them.
+/// A lock works like a semaphore with this many permits. A reader takes one, and an exclusive holder takes
+/// all of them.
 const ALL: u32 = u32::MAX;
 
 /// The server-side state of a lock: its exclusive holder or its readers, and the waiting requests.
@@ -102,8 +103,9 @@ impl Answer<Inspect> for Lock {
 
 impl Answer<Shares> for Lock {
     fn answer(&self, _: &QueryContext, _: Shares) -> u32 {
-        // Checking the first holder is enough. `held` skips the holders that a forced deletion revoked, but a
-        // deletion revokes all of them at once and nothing is granted afterward.
+        // The first holder tells us whether the lock is held for reading. `held` skips holders that a forced
+        // deletion revoked, but that can't hide just some of them: a deletion revokes all holders at once,
+        // and nothing is granted afterward.
         let is_shared = self.0.held().next().is_some_and(|(.., share)| *share == 1);
         if is_shared { ALL - self.0.capacity().free() } else { 0 }
     }

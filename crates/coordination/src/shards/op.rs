@@ -24,13 +24,13 @@ operations! {
         /// Adds a process under the given member name. Returns `true` if the process is active, and `false`
         /// if it is a standby.
         1: Join(name: String, data: Bytes, grace_ms: u64) -> Result<bool, ShardsRefusal> [without_data],
-        /// Ends a [`Join`] that the same resource instance sent. The process keeps the shards that it holds
-        /// until it releases them.
+        /// Ends the membership that an earlier [`Join`] from the same resource instance started. The process
+        /// keeps the shards that it holds until it releases them.
         2: Leave(process: Sequence, departure: Departure) -> () [for_readers, frees],
         /// Claims a shard that was offered to the process. If the shards are numbered, a successful response
         /// contains the total number of shards.
         3: Claim(process: Sequence, shard: ShardId) -> Verdict<Option<u32>> [without_data],
-        /// Releases the shard that the same resource instance acquired with a [`Claim`].
+        /// Releases a shard. `claim` identifies an earlier [`Claim`] from the same resource instance.
         4: Release(claim: Sequence) -> () [for_readers, frees],
         /// Removes a member and its processes. Returns whether the member existed.
         5: Remove(name: String) -> bool [frees],
@@ -38,15 +38,15 @@ operations! {
         6: SetLayout(layout: Layout) -> Result<(), ShardsRefusal>,
         /// Subscribes the caller to changes in the table of owners.
         7: Watch() -> () [for_readers],
-        /// Cancels a [`Watch`] that the same resource instance sent.
+        /// Cancels an earlier [`Watch`] from the same resource instance.
         8: Unwatch(watch: Sequence) -> () [for_readers, frees],
         /// Adds a process together with its [`Terms`], and otherwise works like [`Join`].
         15: JoinWith(join: Join, terms: Terms) -> Result<bool, ShardsRefusal> [without_data],
-        /// Sets the [`Terms`] for a [`Join`] that the same resource instance sent before the servers
-        /// supported terms.
+        /// Sets the [`Terms`] of a process that joined before the servers supported them. `process`
+        /// identifies an earlier [`Join`] from the same resource instance.
         16: SetTerms(process: Sequence, terms: Terms) -> () [without_data],
-        /// Reports that the handler failed for a shard that the same resource instance acquired with a
-        /// [`Claim`]. The client sends a [`Release`] afterward.
+        /// Reports that a shard's handler failed. `claim` identifies an earlier [`Claim`] from the same
+        /// resource instance. The client sends a [`Release`] afterward.
         17: Fail(claim: Sequence, error: String) -> () [frees],
     }
     queries {
@@ -209,7 +209,7 @@ pub enum Key {
 /// A process's data is stored in a single row, no matter how many shards the process holds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Row {
-    /// The number of shards that was in effect when the current owners acquired theirs, or `None` if the
+    /// The total number of shards at the time when the current owners acquired their shards, or `None` if the
     /// shards are named.
     Count(Option<u32>),
     /// A process that joined as a member.

@@ -1,5 +1,5 @@
-//! A client's candidacy in an election, which registers again after each leadership and after a session
-//! recovery.
+//! Keeps a client registered as a candidate in an election. The client registers again after each period as
+//! the leader, and after a session recovery.
 
 use std::fmt;
 use std::future::poll_fn;
@@ -30,12 +30,13 @@ use crate::guard::inner::Usage;
 #[must_use = "dropping this value withdraws the candidate"]
 pub struct Elections {
     election: Arc<Contender<Election>>,
-    /// The command to register with if the candidate has data. Otherwise, it registers with `Stand`.
+    /// The registration command for a candidate that has data. If this is `None`, the client sends `Stand`
+    /// instead.
     with_data: Option<StandWith>,
     step: Step,
     backoff: Backoff,
     pace: Pace,
-    /// The usage record of the most recent `Leadership` that this candidacy returned.
+    /// Tracks which tasks used the `Leadership` guard that was returned most recently.
     last: Option<Arc<Usage>>,
     /// The place in the application's code that most recently registered or called `next`.
     location: &'static Location<'static>,
@@ -144,8 +145,8 @@ assert!(leadership.epoch() > first);
         }
     }
 
-    /// Gives up the previous leadership if it is lost, unless another task was the last to use it. Also gives
-    /// up any other lost guards that only the current task has used.
+    /// Releases the previous leadership if its guard is lost, unless a different task used that guard last.
+    /// Also releases any other lost guards that only the current task has used.
     ///
     /// This must run only when the application asks for the next leadership, not on every poll. By a later
     /// poll, the leadership may have just been lost, and the application may still be stopping the leader's

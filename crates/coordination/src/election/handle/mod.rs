@@ -44,8 +44,9 @@ let mut elections = election.on_election().await?;
 let leadership = elections.next().await?; // Waits until this client is elected.
 assert!(election.is_leader(leadership.epoch()).await?);
 "#)]
-    /// If the calling task still has a lost leadership of this election, this call may give it up. It does so
-    /// if the task learned about the loss from the guard, and no other task has used the guard.
+    /// If the calling task is still holding a lost `Leadership` guard from this election, this call may
+    /// release it. That happens if the guard already reported the loss to the task, and no other task has
+    /// used the guard.
     ///
     /// # Errors
     /// - [`LockError::QueueFull`] if too many candidates are already waiting.

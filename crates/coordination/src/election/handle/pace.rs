@@ -24,8 +24,8 @@ impl Pace {
         Pace { credit: MAX_CREDIT, last_registration: now }
     }
 
-    /// Accounts for one registration. Returns the time until which it must wait, or `None` if it can go ahead
-    /// now.
+    /// Charges the bucket for one registration. Returns the time when the candidate may register, or `None`
+    /// if it may register now.
     pub(super) fn reserve(&mut self, now: LocalTime) -> Option<LocalTime> {
         // Skip the limit if the clock hasn't advanced. A loopback session's clock doesn't advance
         // automatically, so the pause would never end.

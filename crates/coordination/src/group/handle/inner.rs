@@ -37,8 +37,9 @@ impl GroupInner {
         Arc::new(GroupInner { client })
     }
 
-    /// Returns a new `GroupInner` for a call to `serve`. While that value exists, dropping other handles
-    /// doesn't make the client leave the group, even if the client joins only later.
+    /// Returns a new `GroupInner` for a call to `serve`. As long as this value exists, the client remains in
+    /// the group even if the application drops its other handles. This also applies if the client joins after
+    /// it started serving.
     pub(super) fn for_serving(&self) -> Arc<Self> {
         let opened = Arc::new(GroupInner { client: self.client.clone() });
         self.client.update(|membership| membership.servers.push(Arc::downgrade(&opened)));
@@ -89,8 +90,8 @@ impl Drop for GroupInner {
     }
 }
 
-/// A client's state for one group. All of the client's shared handles to the group use the same value, so
-/// they agree on its membership.
+/// A client's state for one group. The client's shared handles to the group all use this value, so they agree
+/// on whether the client is a member.
 pub(super) struct GroupClient {
     pub(super) requests: Arc<Requests<Group>>,
     pub(super) view: SharedView,
@@ -100,7 +101,7 @@ pub(super) struct GroupClient {
     /// This mutex is also held while submitting membership commands, so that `membership` is updated in the
     /// same order in which the commands are submitted.
     rejoin: Mutex<Option<Rejoin>>,
-    /// Each session's subscription to the events that end the membership.
+    /// For each session, a subscription to the events that tell the client that it is no longer a member.
     ends: PerSession<Subscription>,
 }
 
@@ -182,7 +183,8 @@ impl GroupClient {
         rejoin
     }
 
-    /// Leaves the group if the application no longer holds anything that keeps the client a member.
+    /// Leaves the group if the application has dropped every handle that it joined through and isn't serving
+    /// tasks. Also undoes a join whose outcome is unknown, unless the client is a member anyway.
     fn settle(&self) {
         let _order = self.lock_order();
         if let Some(how) = self.update(Membership::settle) {
@@ -209,9 +211,9 @@ impl GroupClient {
                 client.update(|membership| membership.accept(data));
                 return Ok(Ok(()));
             }
-            // The response doesn't say why the command failed. If the member had been removed, that event
-            // would have arrived before the response, so a client that is still a member must have hit the
-            // size limit.
+            // The command fails if the client isn't a member or if the group is full, but the response
+            // doesn't say which. The event that reports a removal would have arrived before the response. If
+            // the client is still a member, the group must therefore be full.
             let is_member =
                 client.membership.borrow().joined.as_ref().is_some_and(|joined| joined.is_in(&handle));
             Ok(Err(if is_member { GroupError::NotJoined(JoinRefusal::Full) } else { GroupError::NoMember }))
@@ -229,8 +231,8 @@ impl GroupClient {
             membership.left += 1;
             (membership.joined.take(), membership.departed.take(), membership.data().clone(), membership.left)
         });
-        // An earlier attempt to leave failed when its session ended, and a persistent member outlives its
-        // session. `Leave` applies only to the caller's own membership, so rejoin first.
+        // If the session ended during an earlier attempt to leave, the group may still list the persistent
+        // member. `Leave` can only remove the caller's own member, so rejoin as that member first.
         if let Some(departed) = departed.as_ref().filter(|departed| departed.persistence.is_some()) {
             drop(handle.command(&departed.again(data.bytes)));
         }
@@ -342,8 +344,8 @@ impl Renewal for GroupClient {
     }
 }
 
-/// Tracks a `Join` that is in flight. If this is dropped before the outcome is known, the client undoes the
-/// join, unless it is also a member through another call.
+/// Tracks a `Join` that is in flight. If this value is dropped before the outcome is known, the client undoes
+/// the join, unless another call has also made it a member.
 struct PendingJoin {
     client: Arc<GroupClient>,
     how: How,
@@ -389,9 +391,10 @@ impl Drop for PendingWrite {
     }
 }
 
-/// The event sink that detects the end of the membership in one session.
+/// Listens to one session's events in order to detect that the client is no longer a member.
 ///
-/// The sink is dropped when that session ends, which also ends the membership if the client doesn't recover.
+/// This value is dropped when that session ends, which also ends the membership if the client doesn't
+/// recover.
 struct MembershipEnd {
     membership: Weak<watch::Sender<Membership>>,
     recovers: bool,

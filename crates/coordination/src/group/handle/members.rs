@@ -22,8 +22,8 @@ use crate::group::state::Group;
 
 /// The length of the window in which `SharedView` counts how often it loads the member list.
 const PERIOD: Duration = Duration::from_secs(1);
-/// Once the member list has been loaded this many times in one period, the latest copy is kept until the
-/// period ends.
+/// If the member list is loaded this many times in one `PERIOD`, the client caches the latest copy for the
+/// rest of that period.
 const COPIES_PER_PERIOD: u32 = 8;
 
 /// The copy of the member list that all of a client's views and streams share.
@@ -91,7 +91,7 @@ impl SharedView {
 pub struct Members<M> {
     group: Arc<GroupInner>,
     shared: Arc<View<Group>>,
-    /// A clone of `shared` that separately tracks which changes this value has reported.
+    /// A clone of `shared`, so that each `Members` value has its own record of which changes it has reported.
     view: View<Group>,
     data: PhantomData<fn() -> M>,
 }

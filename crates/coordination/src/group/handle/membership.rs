@@ -15,14 +15,15 @@ use crate::group::state::Group;
 #[derive(Clone)]
 pub(super) struct Joined {
     pub(super) id: String,
-    /// `None` for a temporary member. For a persistent member, `Some` with its `forget_after_ms` setting.
+    /// The `forget_after_ms` setting of a persistent member, or `None` if the member is temporary.
     pub(super) persistence: Option<Option<u64>>,
     /// The session in which the client joined.
     session: Weak<dyn Session>,
     instance: InstanceId,
     /// The log index of the `Join` command.
     pub(super) since: Index,
-    /// The handles through which the application joined. Each one keeps the client a member while it exists.
+    /// The handles that the application used to join. The client remains a member as long as any of them
+    /// exists.
     pub(super) holders: Vec<Weak<GroupInner>>,
 }
 
@@ -44,7 +45,7 @@ impl Joined {
         self.session.ptr_eq(&Arc::downgrade(handle.session()))
     }
 
-    /// Returns the command that rejoins as this member in a new session.
+    /// Builds the `Join` command that the client sends in a new session to become this member again.
     pub(super) fn again(&self, data: Bytes) -> Join {
         Join {
             how: How::Again { id: self.id.clone(), persistence: self.persistence, before: self.instance },
@@ -56,8 +57,8 @@ impl Joined {
 /// One version of the data that the application set for its member.
 #[derive(Clone, Default)]
 pub(super) struct Data {
-    /// The position of the command that carried this data among the client's `Join` and `SetData` commands.
-    /// Their futures can complete out of order, so this number determines which data is newest.
+    /// A counter that increases with each `Join` or `SetData` command that the client submits. The commands'
+    /// futures can complete out of order, so we use this number to tell which data is newest.
     number: u64,
     pub(super) bytes: Bytes,
 }
@@ -66,14 +67,13 @@ pub(super) struct Data {
 #[derive(Default)]
 pub(super) struct Membership {
     pub(super) joined: Option<Joined>,
-    /// A member that the application tried to remove with `leave`, but whose session ended before the command
-    /// took effect. The client doesn't rejoin as this member automatically, but the cluster may still list
-    /// it.
+    /// Set if the application called `leave`, but the session ended before the command took effect. The
+    /// cluster may still list this member, although the client won't rejoin automatically.
     pub(super) departed: Option<Joined>,
     /// The log index of the most recent event that ended this client's membership.
     pub(super) dismissed: Index,
-    /// The number of times that the client has left. A pending command compares this with the value at its
-    /// submission to detect that the client left in the meantime.
+    /// The number of times that the client has left the group. A command records this count when it is
+    /// submitted, so that it can later tell whether the client left while it was in flight.
     pub(super) left: u64,
     /// The number of joins in flight.
     pub(super) joining: usize,
@@ -81,7 +81,7 @@ pub(super) struct Membership {
     pub(super) has_doubtful_join: bool,
     /// Whether the cluster may list this client as a member.
     pub(super) may_be_listed: bool,
-    /// The active calls to `serve`. Like `Joined::holders`, each one keeps the client a member.
+    /// The calls to `serve` that are still running. The client remains a member as long as there are any.
     pub(super) servers: Vec<Weak<GroupInner>>,
     /// The most recently assigned `Data::number`.
     numbered: u64,
@@ -92,7 +92,8 @@ pub(super) struct Membership {
 }
 
 impl Membership {
-    /// Assigns the next number to data that is about to be submitted.
+    /// Wraps member data that is about to be submitted, giving it a higher `Data::number` than all earlier
+    /// data.
     pub(super) fn number(&mut self, bytes: Bytes) -> Data {
         self.numbered += 1;
         Data { number: self.numbered, bytes }
@@ -110,14 +111,15 @@ impl Membership {
         }
     }
 
-    /// Records that the command that carried `data` has an unknown outcome.
+    /// Records that the client sent `data` but doesn't know whether the cluster accepted it.
     pub(super) fn doubt(&mut self, data: &Data) {
         if data.number > self.data().number {
             self.doubtful = Some(data.clone());
         }
     }
 
-    /// Records that the group is too full for `data`. Returns whether there is other data to retry with.
+    /// Records that a rejoin with `data` was rejected because the group is full. Returns `true` if the next
+    /// attempt would use a different version of the member's data, and is therefore worth making.
     pub(super) fn reject(&mut self, data: &Data) -> bool {
         self.doubtful.take_if(|doubtful| doubtful.number == data.number);
         data.number != self.data().number
@@ -125,7 +127,8 @@ impl Membership {
 
     /// Records a successful join. `left` is the value that `self.left` had when the join was submitted.
     pub(super) fn admit(&mut self, mut joined: Joined, left: u64) {
-        // Ignore the join if the application has since left, or if the group has since dismissed the member.
+        // Ignore the join if the application left the group in the meantime, or if the group already removed
+        // or replaced the member.
         if self.left != left || self.dismissed >= joined.since {
             return;
         }
@@ -140,7 +143,8 @@ impl Membership {
         self.joined = Some(joined);
     }
 
-    /// Ends the membership if the application no longer holds anything that keeps the client a member.
+    /// Ends the membership if the application has dropped every handle that it joined through and isn't
+    /// serving tasks.
     ///
     /// Returns the kind of `Leave` command that the caller must send, if any. The decision is deferred while
     /// a join is in flight.

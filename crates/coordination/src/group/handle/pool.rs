@@ -18,7 +18,8 @@ use super::schedule::Schedule;
 
 pub(super) type Work<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
-/// The futures and scheduling state that the drivers share with the event sink.
+/// The futures of a member's tasks, and the schedule that decides when they start. The pool is shared between
+/// the code that polls the futures (the drivers) and the code that receives the group's events.
 ///
 /// The sink and the wakers lock the pool while the session holds its own lock. Polling or dropping a future
 /// can call into the session, so doing either while the pool is locked could deadlock.
@@ -38,7 +39,8 @@ pub(super) struct State {
     pub(super) drivers: usize,
     /// The number of drivers that are currently polling a future.
     pub(super) polling: usize,
-    /// The total number of polls started, which is used to detect that all drivers are blocked.
+    /// The total number of polls started. If this stops growing while every driver is in a poll, all drivers
+    /// are blocked.
     pub(super) polls: u64,
 }
 
@@ -47,8 +49,8 @@ pub(super) enum Step {
     /// No future needed to be polled.
     Idle,
     Polled,
-    /// The future was woken during its own poll, which is how a future yields. The driver should yield to the
-    /// runtime too.
+    /// The future yielded by waking itself while it was being polled. The driver should yield to the runtime
+    /// too.
     Yielded,
 }
 
@@ -132,7 +134,8 @@ impl Pool {
         let mut step = Step::Polled;
         let mut state = self.lock();
         state.polling -= 1;
-        // Compare the wakers, because another driver may have replaced this task's future during the poll.
+        // Another driver may have replaced this task's future while we were polling it. Compare the wakers to
+        // check that the slot still belongs to the future that we polled.
         if let Some(slot) = state.slots.get_mut(&task).filter(|slot| slot.waker.data() == waker.data()) {
             if is_done {
                 state.slots.remove(&task);

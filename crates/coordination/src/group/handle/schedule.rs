@@ -18,20 +18,24 @@ use crate::group::op::Stalls;
 
 /// The length of one tick.
 pub(super) const TICK: Duration = Duration::from_millis(100);
-/// The maximum number of tasks that run concurrently, not counting those of stuck handlers.
+/// The maximum number of tasks that can run concurrently. Tasks whose handler is stuck don't count toward
+/// this limit.
 const MAX_RUNNING: usize = 64;
-/// The number of ticks after which a task counts as long-running or long-queued. The first tick can come at
-/// any moment, so it takes 11 to guarantee a full second.
+/// A task counts as long-running or long-queued once it has been running or queued for this many ticks. The
+/// first tick can come at any moment, so it takes 11 ticks to guarantee a full second.
 const LONG: u64 = 11;
-/// The number of ticks that a task must be queued for before it can displace an abandoned task. The delay
-/// gives the member time to learn whether the new task was itself abandoned right away.
+/// How many ticks a queued task must wait before it can take the slot of an abandoned task, whose caller has
+/// stopped waiting. The delay gives the member time to learn whether the queued task was abandoned too.
 const SETTLED: u64 = 2;
-/// The size from which a long-running task is reported as stalled even if it is still wanted. Smaller tasks
-/// can't use up the group's limit on a member's bytes in progress, even if they fill all `MAX_RUNNING` slots.
+/// A long-running task of at least this size is reported as stalled, even if its caller is still waiting.
+///
+/// The group limits the combined size of a member's tasks in progress. Smaller tasks don't need to be
+/// reported, because they can't reach that limit even if they fill all `MAX_RUNNING` slots.
 const LARGE_BYTES: usize = 8 << 10;
-/// The maximum number of long-queued abandoned tasks that the member keeps.
+/// The maximum number of tasks that the member keeps after they were abandoned and have been queued for
+/// `LONG` ticks.
 const MAX_ABANDONED: usize = 256;
-/// The maximum combined size of the long-queued abandoned tasks that the member keeps.
+/// Like `MAX_ABANDONED`, but limits the combined size of those tasks, in bytes.
 const ABANDONED_BYTES: usize = 4 << 20;
 
 /// A task that the group delivered to this client.
@@ -45,7 +49,7 @@ pub(super) struct Assignment {
 struct Entry {
     name: String,
     size: usize,
-    /// The tick at which the task started, or at which it arrived if it is still queued.
+    /// The tick when the task started running. For a task that is still queued, the tick when it arrived.
     since: u64,
     /// Whether the task's caller has stopped waiting for it.
     is_abandoned: bool,
@@ -63,8 +67,8 @@ pub(super) struct Decisions {
     /// The tasks to give up on, each with a flag that says whether it had started.
     pub(super) stop: Vec<(Index, bool)>,
     pub(super) start: Vec<Assignment>,
-    /// A new report to send, if there are stalls that the cluster doesn't know about or a stuck handler
-    /// recovered.
+    /// The report to send to the group, if any. A report is needed when a task newly stalls or the set of
+    /// reported handlers changes.
     pub(super) report: Option<Stalls>,
 }
 
@@ -169,7 +173,8 @@ impl Schedule {
         by_name.into_keys().map(str::to_owned).collect()
     }
 
-    /// Stops long-running abandoned tasks and gives their slots to wanted tasks from the queue.
+    /// Stops long-running tasks whose callers are no longer waiting, and starts queued tasks that are still
+    /// needed in their place.
     fn displace(&mut self, can_stop: &impl Fn(Index) -> bool, decisions: &mut Decisions) {
         let mut yielding: Vec<Index> = (self.running.iter())
             .filter(|(task, entry)| entry.is_abandoned && self.is_long(entry) && can_stop(**task))
@@ -180,8 +185,8 @@ impl Schedule {
             && let Some(Queued { entry, .. }) = self.queue.get(position)
         {
             let is_wanted = !entry.is_abandoned && self.now - entry.since >= SETTLED;
-            // A stuck handler may only displace its own tasks, so that it can't take slots from other
-            // handlers.
+            // A task for a stuck handler may only replace another task for the same handler. Otherwise, the
+            // stuck handler would take slots away from the other handlers.
             let fits = |task: &Index| {
                 !self.stuck.contains(&entry.name)
                     || self.running.get(task).is_some_and(|running| running.name == entry.name)
@@ -197,8 +202,8 @@ impl Schedule {
         }
     }
 
-    /// Discards the long-queued abandoned tasks that exceed `MAX_ABANDONED` or `ABANDONED_BYTES`, keeping the
-    /// oldest.
+    /// Limits the number and size of abandoned tasks that have been queued for a long time. The oldest ones
+    /// are kept, up to `MAX_ABANDONED` and `ABANDONED_BYTES`, and the rest are discarded.
     fn discard(&mut self, decisions: &mut Decisions) {
         let mut tasks = 0;
         let mut bytes = 0;
@@ -223,8 +228,9 @@ impl Schedule {
         let queued = self.queue.iter().map(|queued| (&queued.task, &queued.entry));
         let (abandoned, wanted): (Vec<_>, Vec<_>) = queued.partition(|(_, entry)| entry.is_abandoned);
         let tasks = running.chain(abandoned).filter(|(_, entry)| self.is_long(entry)).map(|(task, _)| *task);
-        // The group sends no more tasks for a reported handler. Report a stuck handler only once it has a
-        // wanted task in the queue, so that there is a task that can displace an abandoned one.
+        // Once we report a handler as stuck, the group stops sending tasks for it. We therefore wait until
+        // the queue has a task for that handler that isn't abandoned, because only such a task can replace an
+        // abandoned one that is still running.
         let has_wanted = |name: &&String| wanted.iter().any(|(_, entry)| entry.name == **name);
         let handlers = self.stuck.iter().filter(|_| self.handlers > 1).filter(has_wanted);
         Stalls { handlers: handlers.cloned().collect(), tasks: tasks.collect() }

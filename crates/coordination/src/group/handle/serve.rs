@@ -22,11 +22,13 @@ use crate::group::op::{Finish, GroupEvent, Report, Serve, Stalls, StopServing, T
 use crate::group::state::Group;
 use crate::legacy;
 
-/// The maximum number of task polls that a driver makes before it yields to the runtime.
+/// How many times a `Driver` polls tasks in a row before it yields to the runtime.
 const POLLS_IN_A_ROW: usize = 256;
-/// How long all drivers must be blocked in handlers before another driver starts on a separate thread.
+/// If handlers block the thread of every `Driver` for this long, an additional driver starts on a separate
+/// thread.
 const BLOCKED: Duration = Duration::from_millis(500);
-/// The pool key of the future that sends the current `Report`. No task has this index.
+/// The pool stores futures by task index. The future that sends the current `Report` is stored under this
+/// index, which no real task has.
 const REPORT: Index = Index::ZERO;
 
 /// A request that a client can send to a group member for remote execution.
@@ -274,9 +276,10 @@ impl Driver {
         let session = handle.session().clone();
         let mut work = Box::pin(async move {
             let Some(run) = run else { return TaskEnd::Refused(TaskRefusal::NotServed) };
-            // Don't start the handler while the session may have expired, because the caller may already have
-            // been told that the task was lost and sent it to another member. A handler that already started
-            // is still polled, since it may need to react to losing a lock.
+            // Don't start the handler until we know that the session is still open. If the session expired,
+            // the group may have reported the task as lost, and the caller may have sent it to another
+            // member. We do keep polling handlers that already started, since they may need to react to
+            // losing a lock.
             while session.valid_until() <= session.now() {
                 session.sleep_until(session.now() + TICK).await;
             }
@@ -315,8 +318,8 @@ impl Driver {
         self.pool.put(REPORT, Box::pin(reporting));
     }
 
-    /// Acts as a watchdog, starting an additional driver on another thread whenever handlers block all
-    /// drivers.
+    /// Runs the watchdog. Whenever every driver is blocked inside a handler, the watchdog starts an
+    /// additional driver on another thread so that the remaining tasks can make progress.
     async fn relieve_blocked(self) {
         let session = self.handle.session();
         let mut changes = self.pool.changes();
@@ -341,7 +344,7 @@ impl Driver {
         }
     }
 
-    /// Runs as an additional driver until another driver is no longer blocked.
+    /// Polls tasks as an additional driver, and stops once another driver is free to poll them.
     async fn relieve(self) {
         self.pool.lock().drivers += 1;
         let retire = || {

@@ -38,13 +38,14 @@ const DATA_BYTES: usize = 1 << 20;
 const MEMBER_BYTES: usize = 64;
 /// The estimated memory for the first nodes of a group's maps.
 const NODES_MEMORY: usize = 4 << 10;
-/// How much data an existing persistent member may rejoin with when the cluster is at its memory quota, even
-/// if the member had less data before.
+/// An existing persistent member can rejoin with up to this many bytes of data even when the cluster is at
+/// its memory quota, and even if its previous data was smaller.
 const RETURNING_BYTES: usize = 1 << 10;
-/// The maximum number of clients that one log entry cleans up when their session ends. The session's tasks
-/// are handled all at once, because the number of tasks in a group is already limited.
+/// When a session ends, each log entry cleans up at most this many of its `Client` records. The session's
+/// tasks need no such batching, because the number of tasks in a group is already limited.
 const PER_SLICE: usize = 128;
-/// The size at which a page of members is full. The last member on a page may take it over this size.
+/// A page of members is full once it reaches this many bytes. The last member on a page may push it over this
+/// size.
 const PAGE_BYTES: usize = 64 << 10;
 
 /// Returns whether `page` isn't full, which means that no more members follow it.
@@ -62,7 +63,7 @@ pub struct Group {
     /// The clients that are members or are serving tasks.
     #[serde(with = "atomix_resource::ordered")]
     clients: OrdMap<(SessionId, InstanceId), Client>,
-    /// The deadlines at which dead members are removed, by member ID.
+    /// The time when each dead member will be removed, keyed by member ID.
     forget: Deadlines<String>,
     tasks: Tasks,
     watchers: Watchers<()>,
@@ -73,8 +74,8 @@ struct Member {
     data: Bytes,
     /// The caller of the member's most recent `Join` command.
     client: Caller,
-    /// `None` for a temporary member. For a persistent member, `Some` with the number of milliseconds after
-    /// which it is removed once it is dead, if there is such a limit.
+    /// How long a persistent member may be dead before it is removed, in milliseconds. `Some(None)` means
+    /// that there is no limit, and `None` means that the member is temporary.
     persistence: Option<Option<u64>>,
     status: Status,
     /// The client's previous resource instance, if it rejoined after a session recovery.
@@ -102,8 +103,8 @@ struct Client {
 pub(super) enum Serves {
     #[default]
     Nothing,
-    /// The client serves tasks but hasn't sent a [`Report`](super::op::Report), so it gets the behavior that
-    /// servers of all versions support (L8).
+    /// The client serves tasks but has never sent a [`Report`](super::op::Report). Its tasks are handled in
+    /// the original way, which servers of all versions support (L8).
     Legacy(Serving),
     Reporting(Serving, Stalls),
 }
@@ -225,8 +226,9 @@ impl Group {
         self.lose_waiting(cx, id, |task| !task.is_scheduled, &TaskEnd::Lost { may_have_run: false });
     }
 
-    /// Returns whether another client has taken over `id` from the recovering client whose previous resource
-    /// instance was `before`.
+    /// Returns whether a client that is rejoining after a session recovery has lost the member ID `id` to
+    /// another client. `before` is the resource instance that the rejoining client used in its previous
+    /// session.
     fn has_moved(&self, id: &str, before: InstanceId) -> bool {
         self.members
             .get(id)
@@ -378,7 +380,7 @@ impl Apply<Join> for Group {
         let earlier = earlier
             .map(|earlier| earlier.client)
             .filter(|earlier| instance_of(*earlier) != instance_of(client));
-        // If another client is currently this member, the new client replaces it.
+        // If another client is currently using this member ID, the joining client replaces it.
         let replaced = earlier.filter(|earlier| self.member_of(instance_of(*earlier)).as_ref() == Some(&id));
         let member = Member { data, client, persistence, status: Status::Alive, before, was_there };
         if !self.put(cx, &id, member) {

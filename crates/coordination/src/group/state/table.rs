@@ -14,7 +14,8 @@ use crate::group::op::Stalls;
 
 /// The maximum number of unfinished tasks in a group.
 const MAX_TASKS: usize = 16_384;
-/// The maximum combined size of a group's unfinished tasks, not counting held outputs.
+/// The maximum combined size of a group's unfinished tasks. Outputs that are waiting for a slow caller don't
+/// count.
 const TASK_BYTES: usize = 64 << 20;
 /// The maximum number of tasks that one member can have in progress, not counting those that it reported as
 /// stalled.
@@ -22,7 +23,8 @@ const MAX_IN_PROGRESS: usize = 256;
 /// The maximum combined size of a member's tasks in progress. A larger task can still be delivered on its
 /// own.
 const MAX_IN_PROGRESS_BYTES: usize = 1 << 20;
-/// The placeholder member ID of [held](TaskStage::Held) tasks. A real member's ID is never empty.
+/// The member ID of tasks in the [`Held`](TaskStage::Held) stage, which have finished and no longer belong to
+/// a member. A real member's ID is never empty.
 pub(super) const NO_MEMBER: &str = "";
 
 /// A group's unfinished tasks.
@@ -36,10 +38,10 @@ pub(super) struct Tasks {
     /// Maps each `Execute` command to its task. Has exactly one entry for each task in `all`.
     #[serde(with = "atomix_resource::ordered")]
     pub(super) calls: OrdMap<Caller, Index>,
-    /// The deadlines at which scheduled tasks become ready for delivery, and the next check of the held
-    /// outputs.
+    /// The time when each scheduled task becomes ready for delivery. One additional entry schedules the next
+    /// attempt to send the outputs that are waiting for slow callers.
     pub(super) due: Deadlines<Index>,
-    /// The combined size of all tasks, not counting held outputs.
+    /// The combined size of all tasks, excluding outputs that are waiting for a slow caller.
     bytes: usize,
     #[serde(skip)]
     indexes: Indexes,
@@ -152,8 +154,8 @@ pub(in crate::group) enum TaskStage {
     /// The caller's session ended before the task was delivered. The task is delivered only when the member
     /// has no `Waiting` tasks, and may be evicted to make space for new ones.
     Orphaned,
-    /// The member finished the task, but the caller's outbox is too full for the output. Until there is
-    /// space, the output is stored in place of the task's body.
+    /// The member finished the task, but the caller has too many unacknowledged events to receive the output.
+    /// Until the caller catches up, the output is stored in place of the task's body.
     Held,
 }
 
@@ -175,7 +177,7 @@ impl Load {
 }
 
 impl Tasks {
-    /// Returns the combined size of all tasks, including held outputs.
+    /// Returns the combined size of all tasks, including outputs that are waiting for a slow caller.
     pub(super) fn stored_bytes(&self) -> usize {
         self.bytes + self.indexes.held_bytes
     }
@@ -219,8 +221,8 @@ impl Tasks {
         self.indexes.held_bytes
     }
 
-    /// Tries to make space for a new task of `size` bytes by evicting orphaned tasks, newest first. Returns
-    /// whether the task fits.
+    /// Tries to make space for a new task of `size` bytes by evicting orphaned tasks, whose callers' sessions
+    /// have ended. The newest are evicted first. Returns whether the new task fits.
     pub(super) fn ensure_capacity(&mut self, size: usize) -> bool {
         while self.all.len() >= MAX_TASKS || self.bytes + size > TASK_BYTES {
             let Some(orphan) = self.indexes.orphans.get_max().copied() else { return false };
@@ -236,7 +238,8 @@ impl Tasks {
         calls.map(|(_, task)| *task).collect()
     }
 
-    /// Returns a member's load, not counting the tasks and handlers that are listed in `stalls`.
+    /// Returns the number and size of a member's tasks in progress. Tasks are excluded if `stalls` lists them
+    /// or their handlers.
     pub(super) fn load(&self, id: &str, stalls: Option<&Stalls>) -> Load {
         let is_stalled = |index: &Index, stalls: &Stalls| {
             let is_stuck = || self.all.get(index).is_some_and(|task| stalls.handlers.contains(&task.name));

@@ -16,21 +16,24 @@ use crate::group::op::{
     Cancel, Execute, Finish, GroupEvent, Report, Serve, Stalls, Status, StopServing, TaskEnd, TaskRefusal,
 };
 
-/// The size from which an output is held for a slow caller. Smaller outputs are always sent immediately,
-/// because even one from every task in the group wouldn't reach an outbox's byte limit.
+/// Outputs of at least this size are held back while the caller is slow to acknowledge its events.
+///
+/// Smaller outputs are always sent immediately. Even if every task in the group sent one, they wouldn't reach
+/// the limit on a session's unacknowledged bytes.
 const LARGE_OUTPUT_BYTES: usize = 256;
-/// The outbox size at which the group starts holding a caller's large outputs.
+/// The group starts holding back a caller's large outputs once the caller's outbox (its unacknowledged
+/// events) reaches this many bytes.
 ///
 /// This is above the size at which the leader trims acknowledged events from an outbox, and below the size at
 /// which the caller's watches lag (E7).
 const FULL_OUTBOX_BYTES: u64 = limits::OPTIONAL_EVENTS_BYTES / 4 * 3;
-/// The maximum combined size of a group's held outputs.
+/// The maximum combined size of the outputs that a group holds back for slow callers.
 const HELD_BYTES: usize = 256 << 20;
-/// A log entry stops sending held outputs once it has sent this many bytes.
+/// Limits how many bytes of held-back output one log entry sends. Sending stops once this size is reached.
 const RELEASED_BYTES: usize = 256 << 10;
 /// How long to wait before checking the outboxes of slow callers again.
 const HELD_PAUSE: Duration = Duration::from_millis(50);
-/// The key in `Tasks::due` for the next check of the held outputs. No task has this index.
+/// The key in `Tasks::due` that schedules the next attempt to send held-back outputs. No task has this index.
 const HELD_CHECK: Index = Index::ZERO;
 
 /// Returns whether the outbox of a task's caller has space for a large output.
@@ -58,8 +61,8 @@ impl Group {
         }
     }
 
-    /// Fails those of a member's undelivered tasks for which `concerned` returns `true`. Their callers
-    /// receive `end` as the result.
+    /// Fails each of a member's undelivered tasks that matches the `concerned` predicate, and sends `end` to
+    /// its caller as the result.
     pub(super) fn lose_waiting(
         &mut self,
         cx: &mut Context<'_>,
@@ -85,7 +88,8 @@ impl Group {
         }
     }
 
-    /// Handles an expired timer by delivering the scheduled tasks that are due and retrying held outputs.
+    /// Handles an expired timer. Delivers the scheduled tasks that are due, and tries again to send the
+    /// outputs that were held back for slow callers.
     pub(super) fn send_due(&mut self, cx: &mut Context<'_>, timer: TimerId) {
         while let Some(task) = self.tasks.due.next_due(cx, timer) {
             if task == HELD_CHECK {
@@ -115,8 +119,8 @@ impl Group {
                 self.end_task(cx, task, &TaskEnd::Refused(TaskRefusal::NotServed));
                 continue;
             }
-            // Stalled tasks don't count toward the limit, but orphaned tasks may not use the capacity that
-            // this frees up. They are checked against the member's whole load.
+            // Stalled tasks normally don't count toward the member's limit. They do count when we deliver an
+            // orphaned task, so the extra capacity isn't spent on a task whose caller is gone.
             let is_orphan = waiting.stage == TaskStage::Orphaned;
             let load = if is_orphan { whole } else { moving };
             if !load.has_capacity_for(waiting.size()) {
@@ -141,21 +145,22 @@ impl Group {
         self.clients.get(&instance_of(client)).filter(|_| lives)?.serves.serving()
     }
 
-    /// Returns a client's most recent report. If there is none, the client's tasks must be handled exactly as
-    /// older servers handle them (L8).
+    /// Returns a client's most recent report of stalled work. If the client never sent a report, its tasks
+    /// must be handled exactly as older servers handle them (L8).
     fn stalls(&self, client: Caller) -> Option<&Stalls> {
         self.clients.get(&instance_of(client))?.serves.stalls()
     }
 
-    /// Tells `client` that no caller is waiting for `task` anymore. Does nothing if the client hasn't sent a
-    /// report.
+    /// Tells `client` that no caller is waiting for `task` anymore. Does nothing if the client has never sent
+    /// a `Report`.
     fn abandon(&self, cx: &mut Context<'_>, task: Index, client: Caller) {
         if self.stalls(client).is_some() {
             cx.publish([client], &GroupEvent::Ended(GrantEvent::Revoked { through: task }));
         }
     }
 
-    /// Tells `client`, which is no longer the member `id`, that all of its tasks in progress are abandoned.
+    /// Tells a client that nobody is waiting for its tasks in progress anymore, because the member ID `id` no
+    /// longer belongs to it.
     pub(super) fn abandon_in_progress(&self, cx: &mut Context<'_>, id: &str, client: Caller) {
         for (task, _) in self.tasks.by_member.at(id, TaskStage::InHand) {
             self.abandon(cx, task, client);

@@ -15,7 +15,7 @@ use crate::guard::Permit;
 use crate::guard::contender::{Contender, PendingGuard};
 use crate::guard::wait_limit::{WaitLimit, attempt};
 
-/// A flag that `open_as_is` adds to the configuration of its `Contender`.
+/// A bit that is set in `Contender::configuration` to mark a handle that was opened with `open_as_is`.
 ///
 /// Such a handle accepts any number of permits when it reopens the semaphore after a session recovery. It
 /// therefore can't share a `Contender` with handles that check the number.

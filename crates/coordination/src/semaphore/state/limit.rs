@@ -3,8 +3,8 @@
 use atomix_resource::grant::Capacity;
 use serde::{Deserialize, Serialize};
 
-/// The offset that a snapshot adds to the number of free permits once the total has been set. The sum always
-/// exceeds `u32::MAX`, which distinguishes it from a value without the offset.
+/// Lets a snapshot record that `SetPermits` was applied. In that case, this offset is added to the number of
+/// free permits. The sum always exceeds `u32::MAX`, so it can't be mistaken for a plain count.
 const SET_BIAS: i64 = 1 << 33;
 
 /// A semaphore's total and free permits.

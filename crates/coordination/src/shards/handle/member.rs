@@ -26,7 +26,7 @@ use crate::waiting::unless;
 const GRACE: Duration = Duration::from_secs(10);
 /// The default for [`ShardMember::stop_timeout`].
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long after its stop timeout a stopping member waits for the cluster to confirm that it left.
+/// The extra time, beyond the stop timeout, that a member waits for the cluster to confirm that it left.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The result that a shard's handler returns. The error is boxed, so you can use `?` with any error type that
@@ -242,8 +242,8 @@ impl ShardMember {
         Ok(())
     }
 
-    /// Runs a tenure for each offered shard until `stop` resolves or an error occurs, and then waits for all
-    /// tenures to finish. On success, returns the time when `stop` resolved.
+    /// Claims each shard that is offered and runs its handler, until `stop` resolves or an error occurs. Then
+    /// waits for all of that work to finish. On success, returns the time when `stop` resolved.
     async fn work<H>(
         &self,
         membership: &mut Membership,

@@ -1,5 +1,6 @@
-//! Tracks a member's process within one session. This module joins and leaves, and starts and stops tenures
-//! in response to events from the servers.
+//! The client side of a shard member within one session. This module sends the commands to join and leave. In
+//! response to events from the servers, it also starts and stops *tenures*, each of which claims one shard,
+//! runs its handler and releases it.
 
 use std::collections::BTreeMap;
 use std::panic::Location;
@@ -28,19 +29,21 @@ pub(super) struct Membership {
     /// Receives the resource's events. The channel closes when the session ends.
     events: mpsc::UnboundedReceiver<Result<ShardsEvent, ResourceError>>,
     _subscription: Subscription,
-    /// If the servers didn't support terms when we joined, this background task sends them after the upgrade.
+    /// A background task that sends the member's `Terms` once the servers are upgraded. It exists only if the
+    /// servers didn't support `Terms` when we joined.
     later_terms: Option<Subscription>,
-    /// The shards that were offered but don't have a tenure yet.
+    /// The shards that the servers offered to this process, and that it hasn't started to claim yet.
     due: Vec<ShardId>,
     tenures: BTreeMap<ShardId, Running>,
-    /// The backoff for the next tenure of each shard whose handler finished without being asked to stop.
+    /// How long to wait before claiming each shard again. A shard has an entry if its handler finished
+    /// without being asked to stop.
     backoffs: BTreeMap<ShardId, Duration>,
 }
 
 struct Running {
     signals: watch::Sender<Signals>,
-    /// Whether the shard was offered again after this tenure started. The tenure may already be past its
-    /// claim, so we start another one when it finishes.
+    /// Whether the servers offered the shard again while this `Tenure` was running. The tenure may already
+    /// have sent its only claim, so we start a new one when it finishes.
     is_offered_again: bool,
 }
 
@@ -66,8 +69,8 @@ impl Membership {
         }
     }
 
-    /// Joins as a member, falling back to the old command if the servers don't support terms. Returns `true`
-    /// if the process is active, and `false` if it is a standby.
+    /// Joins as a member, falling back to the plain `Join` command if the servers don't support `JoinWith`.
+    /// Returns `true` if the process is active, and `false` if it is a standby.
     pub(super) async fn join(&mut self, join: &JoinWith) -> Result<bool, ShardsError> {
         let handle = self.requests.handle().clone();
         match handle.command_numbered(join, |number| self.process = Some(number)).await {
@@ -103,8 +106,8 @@ impl Membership {
         }
     }
 
-    /// Creates a tenure for each offered shard that doesn't already have one. The caller must run the
-    /// tenures.
+    /// Creates a `Tenure` for each offered shard that doesn't already have one. The caller must run each
+    /// `Tenure`, which claims the shard and runs its handler.
     pub(super) fn begin_tenures(
         &mut self,
         stop_timeout: Option<Duration>,

@@ -236,7 +236,8 @@ impl<M> ResourceHandle for DistributedShards<M> {
     }
 }
 
-/// Fails if the shards were created with a layout other than `wanted`, unless `SetLayout` was applied since.
+/// Checks that the shards have the layout `wanted`. Any layout is accepted once a client has applied
+/// `SetLayout`.
 async fn compare(handle: Handle<Shards>, wanted: Option<Layout>) -> Result<(), ResourceError> {
     let Some(wanted) = wanted else { return Ok(()) };
     let (_, (found, is_set)) = handle.query(&GetLayout {}, Consistency::Linearizable).await?;

@@ -13,13 +13,15 @@ use tokio::sync::watch;
 use crate::shards::layout::{ShardId, locate};
 use crate::token::Token;
 
-/// The signals that a member sends to one shard's tenure and guards.
+/// The state through which a member tells one shard's `Tenure` and guards that they must stop.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Signals {
-    /// The handler must stop if its fencing token is at most this value. We store a token rather than a flag,
-    /// because a recall can arrive before the tenure has seen the response to its claim.
+    /// The highest fencing token that the member was asked to give up. The handler must stop if its token is
+    /// at most this value. We store a token rather than a flag, because the request to stop can arrive before
+    /// the response to the claim.
     pub(super) recalled: Index,
-    /// Set once the guard is no longer valid. The inner value is the reason if the shard was lost.
+    /// `None` while the guard is valid. Afterward, `Some(Some(reason))` if the shard was lost, and
+    /// `Some(None)` otherwise.
     pub(super) end: Option<Option<Loss>>,
 }
 
@@ -38,7 +40,7 @@ struct Inner {
     token: FencingToken,
     /// A weak reference, so that a clone that outlives the handler doesn't delay the shard's release.
     hold: Weak<Hold>,
-    /// Refers to the same hold as `hold`, but can be used to wait until the shard is lost.
+    /// A second reference to the same `Hold`, which lets us wait until the shard is lost.
     grant: WeakHold,
     signals: watch::Sender<Signals>,
     /// Counts the work that is running under this guard. Each call to [`Shard::run`] holds a receiver.

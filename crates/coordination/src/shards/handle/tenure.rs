@@ -20,7 +20,8 @@ use crate::shards::op::{Claim, Fail};
 use crate::shards::state::{ERROR_BYTES, Shards};
 use crate::waiting::unless;
 
-/// The value of [`Signals::recalled`] that stops a tenure at any stage, even before it has claimed the shard.
+/// A token that is at least as high as any real one. Storing it in [`Signals::recalled`] stops the work on a
+/// shard at any stage, even before the shard is claimed.
 pub(super) const ALL_GRANTS: Index = Index(u64::MAX);
 /// The initial delay before restarting a handler that finished without being asked to stop. The delay doubles
 /// each time the handler finishes early again.
@@ -63,8 +64,9 @@ impl Drop for Held<'_> {
 }
 
 impl Tenure {
-    /// Runs the tenure, and returns the shard's ID along with the backoff for its next tenure. The result is
-    /// an error if the claim failed in a way that can't be retried in this session.
+    /// Claims the shard, runs its handler and releases it. Returns the shard's ID, and how long to wait
+    /// before claiming it again. The result is an error if the claim failed in a way that can't be retried in
+    /// this session.
     pub(super) async fn run<H>(self, handler: H) -> (ShardId, Result<Duration, ResourceError>)
     where
         H: AsyncFnOnce(Shard) -> HandlerResult,
@@ -101,7 +103,8 @@ impl Tenure {
         }
     }
 
-    /// Runs the handler and then releases the shard. Returns the backoff for the shard's next tenure.
+    /// Runs the handler and then releases the shard. Returns how long to wait before claiming the shard
+    /// again.
     async fn work<H>(&self, hold: Hold, count: Option<u32>, handler: H) -> Duration
     where
         H: AsyncFnOnce(Shard) -> HandlerResult,
@@ -130,8 +133,8 @@ impl Tenure {
             (_, Some(loss)) => tracing::warn!(path, %shard, %loss, "this member lost a shard"),
             (Some(Err(error)), _) => {
                 tracing::warn!(path, %shard, %error, ?backoff, "a shard's handler failed");
-                // Don't report a failure that a full quota, disk or queue caused, because the handler would
-                // fail on any other member too.
+                // Don't report the failure if it was caused by a full quota, disk or queue, because the
+                // handler would fail on any other member too.
                 if !is_shortage(&*error) {
                     let mut error = error.to_string();
                     error.truncate(error.floor_char_boundary(ERROR_BYTES));

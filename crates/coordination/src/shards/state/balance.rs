@@ -48,8 +48,8 @@ impl Shards {
         for (member, quota) in quotas {
             let mut shards = assigned.remove(&member).unwrap_or_default();
             if shards.len() > quota {
-                // Choose which shards the member gives up. Those that it isn't serving go first, because
-                // moving them interrupts no work. Faulty shards go last.
+                // Choose which shards to take from the member. Start with those that it isn't working on,
+                // because moving them interrupts nothing. Take faulty shards last.
                 shards.sort_by_cached_key(|shard| {
                     (self.stage_of(shard) != Stage::Faulty, !self.is_served_by(shard, member))
                 });
@@ -58,8 +58,8 @@ impl Shards {
             room.insert(member, quota - shards.len());
         }
         self.place(loose, room, cx.index());
-        // After a join, offer only the shards that this entry assigned. If every join repeated all offers,
-        // the number of events would be quadratic in the number of members.
+        // After a join, offer only the shards that were just assigned. If every join repeated all earlier
+        // offers, the number of events would be quadratic in the number of members.
         let earlier_offers_hold = is_current && joiner.is_some() && self.supervision.health.cases.is_empty();
         let since = if earlier_offers_hold { cx.index() } else { Index::ZERO };
         self.review_health(cx);
@@ -73,8 +73,9 @@ impl Shards {
         let shards = self.slots.len();
         let is_waiting = |load: &Load| self.newcomers().is_waiting(load.member);
         if self.are_all_waiting() {
-            // Nobody else can serve the shards, so the waiting members share those that aren't reserved for
-            // an absent member.
+            // Every running member is waiting because of a crash loop, but nobody else can serve the shards.
+            // Divide the shards among these members anyway, except for those that are reserved for an absent
+            // member.
             let waiting = Vec::from_iter(loads.extract_if(.., |load| is_waiting(load)));
             let mut plan = quotas(shards, loads, false);
             plan.extend(quotas(shards - total(&plan), waiting, false));
@@ -87,16 +88,18 @@ impl Shards {
             if load.is_suspect && load.is_absent {
                 load.shards = load.shards.min(share);
             }
-            // Like an absent member, a waiting one keeps its shards but gains none.
+            // Treat a member that is waiting during a crash loop as absent, so that it keeps its shards but
+            // gets no new ones.
             load.is_absent |= is_waiting(load);
         }
-        // The shares can't be evened out without taking shards from a waiting member, so postpone rebalancing
-        // while such a member has any.
+        // Postpone rebalancing while a waiting member has shards, because we couldn't spread the shards
+        // evenly without taking some away from it.
         let has_waiting = loads.iter().any(is_waiting);
         if !has_waiting && loads.iter().any(|load| load.is_suspect && load.shards > share) {
-            // A share shrinks as members join, so a suspect has to give up its excess. Send the excess to the
-            // members with the fewest shards, because preferring one application version could give a member
-            // more than an even share.
+            // A member that may be in a crash loop is limited to an even share of the shards. That share
+            // shrinks as members join, so take away the excess and give it to the members with the fewest
+            // shards. Ignore application versions here, because preferring one could give a member more than
+            // an even share.
             for load in &mut loads {
                 load.is_deployed = false;
                 if load.is_suspect {

@@ -17,8 +17,8 @@ use super::{Grant, MemberId, Shards, of_session};
 use crate::shards::layout::ShardId;
 use crate::shards::op::{Claim, Key, Release, Row, ShardsEvent};
 
-/// How much longer than its stop timeout a holder has to release a shard. The margin allows time for the
-/// recall and the release to be delivered.
+/// The extra time, beyond its stop timeout, that a process gets to release a shard. This allows time for the
+/// request to reach the process, and for the release to reach the cluster.
 const HAND_OVER_MARGIN: Duration = Duration::from_secs(5);
 
 impl Grant {
@@ -36,8 +36,8 @@ impl Shards {
         (!self.is_resizing() && !self.is_deleting).then_some((member, process))
     }
 
-    /// Recalls every shard whose holder should no longer have it. Also offers the free shards whose slots
-    /// changed at log index `since` or later.
+    /// Asks processes to release the shards that they should no longer hold. Also offers each free shard to
+    /// its intended holder if the shard was assigned or released at log index `since` or later.
     pub(super) fn hand_over(&mut self, cx: &mut Context<'_>, since: Index) {
         if self.is_resizing() && self.grants.is_empty() {
             self.granted_count = self.count;
@@ -58,8 +58,8 @@ impl Shards {
         self.offer(cx, changed.filter(|shard| !self.grants.contains_key(*shard)));
     }
 
-    /// Sets a deadline for each of a process's recalled grants that doesn't have one yet. Does nothing if the
-    /// process declared no stop timeout.
+    /// Sets a deadline for each shard that `process` was asked to release, unless the shard already has one.
+    /// Does nothing if the process declared no stop timeout.
     pub(super) fn set_deadlines(&mut self, cx: &mut Context<'_>, process: Caller) {
         let Some(timeout) = self.terms_of(process).and_then(|terms| terms.stop_timeout_ms) else { return };
         let time = Duration::from_millis(timeout).saturating_add(HAND_OVER_MARGIN);
@@ -72,13 +72,14 @@ impl Shards {
         }
     }
 
-    /// Revokes a grant that missed its deadline, along with all older grants of the same session.
+    /// Revokes a shard that wasn't released by its deadline, along with all shards that the same session
+    /// acquired earlier.
     pub(super) fn enforce_hand_over(&mut self, cx: &mut Context<'_>, claim: Caller) {
         let grant = self.claims.get(&claim).and_then(|shard| self.grants.get(shard));
         if grant.is_none_or(|grant| grant.is_revoked) {
             return;
         }
-        // Use a single revocation for all of the session's grants that are overdue.
+        // Use a single revocation for all of the session's overdue shards.
         let claims = Vec::from_iter(of_session(&self.claims, claim.session).map(|(claim, _)| *claim));
         let is_overdue = |own: &&Caller| {
             **own == claim || self.supervision.hand_overs.remaining(own, cx.time()) == Some(Duration::ZERO)
@@ -92,8 +93,8 @@ impl Shards {
         cx.enforce_revocation(claim.session, through);
     }
 
-    /// Returns whether a session still holds a grant that was both recalled and revoked, which is what
-    /// happens when it misses a deadline.
+    /// Returns whether a session missed the deadline for releasing a shard. In that case, it still holds a
+    /// shard that we asked it to release and also revoked.
     pub(super) fn has_missed_deadline(&self, session: SessionId) -> bool {
         let mut grants = of_session(&self.claims, session).filter_map(|(_, shard)| self.grants.get(shard));
         grants.any(|grant| grant.is_recalled && grant.is_revoked && self.terms_of(grant.process).is_some())
@@ -112,8 +113,8 @@ impl Shards {
         }
     }
 
-    /// Releases the grants for `claims` and offers their shards again. Releasing the last grant completes a
-    /// pending deletion or resize.
+    /// Releases the shards that `claims` acquired, and offers them again. If a deletion or resize is pending,
+    /// it completes once no shard is held.
     pub(super) fn release(&mut self, cx: &mut Context<'_>, claims: &[Caller]) {
         let freed = Vec::from_iter(claims.iter().filter_map(|claim| self.take_back(cx, *claim)));
         if self.grants.is_empty() && self.is_deleting {
@@ -141,8 +142,8 @@ impl Shards {
         Some(shard)
     }
 
-    /// Revokes the grants for `claims` whose tokens are at most `through`, and notifies their holders. The
-    /// shards don't move until they are released.
+    /// Revokes each shard that one of `claims` acquired with a fencing token of at most `through`, and
+    /// notifies its holder. The shards don't move until they are released.
     pub(super) fn revoke(&mut self, cx: &mut Context<'_>, claims: &[Caller], through: Index) {
         let mut holders = Vec::new();
         for claim in claims {
@@ -166,8 +167,8 @@ impl Apply<Claim> for Shards {
         let process = Caller { sequence: process, ..claim };
         let rightful = self.intended_holder(&shard).filter(|(_, rightful)| *rightful == process);
         let is_free = !self.grants.contains_key(&shard);
-        // Don't grant a shard to an expelled session, because the shard would be idle until that session
-        // expires.
+        // Don't grant a shard to a session that is being ended by force, because nobody would work on the
+        // shard until that session expires.
         let Some((member, _)) = rightful.filter(|_| is_free && !cx.is_expelled(claim.session)) else {
             return Verdict::Refused(Refusal::Held);
         };

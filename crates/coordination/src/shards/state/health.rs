@@ -19,15 +19,17 @@ use super::{MemberId, Shards, is_default, read_last};
 use crate::shards::layout::ShardId;
 use crate::shards::op::Fail;
 
-/// The number of times that a shard must fail before it gets a test move.
+/// The number of times that a shard must fail before it is moved to another member as a test.
 const FAILURE_THRESHOLD: u32 = 3;
 /// A shard's failures must span at least this long, so that a brief fault doesn't move it.
 const MIN_FAILING: Duration = Duration::from_secs(5);
 const MIN_TEST_MOVE: Duration = Duration::from_secs(10);
-/// How long a failure or a process's exit is remembered. This is also the minimum length of a loan.
+/// How long we remember a failure or a process's exit. This is also the minimum time for which a shard is
+/// lent to another member after it passes a test there.
 const FAILURE_WINDOW: Duration = Duration::from_secs(60);
 const MAX_LOAN: Duration = Duration::from_secs(300);
-/// After crashes, one test covers at most a share divided by this number, rounded up.
+/// Limits how many shards are tested at once after a crash. The limit is the average number of shards per
+/// member divided by this value, rounded up.
 const CRASH_TEST_MOVES: usize = 8;
 /// The maximum delay between a handler's failure and the next review. A review visits every shard, so
 /// failures are reviewed in batches.
@@ -54,18 +56,20 @@ pub(super) struct Health {
 pub(super) struct Case {
     home: MemberId,
     pub(super) stage: Stage,
-    /// When the current stage started.
+    /// The time when the current stage started.
     pub(super) since: ClusterTime,
     failures: u32,
     first: ClusterTime,
-    /// When the shard last failed at home or moved back home, whichever is later.
+    /// The time when the shard last failed on its home member or moved back to that member, whichever is
+    /// later.
     last: ClusterTime,
-    /// How long the shard took to fail again at home, as of its most recent failure there.
+    /// How long the shard ran on its home member before its most recent failure there, counting from the
+    /// previous value of `last`.
     interval: Duration,
-    /// Whether the shard failed at home since the last review.
+    /// Whether the shard failed on its home member since the last call to `review_health`.
     is_fresh: bool,
-    /// The handler's most recent error, or `None` if the last failure was a crash. Any of a process's shards
-    /// may have caused a crash.
+    /// The handler's most recent error, or `None` if the last failure was a crash of the whole process. We
+    /// can't tell which of a process's shards caused a crash.
     pub(super) error: Option<String>,
 }
 
@@ -73,11 +77,11 @@ pub(super) struct Case {
 pub(super) enum Stage {
     #[default]
     AtHome,
-    /// The shard is being tested on this substitute.
+    /// The shard was moved to the given member to test whether it works there.
     OnTrial(MemberId),
-    /// The shard passed its test on this substitute, and remains there for a while.
+    /// The shard worked when it was tested on the given member, so it remains there for a while.
     Lent(MemberId),
-    /// The shard failed its test too, and is back at home.
+    /// The shard also failed on the member that tested it, so it moved back to its home member.
     Faulty,
 }
 
@@ -124,16 +128,16 @@ impl Case {
         self.is_fresh && self.persists()
     }
 
-    /// Returns the time of the last failure if the shard keeps failing at home but hasn't been moved for a
-    /// test.
+    /// Returns the time of the last failure if the shard keeps failing on its assigned member, but hasn't
+    /// been moved to another member for a test.
     pub(super) fn untested_failure(&self) -> Option<ClusterTime> {
         (self.persists() && self.last > self.since).then_some(self.last)
     }
 }
 
 impl Shards {
-    /// Returns the member that should work on a shard, which is its substitute if it has one and otherwise
-    /// its home.
+    /// Returns the member that should work on a shard. This is the member that the shard is assigned to,
+    /// unless the shard is being tested on another member or is lent to one.
     pub(super) fn assignee(&self, shard: &ShardId) -> Option<MemberId> {
         let home = self.slots.get(shard)?.member;
         self.supervision.health.cases.get(shard).and_then(Case::substitute).or(home)
@@ -160,8 +164,9 @@ impl Shards {
         }
     }
 
-    /// Records the exit of a member's process as a failure of the shards that are being tested on that
-    /// member. If there are none, the exit counts against all of the member's shards.
+    /// Records that a member's process exited. If any shards were being tested on that member, the exit
+    /// counts as a failure of only those shards. Otherwise, it counts as a failure of all of the member's
+    /// shards.
     pub(super) fn note_end(&mut self, now: ClusterTime, member: MemberId, release: Option<String>) {
         self.supervision.health.ends.insert(member, (now, release));
         let shards = self.slots.keys().filter(|shard| self.assignee(shard) == Some(member)).cloned();
@@ -173,8 +178,9 @@ impl Shards {
         }
     }
 
-    /// Advances the cases whose stages are over, starts test moves, and schedules the next review. The caller
-    /// must then call `hand_over` to move the shards.
+    /// Reviews the shards that failed recently. Moves each to its next `Stage` if it is due, starts tests on
+    /// other members, and schedules the next review. The caller must then call `hand_over` to move the
+    /// shards.
     pub(super) fn review_health(&mut self, cx: &mut Context<'_>) {
         let now = cx.time();
         let ends = std::mem::take(&mut self.supervision.health.ends).into_iter();
@@ -198,12 +204,13 @@ impl Shards {
         }
     }
 
-    /// Moves a case to the stage that it should be in at `now`. Returns `None` if the case should be
-    /// forgotten.
+    /// Updates a shard's failure record to the stage that it should be in at `now`. Returns `None` if the
+    /// record should be discarded.
     fn advance(&self, now: ClusterTime, shard: &ShardId, mut case: Case) -> Option<Case> {
         let end = self.supervision.health.ends.get(&case.home);
         let release = self.release_of(self.members.get(&case.home)?);
-        // If the home restarted with a different application version, that version may contain a fix.
+        // If the shard's home member restarted with a different application version, that version may contain
+        // a fix.
         let may_be_fixed = end
             .zip(release)
             .is_some_and(|((end, former), release)| case.first <= *end && former.as_deref() != release);
@@ -216,7 +223,7 @@ impl Shards {
             let next = match case.stage {
                 Stage::AtHome | Stage::Faulty => return None,
                 Stage::OnTrial(substitute) if self.is_served_by(shard, substitute) => Stage::Lent(substitute),
-                // Extend the loan while the home keeps restarting.
+                // Leave the shard on the other member for as long as its home member keeps restarting.
                 Stage::Lent(_) if end.is_some() => case.stage,
                 Stage::OnTrial(_) | Stage::Lent(_) => Stage::AtHome,
             };
@@ -225,8 +232,9 @@ impl Shards {
         Some(case)
     }
 
-    /// Returns the members that are healthy enough to host a test, as pairs of shard count and ID, so that
-    /// the least loaded member comes first. If there are none, all members probably share the fault.
+    /// Returns the members that are healthy enough to test a failing shard. Each entry is a shard count and a
+    /// member ID, so the least loaded member comes first. If the set is empty, all members probably have the
+    /// same problem.
     fn substitutes(&self, now: ClusterTime, cases: &[(ShardId, Case)]) -> BTreeSet<(usize, MemberId)> {
         let is_failing =
             |case: &&Case| case.substitute().is_some() || now.since(case.last) < case.healthy_after();
@@ -235,7 +243,8 @@ impl Shards {
         let failing = tally(cases().filter(is_failing).map(|case| case.home));
         let borrowed = tally(cases().filter_map(Case::substitute));
         let sound = self.members.iter().filter(|(id, member)| {
-            // A process without terms doesn't report failures, so a test on it would show nothing.
+            // A process that sent no `Terms` doesn't report failures, so testing a shard on it would tell us
+            // nothing.
             let reports = member.process.is_some_and(|process| self.terms_of(process).is_some());
             reports && !self.supervision.health.ends.contains_key(*id) && 2 * failing(**id) <= own(**id)
         });
@@ -245,7 +254,7 @@ impl Shards {
         sound.filter(|(id, _)| !may_crash(**id)).map(|(id, _)| (own(*id) + borrowed(*id), *id)).collect()
     }
 
-    /// Chooses substitutes for the shards that need a test move.
+    /// Chooses a healthy member for each failing shard that is due to be tested elsewhere.
     ///
     /// A shard that crashed its process may crash the substitute too. Only one such test therefore runs at a
     /// time, with a few shards on a single substitute.

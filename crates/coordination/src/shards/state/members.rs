@@ -35,8 +35,8 @@ impl Shards {
         Some((*id, member.process))
     }
 
-    /// Handles the departure of `processes`, and rebalances if any of them was active. A process keeps its
-    /// grants until they are released.
+    /// Records that `processes` left, and rebalances if any of them was its member's active process. A
+    /// process that left still holds its shards until it releases them.
     pub(super) fn depart(
         &mut self,
         cx: &mut Context<'_>,

@@ -66,8 +66,8 @@ type MemberId = Index;
 pub struct Shards {
     /// The number of shards, or `None` if the shards are named.
     count: Option<u32>,
-    /// The value that `count` had when the current grants were made. While the two differ, no shard is
-    /// granted, because a key could otherwise have two owners.
+    /// The value that `count` had when the current owners acquired their shards. While the two values differ,
+    /// no shard is granted, because a key could otherwise have two owners.
     granted_count: Option<u32>,
     /// Whether a `SetLayout` command was ever applied.
     is_layout_set: bool,
@@ -75,7 +75,7 @@ pub struct Shards {
     slots: OrdMap<ShardId, Slot>,
     #[serde(with = "atomix_resource::ordered")]
     members: OrdMap<MemberId, Member>,
-    /// When the grace period of each absent member expires.
+    /// The time when each absent member's grace period expires.
     absences: Deadlines<MemberId>,
     /// All processes, keyed by their `Join` commands.
     #[serde(with = "atomix_resource::ordered")]
@@ -108,13 +108,14 @@ pub struct Shards {
 /// The state for supervising members, which covers stop timeouts, deployments, failures and crash loops.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 struct Supervision {
-    /// The terms of each process that sent any. The time is when the process became active or sent its terms,
-    /// whichever happened later.
+    /// The `Terms` of each process that sent them. Each entry also has the time when the process became
+    /// active or sent its `Terms`, whichever happened later.
     #[serde(with = "atomix_resource::ordered")]
     terms: OrdMap<Caller, (Terms, ClusterTime)>,
-    /// The deadline for releasing each recalled grant, keyed by the grant's `Claim`.
+    /// The deadline for each shard that its holder was asked to release, keyed by the `Claim` that acquired
+    /// the shard.
     hand_overs: Deadlines<Caller>,
-    /// When the current deployment stops postponing rebalancing. Empty if no deployment is in progress.
+    /// The time when rebalancing resumes after the current deployment. Empty if no deployment is in progress.
     deployment: Deadlines<()>,
     legacy: legacy::Health,
     /// Empty until `Feature::Evidence` is enabled, so that 0.1.3 can read the snapshot.

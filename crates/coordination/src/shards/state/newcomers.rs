@@ -1,4 +1,5 @@
-//! Limits a crash loop to one share of the shards, however many member names it uses (L32).
+//! Prevents an instance that keeps crashing from holding more than one member's share of the shards, even if
+//! it joins under a new name each time (L32).
 //!
 //! The servers can't tell which names belong to the same instance, but they know that those names never run
 //! at the same time. We therefore detect a *crash loop* when a process exits early, and a member that joined
@@ -25,12 +26,13 @@ use crate::shards::op::Departure;
 pub(super) struct Newcomers {
     #[serde(with = "atomix_resource::ordered")]
     lives: OrdMap<MemberId, Life>,
-    /// When the wait of each waiting member ends.
+    /// The members that must wait before they get shards, each with the time when its wait ends.
     pub(super) waits: Deadlines<MemberId>,
-    /// The early exits that left shards idle. This excludes processes that handed off their shards and left.
+    /// The recent processes that exited soon after starting and left their shards idle. This excludes
+    /// processes that handed off their shards.
     series: Series,
-    /// All early exits, including handoffs. A handoff leaves no shards idle, but repeated handoffs would
-    /// still keep extending a deployment.
+    /// Like `series`, but also includes processes that handed off their shards. A handoff leaves no shards
+    /// idle, but repeated handoffs could still keep a deployment from ever ending.
     turnover: Series,
     /// Empty until `Feature::EvenShares` is enabled, so that 0.1.5 can read the snapshot.
     #[serde(default, skip_serializing_if = "is_default", deserialize_with = "read_last")]
@@ -40,25 +42,27 @@ pub(super) struct Newcomers {
 /// Describes a member's active process, or its most recent one if the member is absent.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 struct Life {
-    /// When the member's name joined.
+    /// The time when a process first joined under this member's name.
     joined: ClusterTime,
-    /// When the process became active.
+    /// The time when the process became active.
     since: ClusterTime,
-    /// An exit before this time counts as early.
+    /// If the process exits before this time, it counts as having exited early.
     young_until: ClusterTime,
     /// The timeout of the process's session.
     timeout: Duration,
-    /// Whether the member may belong to a crash loop. Set when the member is made to wait, or when a process
-    /// that started after the first exit of the series also exits early.
+    /// Whether the member may be part of a crash loop. This is set when we make the member wait for shards.
+    /// It is also set when the member's process exits early, if it started after the first exit in the
+    /// current `Series`.
     is_suspect: bool,
 }
 
-/// The most recent series of early exits.
+/// Tracks a run of processes that each exited soon after starting. Only the most recent run is kept.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 struct Series {
     /// The estimated time when the first process of the series died.
     first_death: ClusterTime,
-    /// If a process becomes active before this time, its early exit continues the series.
+    /// The time when the series ends. A process that becomes active before then and exits early is added to
+    /// the series.
     until: ClusterTime,
     /// The longest session timeout of any process in the series.
     timeout: Duration,
@@ -67,8 +71,8 @@ struct Series {
 }
 
 impl Series {
-    /// Records an early exit. Starts a new series if the process became active after the current one was
-    /// over.
+    /// Records that a process exited early. If the process became active after the current series ended, its
+    /// exit starts a new series.
     fn add(&mut self, now: ClusterTime, life: &Life, death: ClusterTime) {
         if life.since >= self.until {
             *self = Series { first_death: death, ..Series::default() };
@@ -82,7 +86,7 @@ impl Series {
         self.is_crash_loop && now < self.until
     }
 
-    /// Returns how long a suspect must wait for shards.
+    /// Returns how long a member that may be part of a crash loop must wait before it gets shards.
     ///
     /// A session expires slightly more than one timeout after its process dies, so the wait is two timeouts.
     fn wait(&self, life: &Life) -> Duration {
@@ -104,14 +108,14 @@ impl Newcomers {
         self.waits.remaining(&member, ClusterTime::default()).is_some()
     }
 
-    /// Returns whether a member may be an instance in a crash loop. The suspicion lapses once the member's
-    /// process has run for so long that an exit would no longer count as early.
+    /// Returns whether a member is suspected of being in a crash loop. The suspicion ends once the member's
+    /// process has run long enough that an exit would no longer count as early.
     pub(super) fn is_suspect(&self, now: ClusterTime, member: MemberId) -> bool {
         self.lives.get(&member).is_some_and(|life| life.is_suspect && now < life.young_until)
     }
 
-    /// Returns whether `member`, which must be absent, appears to be a former name of an instance in a crash
-    /// loop.
+    /// Returns whether `member` appears to be a name that an instance in a crash loop left behind. The member
+    /// must be absent.
     pub(super) fn has_crashed(&self, member: MemberId) -> bool {
         self.series.is_crash_loop && self.lives.get(&member).is_some_and(|life| life.is_suspect)
     }
@@ -120,7 +124,8 @@ impl Newcomers {
         self.lives.get(&member).is_some_and(|life| life.since > self.turnover.first_death)
     }
 
-    /// Returns whether a member's process started less than one wait ago.
+    /// Returns whether a member's process has been running for less than the waiting period that
+    /// `Series::wait` returns.
     fn is_recent(&self, now: ClusterTime, member: MemberId) -> bool {
         self.lives.get(&member).is_some_and(|life| now.since(life.since) < self.series.wait(life))
     }
@@ -138,7 +143,8 @@ impl Newcomers {
         }
     }
 
-    /// Marks `member` as a suspect and makes it wait for shards, counting from `since`.
+    /// Marks `member` as a possible part of a crash loop, and makes it wait before it gets shards. The wait
+    /// is measured from `since`.
     fn hold_back(&mut self, cx: &mut Context<'_>, member: MemberId, since: ClusterTime) {
         let Some(life) = self.lives.get_mut(&member) else { return };
         life.is_suspect = true;
@@ -160,13 +166,13 @@ impl Shards {
         let now = cx.time();
         let timeout = cx.timeout_of(process.session).unwrap_or_default();
         let is_new = member == cx.index();
-        // The grace period only counts for a new name, because a process that returns under the same name
-        // leaves no absent predecessor behind.
+        // Add the grace period only if the process joined under a new name. A process that reuses its name
+        // doesn't leave an absent member behind, so there is no grace period to wait out.
         let first = self.processes.get(&process).filter(|_| is_new);
         let grace = Duration::from_millis(first.map_or(0, |process| process.grace_ms));
-        // A process that runs for longer than this has outlived its predecessor's session, grace period and
-        // deployment, so such names can't pile up. The last timeout allows for the delay before we notice
-        // that this process crashed.
+        // By this time, the previous process's session, its grace period and the deployment have all ended.
+        // Processes that run this long therefore can't leave a growing number of old names behind. The second
+        // `timeout` allows for the time that it takes us to notice a crash.
         let young_until = now.plus(timeout).plus(grace).plus(DEPLOYMENT_PAUSE).plus(timeout);
         let newcomers = &mut self.supervision.health.newcomers;
         let former = newcomers.lives.get(&member);
@@ -181,7 +187,8 @@ impl Shards {
         }
     }
 
-    /// Decides whether a member whose process just started can skip its wait or stop being a suspect.
+    /// Decides whether a member whose process just started can get shards without waiting, and whether it
+    /// should still be suspected of being in a crash loop.
     fn review_suspect(&mut self, cx: &mut Context<'_>, member: MemberId, process: Caller) {
         let now = cx.time();
         let is_waiting = self.newcomers().is_waiting(member);
@@ -194,17 +201,18 @@ impl Shards {
                 self.supervision.health.newcomers.clear_suspicion(cx, id);
             }
         } else if is_waiting && self.has_clean_release(process) && self.is_share_free(now) {
-            // This could be another restart under a new version label, so the member remains a suspect even
-            // though it skips the wait. The members that it overtakes could be its dead predecessors, so they
-            // start their waits again to give their sessions time to expire.
+            // Let the member skip its wait, but keep it as a suspect, because it could be the crashing
+            // instance with a new version label. The other waiting members could be earlier names of the same
+            // instance whose processes are already dead. Restart their waits so that their sessions have time
+            // to expire.
             self.replace_predecessors(cx, member);
             for id in Vec::from_iter(self.running().filter(|id| self.newcomers().is_waiting(*id))) {
                 self.supervision.health.newcomers.hold_back(cx, id, now);
             }
             self.supervision.health.newcomers.waits.clear(cx, &member);
         } else if is_waiting {
-            // Unassign the member's shards, which its new process isn't serving yet. Otherwise, a name that
-            // keeps restarting, and therefore keeps waiting, would keep them forever.
+            // Unassign the member's shards, which its new process isn't serving yet. Otherwise, a member that
+            // keeps restarting would hold on to them forever, because each restart also restarts its wait.
             self.unassign(member);
         }
     }
@@ -217,7 +225,8 @@ impl Shards {
         self.running().all(|id| self.newcomers().is_waiting(id))
     }
 
-    /// Returns whether the one share that a crash loop may use is available to a new member.
+    /// Returns whether a new member can have the single share of the shards that all members of a crash loop
+    /// are limited to.
     ///
     /// The share is taken if a running suspect isn't waiting. A waiting member also has a right to the share
     /// if it has shards, if all running members are waiting, or if its original wait is over. The last
@@ -236,7 +245,8 @@ impl Shards {
         !self.running().any(has_claim)
     }
 
-    /// Returns whether a suspect that just exited already has a successor that didn't have to wait.
+    /// Returns whether a member that just exited during a crash loop has already been replaced by a newer
+    /// member that didn't have to wait for shards.
     ///
     /// We notice a crash only when the session expires, so the successor may have joined too early to replace
     /// the suspect.
@@ -283,8 +293,8 @@ impl Shards {
         series.add(now, life, death);
         life.is_suspect |= life.since > series.first_death;
         if series.is_crash_loop && !had_crash_loop {
-            // New names can join faster than old sessions expire, so some may have arrived before we detected
-            // the loop. Make those wait too.
+            // New members can join faster than old sessions expire, so some may have joined before we
+            // detected the crash loop. Make those members wait for shards too.
             for (id, later) in lives.clone().into_iter().filter(|(_, life)| life.joined > death) {
                 let process = self.members.get(&id).and_then(|member| member.process);
                 if process.is_some_and(|process| self.clean_peers(id, process).next().is_none()) {
@@ -294,11 +304,11 @@ impl Shards {
         }
     }
 
-    /// Ends the waits that are over, so that those members can get shards.
+    /// Lets members get shards once they have finished waiting during a crash loop.
     pub(super) fn end_waits(&mut self, cx: &mut Context<'_>, timer: TimerId) {
         if cx.is_on(Feature::EvenShares) && self.are_all_waiting() {
-            // Divide the predecessors' shards while all members are still waiting. Afterward, the shards
-            // would all go to the first member whose wait ends.
+            // Redistribute the shards of the crashed members now, while all running members are still
+            // waiting. If we did it later, the first member to finish waiting would get all of those shards.
             let now = cx.time();
             let is_due = |id: &MemberId| self.newcomers().waits.remaining(id, now) == Some(Duration::ZERO);
             let due = Vec::from_iter(self.running().filter(is_due));
@@ -315,12 +325,14 @@ impl Shards {
         }
     }
 
-    /// Removes the absent suspects that may be predecessors of `member`, which ends their grace periods.
+    /// Removes the absent members that may be earlier names of the same crashing instance as `member`,
+    /// without waiting for their grace periods to expire.
     fn replace_predecessors(&mut self, cx: &mut Context<'_>, member: MemberId) {
         let lives = self.newcomers().lives.clone();
         let Some(own) = lives.get(&member) else { return };
-        // Compare the order in which the names joined too, because a predecessor's dead standby can become
-        // active after the successor joined.
+        // Also compare the order in which the members joined. An older member can have the more recent start
+        // time, because its standby process may have been promoted after `member` joined, even though that
+        // standby was already dead.
         let counts_names = cx.is_on(Feature::EvenShares);
         let is_older = |id: MemberId, life: &Life| life.since <= own.since || (counts_names && id < member);
         for (id, _) in lives.iter().filter(|(id, life)| life.is_suspect && is_older(**id, life)) {
@@ -330,7 +342,8 @@ impl Shards {
         }
     }
 
-    /// Restarts all waits, because a new leader resets the timeout of every session, even a dead process's.
+    /// Makes all waiting members start their waits over. A new Raft leader resets the timeout of every
+    /// session, so the sessions of dead processes take longer to expire.
     pub(super) fn leader_changed(&mut self, cx: &mut Context<'_>) {
         let now = cx.time();
         let newcomers = &mut self.supervision.health.newcomers;

@@ -1,4 +1,5 @@
-//! Uses application versions to detect deployments (L21), and to tell a fix from a crash loop (L32).
+//! Uses application versions to detect deployments (L21), and to distinguish a fixed version from one that
+//! keeps crashing (L32).
 //!
 //! In this module, a *release* is an application version, which a process reports as a label in its terms. A
 //! release is *clean* if none of its processes exited early. That alone means little, because a crashing
@@ -13,13 +14,15 @@ use serde::{Deserialize, Serialize};
 
 use super::{Member, MemberId, Shards};
 
-/// How long a mix of releases counts as a deployment in progress after a member last joined or left.
+/// While members run different application versions, a deployment counts as in progress until this long after
+/// a member last joined or left.
 pub(super) const DEPLOYMENT_PAUSE: Duration = Duration::from_secs(120);
-/// How many failed releases we remember. A forgotten release counts as clean until its next early exit.
+/// How many failed application versions we remember. A version that is dropped from the list counts as clean
+/// again until another of its processes exits early.
 const MAX_FAILED_RELEASES: usize = 16;
 
-/// The releases that had a process in the latest series of early exits, with the most recent last. Processes
-/// without a label count as one release.
+/// The application versions whose processes exited early in the current series of exits, with the most recent
+/// last. Processes that report no version are treated as having the same one.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct FailedReleases(Vec<Option<String>>);
 
@@ -32,7 +35,8 @@ impl FailedReleases {
         self.0.push(release.map(String::from));
     }
 
-    /// Returns whether the list is nonempty and doesn't contain `release`.
+    /// Returns whether `release` is clean, meaning that other application versions have failed but this one
+    /// hasn't.
     ///
     /// If the list is empty during a crash loop, all of the loop's exits happened before
     /// `Feature::EvenShares` was enabled. Any release could then be the failing one, so none is clean.
@@ -46,7 +50,7 @@ impl Shards {
         self.terms_of(process)?.release.as_deref()
     }
 
-    /// Returns the release of a member's active process, or `None` if the member is absent.
+    /// Returns the application version of a member's active process, or `None` if the member is absent.
     pub(super) fn release_of(&self, member: &Member) -> Option<Option<&str>> {
         Some(self.label_of(member.process?))
     }
@@ -55,8 +59,8 @@ impl Shards {
         self.newcomers().failed_releases.is_clean(self.label_of(process))
     }
 
-    /// Returns the members other than `member` that run the same release as `process`, if that release is
-    /// clean.
+    /// Returns the members other than `member` that run the same application version as `process`. Returns no
+    /// members unless that version is clean (see `FailedReleases::is_clean`).
     pub(super) fn clean_peers(&self, member: MemberId, process: Caller) -> impl Iterator<Item = MemberId> {
         let release = Some(self.label_of(process));
         let candidates = self.has_clean_release(process).then_some(&self.members).into_iter().flatten();
@@ -64,8 +68,9 @@ impl Shards {
         peers.map(|(id, _)| *id)
     }
 
-    /// Returns the member and the process whose release a deployment should prefer, or `None` if all running
-    /// members have the same release. Waiting members are ignored.
+    /// Determines which application version is being deployed, and returns a member and process that run it.
+    /// Returns `None` if all running members have the same version. Members that are waiting during a crash
+    /// loop are ignored.
     ///
     /// The newest process normally wins, but a suspect can't take the preference away from a clean release.
     pub(super) fn newest_of_several_releases(&self, now: ClusterTime) -> Option<(MemberId, Caller)> {
@@ -78,12 +83,13 @@ impl Shards {
         let is_trusted = |(id, _): &(MemberId, Caller)| !newcomers.is_suspect(now, *id);
         let differs = |one: Caller, other: Caller| self.label_of(one) != self.label_of(other);
 
-        // First choice: among the members that aren't suspects, a clean release is replacing another release.
+        // First, look only at members that aren't suspected of crashing. Choose the newest one if its version
+        // is clean and another of them runs a different version.
         let trusted = || admitted.iter().copied().filter(is_trusted);
         let rollout = trusted().max_by_key(joined).filter(is_clean);
         let rollout = rollout.filter(|(_, newest)| trusted().any(|(_, other)| differs(other, *newest)));
-        // Second choice: a clean release that started after the loop's first exit, even if it has only one
-        // member so far.
+        // Otherwise, look for a likely fix: a clean version that started after the crash loop's first exit.
+        // One member with that version is enough.
         let fix = || {
             let candidates = admitted.iter().copied().filter(|it| is_trusted(it) || is_clean(it));
             candidates
@@ -99,9 +105,9 @@ impl Shards {
         let Some((newest, process)) = self.newest_of_several_releases(cx.time()) else {
             return self.supervision.deployment.clear_all(cx);
         };
-        // During a crash loop, only the rollout of a clean release extends the deployment, because the loop
-        // would otherwise extend it forever. Names that joined after the rollout's newest member are assumed
-        // to belong to the loop.
+        // A crash loop would extend the deployment forever, because its members keep joining and leaving.
+        // During one, we therefore extend the deployment only for the rollout of a clean version. A member
+        // that joined after that rollout's newest member is assumed to be part of the crash loop.
         let is_clean_rollout = || changed <= newest && self.clean_peers(newest, process).next().is_some();
         if self.supervision.deployment.is_empty()
             || !self.newcomers().keep_exiting_early(cx.time())

@@ -77,8 +77,8 @@ impl Shards {
         for (shard, case) in
             self.supervision.health.cases.iter().filter(|(_, case)| case.stage == Stage::Faulty)
         {
-            // Every entry needs a session, but the shard may have just crashed its own member's process. In
-            // that case, use the session of any process.
+            // Each entry in the participant list needs a session, but this shard may have just crashed the
+            // process that it ran in. In that case, use the session of any other process.
             let holder = self.intended_holder(shard).map(|(_, process)| process);
             let Some(process) = holder.or_else(|| self.processes.keys().next().copied()) else { continue };
             let error = case.error.as_deref().unwrap_or(CRASH);
@@ -88,8 +88,8 @@ impl Shards {
         }
     }
 
-    /// Returns the reason why no owner is working on a shard, along with the time of its last failure if
-    /// failures are the reason. Returns `None` if there is nothing to report.
+    /// Returns the reason why nobody is working on a shard, or `None` if there is nothing to report. If the
+    /// shard keeps failing, the result includes the time of its last failure.
     fn idle_reason(&self, shard: &ShardId) -> Option<(&'static str, Option<ClusterTime>)> {
         let health = &self.supervision.health;
         if let Some(last) = health.cases.get(shard).and_then(Case::untested_failure) {
@@ -111,8 +111,8 @@ impl Shards {
         if let Some((member, process)) = self.waiting().find_map(|member| Some((member, member.process?))) {
             list.waiter(process.session).detail(format!("{FAILING}{CRASH_LOOP}, now {}", member.name));
         }
-        // Every entry needs a session, but idle shards may have no process, so use the session of any
-        // process.
+        // Each entry in the participant list needs a session, but an idle shard may have no process. Use the
+        // session of an arbitrary process.
         let Some(process) = self.processes.keys().next() else { return };
         let mut causes = BTreeMap::<_, (Vec<_>, _)>::new();
         for shard in self.slots.keys() {
@@ -149,8 +149,9 @@ impl Shards {
         for (shard, slot) in self.slots.iter().take_while(|_| has_cases) {
             match self.supervision.health.cases.get(shard) {
                 Some(case) if matches!(case.stage, Stage::Lent(_)) => _ = lent.insert(slot.member, case),
-                // Ignore a faulty shard whose handler returns errors, because it doesn't explain why the
-                // member's other shards failed. A faulty shard that crashes the process could explain that.
+                // A member counts as suspended if all of its shards are lent out. Ignore a faulty shard whose
+                // handler returns errors, because it can't have made the member's other shards fail. A faulty
+                // shard that crashes the whole process could have, so that one does count.
                 Some(case) if case.stage == Stage::Faulty && case.error.is_some() => {}
                 _ => _ = in_use.insert(slot.member),
             }

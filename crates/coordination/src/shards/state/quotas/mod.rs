@@ -15,7 +15,8 @@ pub(super) struct Load {
     pub(super) is_absent: bool,
     /// Whether the member just joined.
     pub(super) is_new: bool,
-    /// The tiebreaker from the active process's terms, or `None` if there are no terms.
+    /// The tiebreaker that decides which members get an extra shard, or `None` if the member has no active
+    /// process that sent `Terms`.
     pub(super) rank: Option<u64>,
     /// The maximum number of shards, if the legacy rules suspended the member or put it on probation.
     pub(super) limit: Option<usize>,
@@ -27,7 +28,8 @@ pub(super) struct Load {
 
 pub(super) type Quotas = Vec<(MemberId, usize)>;
 
-/// Returns the quota of each member. Limits are ignored unless at least one running member has no limit.
+/// Returns how many shards each member should have. `Load::limit` is ignored unless at least one running
+/// member has no limit.
 pub(super) fn quotas(shards: usize, mut loads: Vec<Load>, is_deploying: bool) -> Quotas {
     let mut quotas = Quotas::new();
     if loads.iter().any(|load| !load.is_absent && load.limit.is_none()) {
@@ -65,8 +67,8 @@ fn even(shards: usize, mut loads: Vec<Load>) -> Quotas {
     let left = shards - total(&quotas);
     loads.retain(|load| !load.is_absent);
     if loads.iter().any(|load| load.rank.is_some()) {
-        // Use the ranks, because a service's oldest members would otherwise get the extra shards of every
-        // resource that the service uses.
+        // Choose by rank rather than by age. Otherwise, if a service uses several shards resources, its
+        // oldest members would get the extra shards in all of them.
         let smaller_share = left / loads.len();
         let competes = |load: &Load| load.shards > smaller_share || (load.is_new && load.rank.is_some());
         loads.sort_by_key(|load| (!competes(load), load.rank));
@@ -102,7 +104,8 @@ fn during_deployment(shards: usize, mut loads: Vec<Load>) -> Quotas {
     loads.iter().map(|load| (load.member, load.shards)).collect()
 }
 
-/// Frees one shard if the new application version has none, so that a canary immediately gets some work.
+/// Takes one shard away from a member if no member with the new application version has any. This lets a
+/// canary instance get some work immediately.
 ///
 /// The shard comes from the running member with the most shards, unless that member has only one. Ties go to
 /// the oldest member, because a deployment tends to replace that member first.
