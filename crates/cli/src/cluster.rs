@@ -29,8 +29,9 @@ use crate::signals;
 
 /// How long to wait for a server's status.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
-/// The lowest port that a server can get. Server ports stay below the ephemeral range, because a client that
-/// connects to a stopped server could otherwise get the same port as its source and connect to itself.
+/// The lowest port to assign to a server. Server ports are kept below the ephemeral port range. Otherwise, a
+/// client that connects to a stopped server could be assigned that server's port as its source port, and end
+/// up connecting to itself.
 const FIRST_PORT: u16 = 10_000;
 
 /// A cluster of server processes on the local machine.
@@ -51,7 +52,7 @@ pub struct Cluster {
 #[derive(Debug)]
 struct Server {
     address: String,
-    /// The address on which the server listens if a proxy has taken over `address`.
+    /// The server's actual listening address, if a proxy listens on `address` in its place.
     behind_proxy: Option<String>,
     /// The `atomix serve` arguments that tell the server how to find its cluster: `--bootstrap`, `--join` or
     /// `--seeds`.
@@ -106,7 +107,7 @@ impl Cluster {
             .stdout(guards_output)
             .process_group(0)
             .spawn()?;
-        // If the guard couldn't create the directory, it has already printed the reason.
+        // If the guard process couldn't create the temporary directory, it has already printed the reason.
         let missing = || io::Error::other("couldn't create a temporary directory for the servers' data");
         let root = PathBuf::from(BufReader::new(output).lines().next().ok_or_else(missing)??);
         let entry = ["--bootstrap".to_owned(), addresses.join(",")].to_vec();
@@ -129,8 +130,8 @@ impl Cluster {
         self.executable = executable.into();
     }
 
-    /// Makes a server listen at `listen` from its next start, so that a proxy can take over the address that
-    /// the server advertises.
+    /// Puts a server behind a proxy. The next time the server starts, it listens on `listen`, which leaves
+    /// its advertised address free for the proxy.
     pub fn put_behind_proxy(&mut self, server: usize, listen: String) {
         self.servers[server].behind_proxy = Some(listen);
     }
@@ -153,8 +154,8 @@ impl Cluster {
         Ok(server)
     }
 
-    /// Starts a server with `--seeds`, listing the running servers and the server itself. To add a new
-    /// server, pass the index that follows the last one.
+    /// Starts a server with `--seeds`, using the running servers and the server itself as the seeds. To add a
+    /// new server, pass the current number of servers as the index.
     pub(crate) fn start_from_seeds(&mut self, server: usize) -> io::Result<()> {
         if server == self.size() {
             let address = free_addresses(1)?.remove(0);
@@ -196,8 +197,8 @@ impl Cluster {
             .stdin(Stdio::piped())
             .stdout(Stdio::from(self.lease.try_clone()?))
             .stderr(File::options().create(true).append(true).open(self.log(server))?)
-            // Ctrl-C in a terminal signals the whole process group, but only the cluster's owner should
-            // receive it.
+            // Give the server its own process group. Ctrl-C in a terminal signals a whole group, but only the
+            // process that started the cluster should receive the signal.
             .process_group(0)
             .kill_on_drop(true)
             .spawn()?;
@@ -343,7 +344,8 @@ impl Cluster {
     }
 }
 
-/// Returns the leader's index if no server knows a newer term and a majority of the voters follow the leader.
+/// Returns the index of the leader, provided that a majority of the voters follow it and no server has seen a
+/// newer term.
 fn followed_leader(statuses: &[Option<Status>]) -> Option<usize> {
     let known = || statuses.iter().flatten();
     let leader = known().find(|status| status.role == "leader")?;
@@ -363,7 +365,8 @@ fn followed_leader(statuses: &[Option<Status>]) -> Option<usize> {
 /// were killed before it started the guard.
 pub(crate) async fn guard(place: &Path) -> Result {
     let directory = tempfile::Builder::new().prefix("atomix-").tempdir_in(place)?.keep();
-    // This write fails if the owner has already exited, but we still have to remove the directory.
+    // This write fails if the process that started the guard has already exited. Ignore the error, because we
+    // still have to remove the directory.
     let _ = try_write(format!("{}\n", directory.display()).as_bytes());
     signals::stdin_closed().await;
     match fs::remove_dir_all(&directory) {

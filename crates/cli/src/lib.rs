@@ -7,8 +7,8 @@
 //! benchmarks of Atomix itself. If you only want to use a cluster, depend on the `atomix` crate instead,
 //! whose public API the commands also use.
 
-// To prevent import cycles, a module may only use the modules that precede it in `LAYERS` in
-// `tests/usage/modules.rs`.
+// To prevent import cycles, `LAYERS` in `tests/usage/modules.rs` puts this crate's modules in order. A module
+// may only use the ones listed before it.
 
 #![forbid(unsafe_code)]
 // These macros panic or block if standard error isn't writable. Use the `stderr` module instead.

@@ -118,8 +118,8 @@ fn start(register: Register<'_>, storages: Storages<'_>) -> ExitCode {
     }
     crate::exit::changes::expect_of(&command);
     let mut runtime = match command {
-        // For a server, a single thread takes each write from the socket to the log and back, because handing
-        // the write to another thread would cost more time than it saves.
+        // A server uses a single-threaded runtime, because passing each write between threads on its way from
+        // the socket to the log and back would cost more time than it saves.
         Command::Serve(_) | Command::Supervise { .. } => tokio::runtime::Builder::new_current_thread(),
         _ => tokio::runtime::Builder::new_multi_thread(),
     };

@@ -1,4 +1,4 @@
-//! Detects pauses that the machine's boot clock may have missed.
+//! Detects periods during which the machine was paused and its boot clock may have stopped.
 //!
 //! A paused virtual machine can't notice the pause, because its clocks stop too. When the wall clock is
 //! corrected afterward, that clock jumps ahead of the boot clock by the length of the pause. The VM
@@ -10,8 +10,9 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-/// The total time that the boot clock may have missed since the first `Jumps::watch` call. Resuming from a
-/// suspend also notifies the receivers, but doesn't add the suspended time.
+/// The total time for which the boot clock may have been stopped since the first call to `Jumps::watch`.
+/// Receivers are also notified when the machine resumes from a suspend, but time spent suspended isn't added
+/// to the total.
 static MISSED: OnceLock<watch::Sender<Duration>> = OnceLock::new();
 
 /// Reports forward jumps of the wall clock, which can mean that the machine's boot clock missed some time.

@@ -18,8 +18,8 @@ pub(crate) fn limit(read: &dyn Fn(&Path) -> Option<String>) -> Option<u64> {
         } else {
             return None;
         };
-        // Try every ancestor, including the root. A container may see the host's path for its cgroup even
-        // though that cgroup is mounted as the root.
+        // Try every ancestor, including the root. Inside a container, the cgroup's path may be the one that
+        // the host uses, even though the container has that cgroup mounted at the root.
         let groups = Path::new(group.trim_start_matches('/')).ancestors();
         let texts = groups.filter_map(|group| read(&Path::new(root).join(group).join(file)));
         texts.filter_map(|text| text.trim().parse::<u64>().ok()).min()

@@ -141,8 +141,9 @@ pub(crate) fn engine_options(
         transport.frame_bytes().min(options.link_bytes).saturating_sub(oversize::HEADER_BYTES);
     engine.snapshot_log_bytes = options.snapshot_log_bytes;
     let (events, bytes) = options.outbox;
-    // A slow watcher can accumulate optional events up to `ROOM_EVENTS` or `ROOM_BYTES`, plus those of one
-    // more log entry. Add headroom for them, so that they don't cause its session to expire.
+    // Optional events are those that a client is allowed to miss. A slow watcher can accumulate them up to
+    // `ROOM_EVENTS` or `ROOM_BYTES`, plus the events from one more log entry. Add headroom, so that they
+    // don't cause its session to expire.
     engine.outbox_events =
         events.max(limits::OPTIONAL_EVENTS).saturating_add(limits::ROOM_EVENTS - limits::OPTIONAL_EVENTS / 2);
     engine.outbox_bytes = bytes
@@ -182,8 +183,8 @@ pub(crate) fn engine_limits(
             "the limit `{limit}` is zero, which would reject everything: set a higher limit"
         )));
     }
-    // The engine must reach its connection limit before the transport starts dropping connections, because
-    // only the engine reserves some of them for other servers.
+    // The engine must reach its connection limit before the transport starts dropping connections. Unlike the
+    // transport, the engine reserves some connections for other servers.
     let max = limits.entry(Limit::AllConnections).or_insert(Limit::AllConnections.default_value());
     *max = (*max).min(links.min(descriptors_for_links()) as u64);
     Ok(limits)

@@ -10,7 +10,7 @@ use tokio::sync::{mpsc, oneshot};
 
 /// The maximum number of reads that one event loop iteration takes from the channel.
 const PER_TURN: usize = 256;
-/// The minimum number of waiting reads before the server looks for ones that their callers abandoned.
+/// The server only looks for reads that their callers abandoned once at least this many reads are waiting.
 const SWEEP_AT_LEAST: usize = 64;
 
 /// A handle for reading the state machine of a [`Server`](crate::Server) in the same process.
@@ -78,8 +78,8 @@ pub(crate) struct LocalReads {
     /// The waiting reads, ordered by the log index that they need and then by arrival.
     waiting: BTreeMap<(Index, u64), Box<dyn Read>>,
     arrived: u64,
-    /// The size of `waiting` at which to remove abandoned reads. It is at least twice the size after the last
-    /// sweep, which keeps the amortized cost constant.
+    /// Abandoned reads are removed when `waiting` reaches this size. The threshold is at least twice the size
+    /// after the previous sweep, which keeps the amortized cost constant.
     sweep_at: usize,
 }
 

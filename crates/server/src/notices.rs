@@ -307,8 +307,8 @@ fn log_kept_vote(server: u64, term: u64, cause: KeptVote, is_needed: bool) {
              with a persistent disk before you stop another voter"
         )
     };
-    // The other causes don't deserve a warning, because they occur in every restart of a cluster without
-    // standbys.
+    // Only warn if the reason is to keep a majority of persistent disks. The other reasons are routine,
+    // because they occur in every restart of a cluster without standbys.
     if cause == KeptVote::PersistentMajority {
         warn!(server, term, "this server is stopping but will remain a voter, because {why}. {advice}");
     } else {

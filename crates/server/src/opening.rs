@@ -57,8 +57,8 @@ fn open(
     machine: Box<dyn StateMachine>,
     mut log: RecoveredLog,
 ) -> Result<OpenStorage, ServerError> {
-    // The storage streams a snapshot before it has verified it, and may then fall back to an older one.
-    // Decode each into a fresh state machine, so that corrupt data can't reach `machine`.
+    // The storage streams a snapshot before verifying it, and may then fall back to an older snapshot. Decode
+    // each snapshot into a fresh state machine, so that corrupt data can't end up in `machine`.
     let mut early = None;
     let found = storage.recover_streaming(
         &mut |meta, bytes| {

@@ -14,11 +14,12 @@ use metrics::Label;
 use crate::meters::{MAX_PATHS, path_label};
 use crate::queue_series::{QueueExport, QueueSeries};
 
-/// The label for the sum of all queues that don't have their own series. It isn't a valid path.
+/// The `path` label for the combined gauges of all queues that don't have their own time series. It isn't a
+/// valid path, so it can't clash with a real queue.
 const OTHERS: &str = "others";
 
-/// Maximum number of different paths that a server ever registers with an application's recorder, which may keep
-/// the series of deleted queues forever.
+/// The maximum number of distinct queue paths that a server registers with an application's metrics recorder.
+/// The limit is needed because the recorder may keep the time series of deleted queues forever.
 const MAX_RECORDED_PATHS: usize = 10 * MAX_PATHS;
 
 /// The minimum interval between reading two pages of queues.
@@ -28,18 +29,20 @@ const INTERVAL: Duration = Duration::from_millis(250);
 pub(crate) struct QueueMeters {
     server: Label,
     export: &'static QueueExport,
-    /// The series of up to [`MAX_PATHS`] queues. A queue keeps its series until it is deleted.
+    /// The time series of up to [`MAX_PATHS`] individual queues. Once a queue has a series, it keeps it until
+    /// the queue is deleted.
     series: BTreeMap<Arc<str>, QueueSeries>,
-    /// The series labeled [`OTHERS`], once it has been needed.
+    /// The combined time series for all remaining queues, labeled [`OTHERS`]. It is created when first
+    /// needed.
     others: Option<QueueSeries>,
     /// Every path that was registered with the application's recorder.
     recorded: BTreeSet<Arc<str>>,
-    /// The path after which the scan continues.
+    /// The scan's cursor. The next page starts after this path.
     after: Arc<str>,
     next_page_at: LocalTime,
-    /// The queues with their own series that this scan has found so far.
+    /// The queues that the current scan has seen so far and that have their own time series.
     found: BTreeSet<Arc<str>>,
-    /// The sum of the remaining queues that this scan has found so far.
+    /// The running total for the queues in the current scan that don't have their own time series.
     sum: Option<QueueGauges>,
     /// The cluster time of the last applied entry, and the local time at which this module first saw it.
     applied: (ClusterTime, LocalTime),
@@ -70,8 +73,8 @@ impl QueueMeters {
             return;
         }
         self.next_page_at = now + INTERVAL;
-        // Tasks keep aging even while no entry is applied, so add the local time that has passed since the
-        // last one.
+        // Cluster time only advances when an entry is applied, but tasks keep aging in between. Add the local
+        // time that has passed since the last entry.
         self.take(sizes.queues(&self.after, applied.plus(now.since(self.applied.1))));
     }
 

@@ -32,7 +32,8 @@ const GAUGES: [(&str, &str, Reading); 4] = [
     ),
 ];
 
-/// The gauges of the queues that currently exist, for an exporter that collects them on every scrape.
+/// Holds the gauges of the task queues that currently exist, so that an exporter can collect them on every
+/// scrape.
 #[derive(Debug, Default)]
 pub struct QueueExport {
     is_enabled: AtomicBool,
@@ -75,8 +76,8 @@ impl QueueExport {
     }
 }
 
-/// The gauges for one value of the `path` label. Dropping the series removes exported gauges, and sets those
-/// in the application's recorder to zero.
+/// The gauges for one value of the `path` label. Dropping this value removes the gauges from `QueueExport`.
+/// If they are in the application's recorder instead, it sets them to zero.
 pub(crate) enum QueueSeries {
     Exported(Arc<Exported>),
     Recorded([Gauge; 4]),

@@ -30,8 +30,8 @@ pub(crate) struct Rejoining {
 }
 
 impl Driver {
-    /// Sets the stored data aside and replaces the engine with one that joins as a new member (U4). The state
-    /// must not be lent to a call.
+    /// Moves the stored data aside and replaces the engine with one that joins as a new member (U4). This
+    /// method must not be called while a state machine call is running.
     pub(crate) async fn rejoin(&mut self) -> Result<(), ServerError> {
         let Some(rejoining) = &mut self.rejoining else { return Ok(()) };
         rejoining.is_due = false;
@@ -57,8 +57,9 @@ impl Driver {
                 return Err(error);
             }
         };
-        // Discard pending results, which refer to the old data and would confuse the new engine. New limits
-        // still apply, so pass them to the old engine, from which the new one inherits them.
+        // Discard pending results, which refer to the old data and would confuse the new engine. Pending
+        // changes to the limits still matter, so apply those to the old engine. The new engine inherits its
+        // limits from the old one.
         while let Ok(done) = self.done.try_recv() {
             if let Ok(Input::Limits(limits)) = done {
                 limit_incomplete(&mut self.links, &limits);

@@ -10,16 +10,18 @@ use atomix_engine::{ScrubPace, ScrubStep};
 use atomix_protocol::{Entry, EntryId, Index};
 use atomix_storage::{StorageError, StorageReader};
 
-/// Limits a pass to 5 MiB/s. The steps are small because a read for a follower may have to wait for one of
-/// them.
+/// Limits the background corruption check to 5 MiB/s. Each step is small, because it can delay a read on
+/// behalf of a follower.
 pub(crate) const PACE: ScrubPace =
     ScrubPace { bytes: 256 << 10, interval: Duration::from_millis(50), pause: Duration::from_secs(10) };
 
-/// Runs scrub steps, and tracks the current pass if the storage backend has no scrub.
+/// Runs the background corruption check one step at a time. If the storage backend has no built-in check,
+/// this type also tracks the progress of the current pass.
 #[derive(Default)]
 pub(crate) struct Scrub(Option<Pass>);
 
-/// The progress of a pass over the newest snapshot and the log after it, as they were when the pass started.
+/// The progress of one pass, which reads the newest snapshot and the log entries that follow it. Data written
+/// after the pass started isn't included.
 struct Pass {
     /// The snapshot's last entry and its size in bytes.
     snapshot: Option<(EntryId, u64)>,
@@ -44,8 +46,8 @@ impl Scrub {
             self.0 = None;
         }
         match read {
-            // A database backend may be closed while its disk is full. Nothing depends on this read, so just
-            // end the pass.
+            // A storage backend that uses a database may have closed it because the disk is full. Nothing
+            // depends on this read, so just end the pass.
             Err(StorageError::Full(_)) => Ok(0),
             read => read,
         }

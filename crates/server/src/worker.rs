@@ -22,8 +22,8 @@ use crate::ServerError;
 /// limits the snapshot data in flight to each follower.
 pub(crate) type Done = Result<Input, ServerError>;
 
-/// The result of one call to a worker's function: when to call it again even if no job arrives, or the error
-/// that stops the worker.
+/// The result of one call to a worker's function. `Ok(Some(time))` asks for another call at that time even if
+/// no job arrives, and an error stops the worker.
 pub(crate) type Due = Result<Option<LocalTime>, StorageError>;
 
 /// A handle to a thread that runs jobs in order.

@@ -55,8 +55,8 @@ impl Admin {
         let health = health.clone();
         let answer = async move |method: Method, uri: Uri| health.answer(&method, uri.path());
         let builder = Server::builder(listener).name("admin").limits(limits);
-        // Treat `/metrics` as a probe too, so that new connections can replace one with a pending response.
-        // Slow readers then can't block a scrape.
+        // Treat `/metrics` like a health check, so that a new connection can evict one that is still
+        // receiving its response. This prevents slow readers from blocking a scrape.
         let builder = builder.probe("/metrics");
         let builder = PROBES.into_iter().fold(builder, |builder, path| builder.probe(path));
         let _entered = threads("atomix-admin", 1)?.enter();

@@ -160,8 +160,8 @@ fn start_http(
 
 fn gateway(replica: &Replica, args: &Flags) -> Gateway {
     // Each caller uses up to two file descriptors, one for each end of its connection to this server. During
-    // an upgrade from 0.1.2, so does each session that a caller opens, and the gateway derives its limit on
-    // those from the caller limit.
+    // an upgrade from 0.1.2, each session that a caller opens needs two as well. The gateway derives its
+    // limit for those sessions from the limit on callers.
     let max = ConnectionLimits::default().usable_connections() / 2;
     let mut limits = Limits::default();
     limits.callers = limits.callers.min(max);
@@ -214,8 +214,8 @@ fn configure(builder: ReplicaBuilder, args: &Flags) -> ReplicaBuilder {
     let builder = set(builder, args.wanted, ReplicaBuilder::member_kind);
     let builder = set(builder, args.priority, ReplicaBuilder::priority);
     let builder = set(builder, args.voters.map(usize::from), ReplicaBuilder::voters);
-    // The etcd gateway reads its own server's copy of the data, so by default every member that isn't a voter
-    // must be a standby.
+    // The etcd gateway reads from its own server's copy of the data, and reserve members have no copy. If the
+    // gateway is enabled, the default is therefore to make all non-voters standbys.
     let all = args.etcd_listen.is_some().then_some(usize::MAX);
     let builder = set(builder, args.standbys.or(all), ReplicaBuilder::standbys);
     let builder = set(builder, args.hand_over_timeout, ReplicaBuilder::hand_over_timeout);

@@ -140,8 +140,8 @@ fn obstacle(status: &Status) -> Option<String> {
         return None;
     }
     let notice = if status.notice.is_empty() { "no leader is known" } else { status.notice.as_str() };
-    // A wildcard address works within one machine, so it is only mentioned as a possible cause when the
-    // server isn't ready anyway.
+    // Advertising a wildcard address works if all servers are on one machine, so we only mention it as a
+    // possible cause when the server isn't ready.
     Some(match wildcard_advice(status.address.as_str()) {
         Some(advice) => format!("{notice}; {advice}"),
         None => notice.into(),

@@ -37,8 +37,8 @@ pub(crate) type Identity = (PathBuf, PathBuf);
 /// The TLS certificates that the `http` address uses to serve HTTPS.
 #[derive(Clone, Debug)]
 pub struct Certificates {
-    /// A separate TLS transport that reads the same files as the server's own, which doesn't exist until the
-    /// server has loaded its data.
+    /// A TLS transport that reads the cluster's certificate files. We can't use the server's own transport,
+    /// because that doesn't exist until the server has loaded its data.
     cluster: Option<TlsTransport>,
     https: Https,
 }

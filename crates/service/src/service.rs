@@ -23,8 +23,8 @@ use crate::{ServiceBuilder, ServiceError, Settings};
 /// operators depend on it.
 pub(crate) const LOG_TARGET: &str = "atomix_cli::serve";
 
-/// How long a graceful shutdown can take, in addition to the time spent waiting for another server to take
-/// over the vote.
+/// How long a graceful shutdown can take, not counting the time spent waiting for another server to replace
+/// this one as a voter.
 const SHUTDOWN: Duration = Duration::from_secs(5);
 
 /// A running [`Replica`] with health checks, metrics and graceful shutdown.
@@ -84,8 +84,9 @@ impl Service {
     /// # Panics
     /// Panics if it is called outside a tokio runtime that has I/O enabled.
     pub fn stopping(&self) -> impl Future<Output = ()> + Send + use<> {
-        // Watch for signals in a separate task as well. The application may still be waiting for its first
-        // session, and not polling the returned future yet. The notification makes that wait time out.
+        // Also watch for signals in a separate task. The application may not be polling the returned future
+        // yet, because it is still waiting for its first session. Notifying the replica's clients makes that
+        // wait time out.
         self.signal_task.get_or_init(|| {
             let signal = stop_signal();
             let notify = self.replica.stop_notifier();

@@ -10,8 +10,8 @@ pub(crate) use super::values::rights;
 use super::values::server_name;
 use super::{Cluster, ClusterQuery};
 
-/// The options with which a client authenticates. The `credentials` module reads the corresponding
-/// environment variables instead of clap, so that an empty variable counts as unset.
+/// A client's authentication options. Their environment variables are read by the `credentials` module rather
+/// than by clap, so that an empty variable counts as unset.
 #[derive(Clone, Debug, Default, Args)]
 pub(crate) struct Identity {
     /// Only connect if the cluster has this name [env: ATOMIX_CLUSTER_NAME]

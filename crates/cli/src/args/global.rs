@@ -10,8 +10,8 @@ use clap::{Arg, Args, Command};
 
 use super::{Cluster, output};
 
-/// The commands that run or check a server. They never ignore a global option, because silently ignoring an
-/// option such as `--tls-ca` would be dangerous.
+/// The commands that run or check a server. Unlike other commands, these reject a global option that they
+/// don't support, because silently ignoring an option such as `--tls-ca` would be dangerous.
 const SERVERS: [&str; 3] = ["serve", "dev", "config"];
 
 /// Adds the global options to the top-level command, so that they appear in its help and completions.
@@ -87,8 +87,8 @@ fn length_of(option: &Arg, word: &OsStr) -> Option<usize> {
         return if value.is_empty() { Some(2) } else { value.starts_with('=').then_some(1) };
     }
     let value = word.strip_prefix('-')?.strip_prefix(option.get_short()?)?;
-    // Only accept an attached value if it is a valid choice, because a word such as `-oops` may be a value to
-    // store in a map.
+    // In a word such as `-ojson`, only treat the remainder as the option's value if it is a valid choice. A
+    // word such as `-oops` may instead be a value that the user wants to store in a map.
     let is_choice =
         option.get_possible_values().iter().any(|it| it.matches(value.trim_start_matches('='), false));
     if value.is_empty() { Some(2) } else { is_choice.then_some(1) }

@@ -3,8 +3,8 @@
 
 use clap::{Args, ValueEnum};
 
-/// Commands that accept `--output` even if they have no `--json` flag for their output. Most of them print
-/// nothing of their own, only print a number, or always print JSON.
+/// The commands that accept `--output` even if they have no `--json` flag that controls their output. Most of
+/// these commands print nothing themselves, print only a number, or always print JSON.
 const WITHOUT_TEXT: &str = "set add, set remove, set contains, value clear, long get, long set, long add, \
     lock run, election run, shards run, shards remove, group join, group remove, semaphore run, semaphore set, barrier wait, \
     latch count-down, latch wait, tasks run, tasks work, tasks schedule, tasks cancel, tasks revive, \

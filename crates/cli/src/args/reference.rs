@@ -12,10 +12,11 @@ const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/co
 const UPDATE: &str = "UPDATE=1 cargo test -p atomix-cli --lib the_page";
 /// Columns of the manual's prose.
 const WIDTH: usize = 110;
-/// Number of commands from which on the page describes their common argument only once.
+/// An option that at least this many commands share is described only once on the reference page.
 const MIN_SHARED_USES: usize = 2;
 
-/// The commands whose notes only summarise a page in `docs/operations`, with its title and its file.
+/// The commands whose help notes only summarize a page in `docs/operations`. Each entry contains the command,
+/// the page's title and the page's file name.
 const EXPLAINED_ELSEWHERE: &[(&str, &str, &str)] = &[
     ("atomix serve", "Configuration", "configuration.md"),
     ("atomix config check", "Check the settings", "configuration.md#check-the-settings"),
@@ -54,7 +55,7 @@ lists the shared options that it accepts. If an argument means something differe
 command's own table describes it.
 ";
 
-/// The table rows of the arguments that several commands share, by the name of the argument.
+/// Maps the name of each argument that several commands share to the table row that describes it.
 type SharedRows = BTreeMap<String, String>;
 
 #[test]
@@ -90,7 +91,7 @@ fn page() -> String {
     page
 }
 
-/// Nearly all commands take `--output`, so the page names those that don't.
+/// Returns a sentence that lists the few commands that don't accept `--output`.
 fn output_note(atomix: &Command) -> String {
     let is_output = |arg: &Arg| arg.get_long() == Some("output") && !arg.is_hide_set();
     let others = leaves(atomix).into_iter().filter(|command| !command.get_arguments().any(is_output));
@@ -110,7 +111,7 @@ fn has_argument(command: &Command, id: &str) -> bool {
     command.get_arguments().any(|arg| arg.get_id() == id)
 }
 
-/// Returns the arguments of a command, without the options of `client` and the settings of a server.
+/// Returns a command's arguments, excluding the common options that `client` defines and the server settings.
 fn own_arguments<'a>(command: &'a Command, client: &Command) -> Vec<&'a Arg> {
     let is_client = has_argument(command, "cluster");
     let is_server = has_argument(command, "config");
@@ -131,7 +132,8 @@ fn name_of(arg: &Arg) -> String {
     arg.get_long().map_or_else(|| arg.to_string(), |long| format!("--{long}"))
 }
 
-/// Finds the rows that repeat. A name with several meanings, such as `--json`, shares only the most frequent.
+/// Finds the table rows that several commands share. If an argument such as `--json` has different
+/// descriptions in different commands, only the most common description is shared.
 fn shared_rows(atomix: &Command, client: &Command) -> SharedRows {
     let mut uses = BTreeMap::<String, BTreeMap<String, usize>>::new();
     for arg in leaves(atomix).into_iter().flat_map(|command| own_arguments(command, client)) {
@@ -141,7 +143,8 @@ fn shared_rows(atomix: &Command, client: &Command) -> SharedRows {
     }
     SharedRows::from_iter(uses.into_iter().filter_map(|(name, rows)| {
         let (row, count) = rows.into_iter().max_by_key(|(_, count)| *count)?;
-        // The name of a positional argument, such as `[ID]`, says little away from its command.
+        // Require one more use for a positional argument, because a name such as `[ID]` means little without
+        // its command.
         let minimum = MIN_SHARED_USES + usize::from(!name.starts_with("--"));
         (count >= minimum).then_some((name, row))
     }))
@@ -158,7 +161,8 @@ fn section(command: &Command, heading: &str, client: &Command, shared: &SharedRo
     text + &notes(command, &below) + &below
 }
 
-/// Returns the examples and notes of a command, without what its subcommands in `below` or another page say.
+/// Returns a command's examples and notes. Omits examples that already appear in `below`, which is the text
+/// for its subcommands, and notes that another page covers.
 fn notes(command: &Command, below: &str) -> String {
     let name = command.get_bin_name().expect("the command is built");
     let page = EXPLAINED_ELSEWHERE.iter().find(|(explained, ..)| *explained == name);
@@ -169,7 +173,8 @@ fn notes(command: &Command, below: &str) -> String {
         if paragraph.contains("\n ") {
             let lines = Vec::from_iter(paragraph.lines().filter(|line| {
                 let line = without_cluster(line);
-                // An example may only repeat the usage line, or another example with `--json`.
+                // Skip an example that is just the command's name, or that only differs from another example
+                // by using `--json` instead of `--long`.
                 let plain = line.trim_end_matches(" --json");
                 let is_variant = plain != line && paragraph.contains(&format!("{plain} --long"));
                 let is_repeated =
@@ -189,7 +194,7 @@ fn notes(command: &Command, below: &str) -> String {
     text
 }
 
-/// Describes the usage and the arguments of a command, but only names the shared options.
+/// Formats a command's usage line and its table of arguments. Shared options are only listed by name.
 fn usage_and_arguments(command: &Command, client: &Command, shared: &SharedRows) -> String {
     let mut rows = Vec::new();
     let mut shared_options = Vec::new();
@@ -218,7 +223,8 @@ fn code_block<'a>(lines: impl Iterator<Item = &'a str>) -> String {
     format!("\n```text\n{}\n```\n", Vec::from_iter(lines.map(without_cluster)).join("\n"))
 }
 
-/// Removes the `--cluster` that the introduction states for all commands. A list of several servers stays.
+/// Removes the `--cluster` option from a line, because the page's introduction explains it for all commands.
+/// The option is kept if it lists several servers.
 fn without_cluster(line: &str) -> String {
     format!("{line} ")
         .replace(" --cluster <HOST:PORT,...> ", " ")
@@ -257,8 +263,8 @@ fn row(arg: &Arg) -> Option<String> {
     Some(format!("| {} |\n", cells.join(" | ")))
 }
 
-/// Escapes what Markdown would interpret in plain text. Code in backticks stays, and flags become code, so that
-/// no renderer turns their hyphens into a dash.
+/// Escapes Markdown's special characters in plain text, leaving code in backticks unchanged. Also wraps flags
+/// in backticks, so that a renderer can't turn `--` into a dash.
 fn escaped(text: &str) -> String {
     let word = |word: &str| match word.trim_end_matches([',', '.', ';', ':', ')', ']']) {
         flag if flag.starts_with("--") => format!("`{flag}`{}", &word[flag.len()..]),

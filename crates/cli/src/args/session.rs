@@ -123,8 +123,8 @@ pub(crate) enum HolderOrder {
     Duration,
 }
 
-/// Arguments of a status command. Its text output only lists clients on a terminal or with `--long`, because
-/// scripts rely on the short format.
+/// The arguments of a status command. Because scripts rely on the short format, the text output lists clients
+/// only if it goes to a terminal or `--long` is set.
 #[derive(Debug, Args)]
 pub(crate) struct StatusQuery {
     #[command(flatten)]

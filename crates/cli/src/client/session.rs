@@ -100,8 +100,9 @@ async fn run(
     result
 }
 
-/// Adds context to a failed result: why the session ended, if the cause was a restore, a denial, an operator
-/// or an ignored revocation, and which permission the client is missing.
+/// Adds context to an error message. The context says which permission the client is missing, if any. It also
+/// says why the session ended, if that was due to a restore, an access denial, an operator or an ignored
+/// revocation.
 pub(crate) fn explained<T>(atomix: &Atomix, result: Result<T>) -> Result<T> {
     result.map_err(|failure| match (atomix.session_end(), atomix.missing_right()) {
         (Some(end @ SessionEnd::Denied), Some(missing)) => Failure::new(

@@ -31,7 +31,8 @@ pub(super) enum Event {
     Lost,
 }
 
-/// Runs a holder until the demo stops it, or until it has both had a write rejected and lost its guard.
+/// Runs a holder process until the demo stops it. The process also exits once the store has rejected one of
+/// its writes and it has noticed that it lost the lock or leadership.
 ///
 /// # Errors
 /// Returns an error if the cluster or the fenced store can't be reached.
@@ -48,7 +49,7 @@ pub(crate) async fn run(args: DemoHolder) -> Result {
     .await
 }
 
-/// Keeps writing until the store rejects a write, and also waits for the guard to be lost.
+/// Keeps writing until the store rejects a write. Concurrently, waits for the lock or leadership to be lost.
 async fn write(guard: &impl Grant, token: u64, port: u16) -> Result {
     report(&Event::Granted(token));
     let writing = async {

@@ -95,9 +95,9 @@ pub(super) async fn as_child(
     session_timeout: Duration,
     work: impl AsyncFnOnce(&Atomix) -> Result,
 ) -> Result {
-    // On Linux, have the kernel kill this process when the thread that started it exits, which works even
-    // while the process is frozen. Other systems rely on standard input closing, so a process is left behind
-    // if the demo is killed while the process is frozen.
+    // On Linux, ask the kernel to kill this process when the thread that started it exits. This works even
+    // while the process is frozen. On other systems, the process has to notice that its standard input
+    // closed, so it is left behind if the demo is killed while it is frozen.
     #[cfg(target_os = "linux")]
     rustix::process::set_parent_process_death_signal(Some(Signal::KILL)).map_err(std::io::Error::from)?;
     // Don't warn about outages, because the demo causes them on purpose.

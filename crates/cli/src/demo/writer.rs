@@ -37,9 +37,9 @@ pub(super) fn split<W>(outcomes: &[Outcome<W>]) -> [impl Iterator<Item = &W>; 2]
 /// Measurements from killing the leader once.
 pub(super) struct Kill {
     pub(super) at: Instant,
-    /// When the requested number of writes had been acknowledged after the kill.
+    /// The time when enough writes had been acknowledged after the leader was killed.
     pub(super) passed: Instant,
-    /// How many retried commands the next leader answered with a stored response.
+    /// The number of retried commands that the new leader deduplicated by returning a stored response.
     pub(super) from_table: u64,
 }
 

@@ -37,7 +37,8 @@ impl Listener {
         let mut builder =
             set(builder, https.map_err(|error| failure!(Usage, "{error}"))?, GatewayBuilder::https);
         if args.http.is_some() {
-            // Leave half of the open file limit for the HTTP API's connections and its callers' sessions.
+            // Use only half of the open file limit, because the HTTP API also needs file descriptors for its
+            // connections and its callers' sessions.
             let mut limits = ConnectionLimits::default();
             (limits.connections, limits.file_percent) = (65_536, 50);
             builder = builder.limits(limits);

@@ -10,10 +10,10 @@ use clap::ArgMatches;
 use super::{Failure, changes, failure};
 use crate::output::text::message;
 
-/// The message for a client that has no ACL rules at all. The server rejects such a client before the client
-/// mentions a path.
+/// The error message for a client that isn't mentioned in any ACL rule. The message contains no path, because
+/// the server rejects such a client before it requests one.
 const NO_RULES: &str = "no rule allows this client to access the cluster";
-/// The advice that follows `NO_RULES` if the command line doesn't contain a path either.
+/// The advice to append to `NO_RULES` if we can't tell from the command line which path the client needs.
 const FIRST_RULE: &str =
     "ask an operator to add a rule for this client with `atomix permit add CLIENT RIGHTS PREFIX`";
 /// Tells the user where to find the client name for a new rule, because a client that uses an access token
@@ -33,8 +33,8 @@ pub(crate) fn of_manager(error: Error) -> Failure {
     }
 }
 
-/// Converts the error from a request that any ACL rule allows, such as connecting or reading a server's
-/// status.
+/// Converts an error into a failure, for a request that is open to every client that has at least one ACL
+/// rule. Examples are connecting and reading a server's status.
 pub(crate) fn of_any_client(error: Error) -> Failure {
     match error {
         Error::Denied(Denial::Forbidden) => failure!("{NO_RULES}: {FIRST_RULE}; {NAME}"),
@@ -56,7 +56,7 @@ pub(crate) fn naming(missing: &MissingRight, failure: Failure) -> Failure {
     Failure { message: failure.message.replacen(&Denial::Forbidden.to_string(), &words, 1), ..failure }
 }
 
-/// Adds the permission and the path that the command needs to a denial that doesn't mention them.
+/// If an access denial doesn't say which permission the command needs at which path, adds those details.
 ///
 /// Servers don't provide these details to a client that has no rules, and older servers never provide them.
 pub(crate) fn of_command(line: &ArgMatches, failure: Failure) -> Failure {
@@ -77,8 +77,9 @@ pub(crate) fn of_command(line: &ArgMatches, failure: Failure) -> Failure {
     Failure { message: message.replacen(&Denial::Forbidden.to_string(), &unnamed, 1), ..failure }
 }
 
-/// Replaces `read` in a denial with the permission that the whole command needs. For example, `queue clear`
-/// first checks whether the queue exists, so the server only reports that `read` is missing.
+/// Rewrites an access denial that mentions `read` so that it names the permission that the whole command
+/// needs. For example, `queue clear` first checks whether the queue exists, so the server only reports that
+/// `read` is missing.
 fn instead_of_read(right: Right, failure: Failure) -> Failure {
     const REMEDY: &str = "ask an operator to run `atomix permit add ";
     let Some((cause, rule)) = failure.message.split_once(REMEDY) else { return failure };

@@ -274,7 +274,7 @@ from!(
     WatchEnd
 );
 
-/// Returns the exit code and advice for an error about which only its effect is known.
+/// Returns the exit code and advice for an error, based only on whether the operation took effect.
 fn by_effect(effect: Effect) -> (Exit, &'static str) {
     match effect {
         Effect::NotDone => (Exit::Refused, "nothing was changed"),

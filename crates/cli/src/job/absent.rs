@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use super::{Ending, Interrupt, Job};
 
-/// Always fails. Callers check [`ensure_supported`](super::ensure_supported) before they acquire a grant.
+/// Always fails. Callers avoid this by calling [`ensure_supported`](super::ensure_supported) before they
+/// acquire a lock or other grant.
 pub(crate) async fn watch(
     _: &Job<'_>,
     _valid_for: impl Fn() -> Duration,

@@ -22,8 +22,8 @@ use crate::signals;
 
 /// A path to the running executable that works even if an upgrade replaced the file.
 const OWN_PROGRAM: &str = "/proc/self/exe";
-/// How long to wait for the supervisor to finish after the deadline. Each time a wait runs out, this process
-/// sends SIGKILL to the descendants itself.
+/// A series of timeouts for the supervisor to finish after the command's deadline. Each time one expires,
+/// this process sends SIGKILL directly to the command's processes.
 const FINISH: [Duration; 4] =
     [Duration::from_millis(8), Duration::from_millis(32), Duration::from_millis(250), Duration::from_secs(2)];
 
@@ -66,8 +66,9 @@ impl SupervisedCommand {
         if let Some(stderr) = &job.stderr {
             supervisor.stderr(stderr.try_clone()?);
         }
-        // Finding unrelated children reads all of `/proc`, so cache the result when running many commands.
-        // Commands can only leave new unrelated children behind with `--command-only`.
+        // Finding the children that don't belong to any command requires reading all of `/proc`, so cache the
+        // result if we run many commands. Don't cache it with `--command-only`, which lets a command leave
+        // more such children behind.
         static INHERITED_CHILDREN: OnceLock<Vec<Pid>> = OnceLock::new();
         let unrelated_children = if job.is_alone || job.args.command_only {
             Descendants::unrelated_children()
@@ -99,7 +100,8 @@ impl SupervisedCommand {
             self.descendants.adopt();
             let killer = self.killer.get_or_insert_with(|| Killer::begin(&self.descendants, None));
             while let Some(pause) = killer.round() {
-                // Yield instead of sleeping, because a timer would add a millisecond for each slice of PIDs.
+                // Yield instead of sleeping for a zero pause, because a timer would add a millisecond to
+                // every round of the PID scan.
                 if pause.is_zero() { yield_now().await } else { sleep(pause).await }
             }
         }
@@ -116,7 +118,8 @@ impl SupervisedCommand {
         let _ = kill_process_group(self.pid, signal);
     }
 
-    /// Terminates the command and its descendants, with SIGTERM now and SIGKILL at the time `kill`.
+    /// Terminates the command and its descendants. Sends SIGTERM immediately, and SIGKILL when the clock
+    /// reaches `kill`.
     ///
     /// The supervisor sends both signals, so they arrive even if this process is stopped in the meantime.
     pub(super) async fn end(&mut self, kill: Duration) -> io::Result<()> {

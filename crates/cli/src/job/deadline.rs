@@ -6,11 +6,11 @@ use nix::sys::signal::{SigEvent, SigevNotify, Signal};
 use nix::sys::timer::{Expiration, Timer, TimerSetTimeFlags};
 use rustix::time::{ClockId, clock_gettime};
 
-/// The grace period is divided into this many parts. SIGKILL is sent when one part remains, because processes
-/// take some time to exit.
+/// The grace period is divided into this many equal parts. SIGKILL is sent one part before the end, because
+/// even killed processes take some time to exit.
 const KILL_PART: u32 = 5;
-/// The supervisor sends SIGTERM when this many parts of the grace period remain. This is a fallback for a
-/// stopped parent, because a running parent requests SIGTERM at the start of the grace period.
+/// The supervisor sends SIGTERM when this many parts of the grace period remain. This only matters if the
+/// parent process is stopped, because the parent normally requests SIGTERM at the start of the grace period.
 const TERM_PARTS: u32 = 3;
 /// The interval at which an alarm repeats its signal.
 const REPEAT: Duration = Duration::from_millis(10);
@@ -25,7 +25,8 @@ pub(super) struct Deadline {
 }
 
 impl Deadline {
-    /// Returns the deadline for a grant that no other client can acquire before `sure_until`.
+    /// Computes a command's deadline. `sure_until` is the earliest time that another client could acquire the
+    /// lock or other grant.
     pub(super) fn new(sure_until: Duration, grace: Duration) -> Self {
         let part = grace / KILL_PART;
         let term = Some(sure_until.saturating_sub(part * TERM_PARTS));

@@ -14,8 +14,9 @@ use super::{children, siblings};
 
 /// The maximum number of times to search for processes that started while we were stopping the others.
 const STOP_ROUNDS: usize = 16;
-/// How many of the oldest PIDs, and how many of the newest, to scan for adopted leavers when `/proc` is
-/// unavailable. SIGKILL isn't subject to this limit.
+/// How many PIDs to scan when we have to find the processes that left the command's process group without
+/// using `/proc`. We scan this many above the supervisor's PID, and this many below the newest PID. The limit
+/// doesn't apply when sending SIGKILL.
 const SIGNAL_SCAN_IDS: i32 = 8_192;
 
 /// The descendants of a supervisor.
@@ -109,7 +110,8 @@ impl Descendants {
         }
     }
 
-    /// Signals the leavers that this process adopted, and their process groups, without using `/proc`.
+    /// Signals the adopted children that left the command's process group, along with any groups that the
+    /// command created for them. Doesn't use `/proc`.
     fn signal_adopted_leavers(&self, signal: Signal) {
         let oldest = self.supervisor.as_raw_pid();
         let newest = children::newest_id().map_or(oldest, Pid::as_raw_pid);

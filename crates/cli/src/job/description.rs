@@ -20,8 +20,8 @@ pub(crate) struct Job<'a> {
     pub(crate) args: &'a args::Job,
     pub(crate) grace: Duration,
     pub(crate) environment: Environment,
-    /// Whether this is the only command that this process runs. Only such a command can inherit standard
-    /// input and be suspended with Ctrl-Z.
+    /// Whether this process runs only this one command. If it runs several, they can't inherit standard input
+    /// or be suspended with Ctrl-Z.
     pub(crate) is_alone: bool,
     /// Whether the caller lets the command keep running after the first SIGTERM. This only affects the
     /// message about processes that outlived the command.
@@ -59,8 +59,9 @@ pub(crate) struct Status {
     pub(crate) code: u8,
     /// Whether the command was started. If not, `code` is the supervisor's own exit code.
     pub(crate) is_started: bool,
-    /// A termination signal that the supervisor received, which is reported only if the command failed.
-    /// Terminals and service managers send their signals to both processes.
+    /// The termination signal that the supervisor received, if any. This is only set if the command failed.
+    /// Terminals and service managers signal both the supervisor and the command, so the signal is the likely
+    /// cause.
     pub(crate) group_signal: Option<Signal>,
 }
 

@@ -1,5 +1,5 @@
-//! The grace period, which is how long a command gets to exit before its lock or task could pass to another
-//! client. A command runs only while its session is certain to last longer than that.
+//! The grace period is the time that a command is given to exit before another client could acquire its lock
+//! or task. A command may keep running only while its session is guaranteed to outlast the grace period.
 
 use std::future::pending;
 use std::sync::Once;
@@ -15,8 +15,9 @@ use crate::output::stderr;
 /// The default grace period is this long, or the session timeout divided by [`DEFAULT_DIVISOR`] if that is less.
 const DEFAULT: Duration = Duration::from_secs(1);
 const DEFAULT_DIVISOR: u32 = 5;
-/// A client renews its session after each third of the timeout. With a grace period of more than another
-/// third, a slightly late renewal would be enough to stop the command.
+/// The grace period must not exceed the session timeout divided by this number. A client renews its session
+/// three times per timeout, so with a longer grace period, even a slightly late renewal could stop the
+/// command.
 const MAX_DIVISOR: u32 = 3;
 
 /// Returns the grace period. Fails if it is too long for the requested session timeout.
@@ -44,7 +45,8 @@ pub(crate) fn check_granted_timeout(atomix: &Atomix, grace: Duration) -> Result 
     Ok(())
 }
 
-/// Repeats [`check_granted_timeout`] for each new session of a client that recovers, until the check fails.
+/// Calls [`check_granted_timeout`] again whenever the session's state changes, which includes opening a new
+/// session. Returns only when the check fails.
 pub(crate) async fn timeout_becomes_too_short(atomix: &Atomix, grace: Duration) -> Failure {
     let mut states = atomix.states();
     loop {
@@ -73,7 +75,8 @@ fn compare(grace: Duration, granted: Duration) -> Result<Option<String>> {
             longest.as_millis(),
         )
     };
-    // The client never relies on the whole timeout, because its clock and the leader's may drift apart.
+    // The client treats its session as valid for less than the full timeout, to allow for drift between its
+    // clock and the leader's.
     let longest_validity = granted.mul_f64((1.0 - CLOCK_DRIFT) / (1.0 + CLOCK_DRIFT));
     if grace >= longest_validity {
         bail!(Usage, "{}", explain("the command can never start"));

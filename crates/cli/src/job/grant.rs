@@ -16,7 +16,8 @@ pub(crate) trait Grant {
     const LOSS: &'static str = "the resource was deleted, the cluster was unreachable, or the cluster was restored from a \
          backup or a copy";
 
-    /// Returns how much longer no other client can acquire the grant, or zero if there is no such guarantee.
+    /// Returns how much longer the grant is guaranteed not to pass to another client, or zero if there is no
+    /// such guarantee.
     fn valid_for(&self) -> Duration;
 
     /// Resolves when the grant is lost.

@@ -23,7 +23,8 @@ const SLICE: i32 = 1 << 12;
 const RECENT: i32 = 256;
 /// How often to scan the recent PIDs, in rounds.
 const RECENT_EVERY: usize = 8;
-/// How many PIDs to scan above that of a reaped process, since its children are likely to be there.
+/// After reaping a process, scan this many of the PIDs that follow its own, because its children are likely
+/// to be among them.
 const CHILD_IDS: i32 = 16;
 /// The maximum number of children to reap in one round.
 const MAX_REAPED: usize = 1_024;
@@ -46,8 +47,9 @@ pub(super) struct Killer {
 }
 
 impl Killer {
-    /// Kills the command's process group and prepares the scan. `refuge` is another group in this session,
-    /// which the supervisor can join temporarily to avoid killing itself.
+    /// Kills the command's process group and prepares to scan for the remaining processes. The supervisor
+    /// belongs to that group, so it avoids killing itself by temporarily joining `refuge`, another group in
+    /// the same session.
     pub(super) fn begin(descendants: &Descendants, refuge: Option<Pid>) -> Self {
         kill_group(descendants.supervisor, refuge);
         let oldest = descendants.supervisor.as_raw_pid();
@@ -73,10 +75,11 @@ impl Killer {
         }
         self.rounds += 1;
         let has_searched_all = self.rounds > self.slices.len();
-        // Reading `/proc` is slow, so back off exponentially until all PIDs have been scanned.
+        // Reading `/proc` is slow, so only do it in rounds 1, 2, 4, 8 and so on until all PIDs have been
+        // scanned.
         let is_thorough = self.rounds.is_power_of_two() || has_searched_all;
-        // Also kill the deeper descendants directly. A traced process can be held up while exiting, in which
-        // case we can't adopt its children yet.
+        // Also kill the descendants that aren't our direct children. A debugger can delay the exit of a
+        // process that it traces, and we can't adopt that process's children until it has exited.
         if is_thorough {
             self.descendants.signal_listed(Signal::KILL);
         }
@@ -91,7 +94,8 @@ impl Killer {
         if !has_searched_all {
             return Some(Duration::ZERO);
         }
-        // If we have unrelated children, the kernel will never report that none are left.
+        // If we have children that don't belong to the command, the kernel will never report that no children
+        // are left. In that case, stop as soon as a round finds nothing.
         if found == 0 && !has_reaped && self.descendants.has_foreign_children() {
             return None;
         }
@@ -130,8 +134,8 @@ impl Killer {
         true
     }
 
-    /// Kills those of `ids` that are our children and belong to the command, along with any process groups
-    /// that the command created for them. Returns the number of children found.
+    /// Kills each process in `ids` that is our child and belongs to the command. Also kills its process group
+    /// if the command created that group. Returns the number of such children.
     fn kill_children(&self, ids: impl Iterator<Item = Pid>) -> usize {
         let mut found = 0;
         for child in ids.filter(|pid| self.descendants.is_child(*pid)) {

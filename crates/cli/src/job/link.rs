@@ -37,8 +37,8 @@ pub(super) enum Report {
     /// The command failed after the supervisor received the signal with this number, so the command probably
     /// received it too.
     Signalled(i32),
-    /// All processes exited or were allowed to keep running. If the supervisor exits without sending this
-    /// report, the parent must kill them.
+    /// All of the command's processes have exited, or the parent allowed them to keep running. If the
+    /// supervisor exits without sending this report, the parent must kill them.
     Done,
     /// The supervisor exited with this code, which is normally the command's. The parent generates this
     /// report itself.
@@ -75,7 +75,8 @@ impl Link {
         Ok((Link::from_blocking(ours)?, theirs.into()))
     }
 
-    /// Takes over the socket in the supervisor. Also returns the command's standard input.
+    /// Opens the supervisor's end of the socket, which is its standard input. Also returns the file
+    /// descriptor that the parent sent for use as the command's standard input.
     pub(super) fn adopt() -> io::Result<(Self, OwnedFd)> {
         let ours = Blocking::from(stdin().as_fd().try_clone_to_owned()?);
         let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];

@@ -94,8 +94,8 @@ pub(crate) async fn run_with<G: Grant>(
     let grace = grace(args.grace, args.session_timeout)?;
     let atomix = signals.interrupt(session::connect(&at.cluster, args.session_timeout, G::RECOVERS)).await?;
     let acquire = async {
-        // Skip the check for a grant that survives the loss of its session, because its command doesn't
-        // depend on the session timeout.
+        // Skip the session timeout check if the client reacquires the grant after losing its session, as it
+        // does for a group membership. The command then doesn't depend on the timeout.
         if !G::RECOVERS {
             check_granted_timeout(&atomix, grace)?;
         }

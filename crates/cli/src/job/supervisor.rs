@@ -53,7 +53,7 @@ struct Supervisor {
 
 /// The reason why supervision finished.
 enum End {
-    /// All processes exited or were allowed to keep running.
+    /// All of the command's processes have exited, or the parent allowed them to keep running.
     Done,
     Expired,
     ParentEnded,
@@ -72,11 +72,13 @@ pub(crate) async fn run(command: &[OsString]) -> Result<u8> {
     // Signals sent to the process group are meant for the command. Catch them, because by default they would
     // terminate or stop the supervisor.
     let mut endings = Signals::to(&[Signal::INT, Signal::TERM, Signal::HUP, Signal::QUIT])?;
-    // SIGCONT needs a handler too, because the kernel doesn't repeat a timer whose signal is ignored.
+    // Catch SIGCONT too. The deadline timer sends it repeatedly, but the kernel doesn't rearm a timer whose
+    // signal is ignored.
     let stopping = [Signal::TSTP, Signal::TTIN, Signal::TTOU, Signal::CONT];
     let _caught = (Signals::to(&[Signal::USR1, Signal::USR2])?, Signals::to(&stopping)?);
     let _ = set_parent_process_death_signal(Some(Signal::CONT));
-    // Set up both of these before starting the command, so that we can't miss its exit or any orphans.
+    // Listen for SIGCHLD and become a subreaper before starting the command, so that we can't miss its exit
+    // or any of its orphans.
     let children = unix::signal(unix::SignalKind::child())?;
     let descendants = Descendants::by(getpid(), Vec::new());
     let parent_group = getppid().and_then(group_of);

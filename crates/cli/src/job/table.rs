@@ -67,8 +67,8 @@ impl Process {
 
 /// Returns all visible processes, or `None` if `/proc` is unreadable or belongs to another PID namespace.
 pub(super) fn all() -> Option<Vec<Process>> {
-    // `NSpid` lists our PID in every namespace from the one that `/proc` belongs to down to our own. It has a
-    // single entry only if those two are the same.
+    // Check that `/proc` belongs to our PID namespace. `NSpid` lists our PID in each nested namespace,
+    // starting with the namespace of `/proc`, so it has a single entry only if that namespace is ours.
     let ids = own_status("NSpid").or_else(|| own_status("Pid"))?;
     if ids != getpid().as_raw_pid().to_string() {
         return None;

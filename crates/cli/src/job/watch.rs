@@ -110,7 +110,8 @@ pub(crate) async fn run(
 }
 
 impl Watch<'_> {
-    /// Resumes suspended processes and lists remaining ones. Must be called only after checking the grant.
+    /// Resumes the command's processes if we suspended them, and prints the ones that outlived the command if
+    /// it is time to do so. The caller must first check that the grant is still held.
     fn run_deferred(&mut self) {
         if std::mem::take(&mut self.is_suspended) {
             self.supervised.descendants.signal(Signal::CONT);
@@ -148,8 +149,9 @@ impl Watch<'_> {
         self.is_left = true;
         self.list_remaining_at = Some(Instant::now() + LIST_REMAINING_AFTER);
         if self.is_interrupted {
-            // The processes in the group already received the signal and may be cleaning up, so signal only
-            // those outside it. If the user sends another signal, all remaining processes get SIGTERM.
+            // The processes in the command's process group already received the signal and may be cleaning
+            // up, so only signal the ones that left the group. If the user sends another signal, all
+            // remaining processes get SIGTERM.
             self.supervised.link.send(Order::TerminateLeavers);
         } else if self.job.args.command_only {
             self.supervised.link.send(Order::Release);
@@ -187,7 +189,8 @@ impl Watch<'_> {
         self.supervised.descendants.stop();
         self.is_suspended = true;
         let Ok(mut continued) = Signals::to(&[Signal::CONT]) else { return false };
-        // Use SIGTTIN, because SIGSTOP would stop us even if no shell can resume us, and we catch SIGTSTP.
+        // Stop ourselves with SIGTTIN. SIGTSTP wouldn't work because we catch it, and SIGSTOP would stop us
+        // even if there is no shell to resume us.
         let _ = kill_current_process_group(Signal::TTIN);
         timeout(STOP, continued.next()).await.is_ok()
     }

@@ -13,7 +13,8 @@ use crate::operations::status::{Answer, answered};
 /// One server, with the responses from all addresses that lead to it.
 #[derive(Debug)]
 pub(crate) struct Server {
-    /// The response to display. A successful response is preferred, and then one from the advertised address.
+    /// The response to display. We prefer a successful response, and break ties in favor of the server's
+    /// advertised address.
     pub(crate) answer: Answer,
     pub(crate) others: Vec<Answer>,
 }
@@ -27,8 +28,8 @@ pub(crate) async fn deduplicate(answers: Vec<Answer>) -> Vec<Server> {
     let mut servers = Vec::<(String, Server)>::new();
     for (mut answer, address) in answers.into_iter().zip(advertised) {
         let is_same = |(own, server): &&mut (String, Server)| match (&server.answer.status, &answer.status) {
-            // Compare the addresses too, because a server that runs on a copied data directory has the same
-            // incarnation as the original.
+            // Compare the addresses too. The incarnation identifies a data directory, so a server that runs
+            // on a copy of a directory has the same incarnation as the original server.
             (Ok(one), Ok(other)) => one.incarnation == other.incarnation && one.address == other.address,
             _ => *own == address,
         };
@@ -44,8 +45,8 @@ pub(crate) async fn deduplicate(answers: Vec<Answer>) -> Vec<Server> {
     servers.into_iter().map(|(_, server)| server).collect()
 }
 
-/// Returns the advertised address of the server that was queried. Falls back to the queried address if the
-/// server didn't respond and doesn't match exactly one member.
+/// Returns the advertised address of the queried server. If the server didn't respond, looks for it in
+/// `members`, and falls back to the queried address unless exactly one member matches.
 async fn advertised_address(answer: &Answer, members: &[Member]) -> String {
     match &answer.status {
         Ok(status) => status.client_address.to_string(),

@@ -68,8 +68,8 @@ fn paths_of(stem: &Path) -> [PathBuf; 2] {
     ["key", "pem"].map(|ending| stem.with_added_extension(ending))
 }
 
-/// Returns an error if an output path is a link to another file in `paths`, which writing would overwrite.
-/// The first two paths are the CA's files, and the rest are the outputs.
+/// Fails if an output path links to the same file as another path in `paths`, because writing the output
+/// would overwrite that file. The first two paths are the CA's files, and the rest are the outputs.
 fn refuse_shared_files(paths: &[PathBuf]) -> Result {
     let identity = |path: &PathBuf| fs::metadata(path).ok().map(|file| (file.dev(), file.ino()));
     for (place, path) in paths.iter().enumerate().skip(2) {
@@ -97,8 +97,9 @@ fn save(stem: &Path, certificate: &str, key: &str, replaces: bool, is_json: bool
     let mut drafts = Vec::new();
     for (path, text, mode) in [(&paths[0], key, 0o600), (&paths[1], certificate, 0o644)] {
         let (draft, loss) = Draft::new(path, text, mode).map_err(|error| failed(path, error))?;
-        // Fail now if someone would lose access to the file. A server that can't read its new key would keep
-        // running until its old certificate expired, which would hide the problem.
+        // Fail now if replacing the file would lock out one of its users. Otherwise, the problem could go
+        // unnoticed, because a server that can't read its new key keeps running until its old certificate
+        // expires.
         if let Some(loss) = loss {
             bail!("{loss}; nothing was changed");
         }

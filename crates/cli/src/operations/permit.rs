@@ -87,8 +87,8 @@ async fn add(atomix: &Atomix, all: &DistributedPermissions, rules: &Rules, added
     let is_first = before.rules.is_empty();
     rules.guarded.check(before, |after| after.rules.extend(added.clone()))?;
     match all.add_all(added).await {
-        // The first rule can end this client's own session. Being denied proves that the cluster now has a
-        // rule, so treat that as success.
+        // Adding the first rule enables access control, which can end this client's own session. Such a
+        // denial proves that the cluster now has a rule, so treat it as success.
         Err(CallError::Resource(error))
             if is_first && error.is_unknown() && atomix.session_end() == Some(SessionEnd::Denied) => {}
         added => _ = added?,
@@ -120,8 +120,9 @@ impl Rules {
 }
 
 impl LockoutGuard {
-    /// Rejects a change after which no client with the `manage` permission at `/` could authenticate. The
-    /// check is skipped with `--force`, and with TLS, because the CA can issue a certificate for any name.
+    /// Rejects a change that would lock out every client with the `manage` permission at `/`. The check is
+    /// skipped with `--force`. It is also skipped with TLS, because the CA can issue a certificate for any
+    /// client name.
     fn check(&self, mut listing: Listing, change: impl FnOnce(&mut Listing)) -> Result {
         let was_locked = locked_out(&listing).is_some();
         change(&mut listing);
@@ -137,8 +138,9 @@ impl LockoutGuard {
     }
 }
 
-/// Returns the name of a client with the `manage` permission at `/` if no such client can log in, either with
-/// a token or anonymously. The cluster itself rejects a set of rules that has no such client at all.
+/// Checks whether all clients with the `manage` permission at `/` are locked out, and if so returns the name
+/// of one of them. A client is locked out if it has no token and isn't `anonymous`. We needn't check that
+/// such a client exists, because the cluster does that.
 fn locked_out(Listing { rules, tokens }: &Listing) -> Option<&str> {
     let manages = |rule: &&Rule| rule.right == Right::Manage && rule.prefix == "/";
     let managers = || rules.iter().filter(manages).map(|rule| &*rule.client);

@@ -38,7 +38,8 @@ pub(crate) async fn run(ClusterQuery { cluster, json }: &ClusterQuery) -> Result
     let transport = atomix::with_relays(direct.clone(), &cluster.cluster);
     let answers = query_all(&transport, &cluster.cluster, cluster.timeout).await?;
     let name = match cluster.identity.expected_name() {
-        // The transport rejects servers with any other name.
+        // There is no need to ask for the name, because the transport rejects servers with a different
+        // cluster name.
         Some(expected) => atomix::parse_cluster_name(&expected).ok(),
         None => cluster_name(direct, &answers, cluster.timeout).await,
     };
@@ -87,8 +88,8 @@ pub(crate) async fn run(ClusterQuery { cluster, json }: &ClusterQuery) -> Result
     Ok(())
 }
 
-/// Asks for the name of the cluster whose ID the report starts with, or of the first server if no cluster has
-/// formed yet.
+/// Asks for the cluster's name. Queries the first server that reported a cluster ID, or the first server that
+/// responded if no cluster has formed yet.
 async fn cluster_name(transport: Arc<dyn Transport>, answers: &[Answer], within: Duration) -> Option<String> {
     let cluster = answered(answers).find_map(|status| status.cluster);
     let server =
@@ -137,7 +138,8 @@ pub(crate) async fn query_all(
     }
     let members = answered(&answers).flat_map(|status| &status.members);
     let mut others: BTreeSet<String> = members.map(|member| member.client_address.to_string()).collect();
-    // A member's address can be empty, because a server may omit one that leads to another cluster.
+    // Skip empty addresses. A server may leave a member's address blank if that address leads to another
+    // cluster.
     others.retain(|address| !address.is_empty() && !servers.contains(address));
     answers.extend(query(transport, &Vec::from_iter(others), within).await);
     Ok(answers)
@@ -190,8 +192,8 @@ pub fn ratio(of: u64, per: u64) -> Option<f64> {
     (per > 0).then(|| of as f64 / per as f64)
 }
 
-/// Returns the index up to which a server must repair its log, as JSON. The value is null if the server isn't
-/// repairing its log or doesn't know how far the lost log reached.
+/// Returns the log index that a server must reach to finish repairing its log, as JSON. The value is null if
+/// the server isn't repairing its log, or doesn't know how many entries it lost.
 pub(crate) fn repair_until_as_json(until: Option<Index>) -> Value {
     json!(until.filter(|until| *until != REACH_UNKNOWN).map(|index| index.0))
 }
@@ -329,8 +331,8 @@ fn too_few_votes(answers: &[Answer]) -> Option<String> {
     let addresses = addresses.join(", ");
     let needed = voters / 2 + 1;
     let is_led = answered(answers).any(|status| status.role == "leader");
-    // Require `corrupt > 0`, because a cluster that hasn't formed yet has no voters and would otherwise
-    // match.
+    // Check `corrupt > 0` as well. A cluster that hasn't formed yet has no voters, so it would otherwise
+    // appear to have lost its majority.
     let lacks_majority = corrupt > 0 && voters - corrupt < needed;
     if is_led || !lacks_majority {
         return None;

@@ -87,8 +87,8 @@ async fn share(atomix: &Atomix, at: &At, wait: &WaitLimit) -> Result<ReadGuard> 
     granted(atomix, share, "lock", at, wait).await
 }
 
-/// Returns the grant, or an error that lists the current holders if the request timed out. `kind` is the
-/// subcommand to suggest for checking the status.
+/// Returns the acquired lock or permit. If `grant` is `None` because the request timed out, returns an error
+/// that lists the current holders and suggests running `atomix <kind> status`.
 async fn granted<G>(
     atomix: &Atomix,
     grant: Option<G>,
@@ -214,8 +214,8 @@ async fn campaign(at: &At, data: Option<&Any>, job: &args::Job) -> Result<u8> {
     let mut signals = Signals::to_pass_on(at.cluster.exit_with_stdin)?;
     let mut has_connected = false;
     loop {
-        // Forget the previous client, so that its lost session doesn't make us retry a permanent failure such
-        // as a denied connection.
+        // Start each attempt without a client. If we kept the previous one, its lost session would make a
+        // permanent failure, such as a denied connection, look like a reason to retry.
         let mut client: Option<Atomix> = None;
         let request = async |atomix: &Atomix| {
             client = Some(atomix.clone());

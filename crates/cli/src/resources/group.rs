@@ -15,8 +15,9 @@ use crate::output::text::{escape, name, shown};
 use crate::resources::holders::Awaited;
 use crate::resources::values::typed;
 
-/// A membership has no deadline, because the client rejoins after losing a session. The membership can still
-/// be lost in other ways, such as by being removed.
+/// A validity period that is effectively unlimited. A group membership needs no deadline, because the client
+/// rejoins after losing its session. The member can still lose its membership in other ways, such as by being
+/// removed.
 const UNLIMITED_VALIDITY: Duration = Duration::from_secs(365 * 24 * 3_600);
 
 type AnyGroup = DistributedMembershipGroup<Any>;

@@ -9,7 +9,8 @@ use atomix_http::json::Lookalike;
 use crate::exit::note;
 use crate::output::text::excerpt;
 
-/// What a write with a TTL of zero does. In memcached and some other systems, zero means "never expire".
+/// The warning for a write with a TTL of zero. Users may expect zero to mean "never expire", as it does in
+/// memcached and some other systems.
 pub(crate) const ZERO_TTL: &str =
     "a TTL of zero expires the value immediately, and any value that it replaces is lost too";
 
@@ -20,7 +21,8 @@ pub(crate) fn warn_of_zero_ttl(ttl: Option<Duration>) {
     }
 }
 
-/// Adds a hint to the message about a missing key, if the collection has that key with another type.
+/// Adds a hint to a "missing key" message if the collection contains the same key with a different type, such
+/// as the number `7` instead of the string `"7"`.
 pub(crate) fn with_lookalike(missing: String, found: Option<Lookalike>) -> String {
     match found {
         Some(found) => format!("{missing}, but it has {}", advice(&found, "--json")),
@@ -28,8 +30,8 @@ pub(crate) fn with_lookalike(missing: String, found: Option<Lookalike>) -> Strin
     }
 }
 
-/// Warns that a command continues with a key that the collection has only with another type. `flag` is the
-/// option that makes the command parse the key as JSON.
+/// Warns that the collection contains the user's key only with a different type, such as the number `7`
+/// instead of the string `"7"`. `flag` is the option that makes the command parse the key as JSON.
 pub(crate) fn warn_of_lookalike(path: &str, found: Option<Lookalike>, flag: &str) {
     if let Some(found) = found {
         note(&format!(
@@ -39,9 +41,9 @@ pub(crate) fn warn_of_lookalike(path: &str, found: Option<Lookalike>, flag: &str
     }
 }
 
-/// Returns whether to check for a lookalike, which is the same key with another type, before adding a key.
-/// `--json` applies to both the key and the value, so it can turn a key into a number by accident. A key in
-/// JSON quotes is clearly meant as text.
+/// Returns whether a new key may have the wrong type by accident. `--json` applies to both the key and the
+/// value, so it can unintentionally turn a key into a number. A quoted JSON string, on the other hand, is
+/// clearly meant as text.
 pub(crate) fn may_be_mistyped(key: &Any) -> bool {
     !matches!(key, Any::Text(_))
 }

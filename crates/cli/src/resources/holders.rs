@@ -127,7 +127,7 @@ impl At {
 /// The things that a request can wait for.
 #[derive(Clone, Copy)]
 pub(crate) enum Awaited {
-    /// The request's turn among the resource's waiters.
+    /// The resource itself, for which the request has to queue with any other waiters.
     Grant,
     /// Acknowledgments from the resource's watchers.
     Watchers,

@@ -1,4 +1,4 @@
-//! `atomix list`: the resources, and their sizes.
+//! `atomix list`, which lists resources and their sizes.
 
 use std::cmp::Reverse;
 

@@ -84,7 +84,8 @@ pub(crate) async fn run(args: Map) -> Result {
     }
 }
 
-/// Returns `value` unchanged. If it is `None`, also looks for the same key with a different type.
+/// Returns `value` unchanged. If it is `None`, also returns any key in the map that differs from `key` only
+/// in its type, such as `7` instead of `"7"`.
 async fn or_lookalike(map: &AnyMap, key: &Any, value: Option<Any>) -> (Option<Any>, Option<Lookalike>) {
     let other = if value.is_none() { Lookalike::in_map(map, key).await } else { None };
     (value, other)

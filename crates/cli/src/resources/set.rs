@@ -112,8 +112,8 @@ pub(crate) async fn run_multimap(args: MultiMap) -> Result {
     }
 }
 
-/// Prints the values that an operation returns. Fails if there are none. `value` is the one that the operation
-/// looks for, if any.
+/// Runs a multimap operation and prints the values that it returns, or fails if there are none. If the
+/// operation looks for a specific value, pass it as `value`.
 async fn values(
     KeyAt { at, key, json, output }: &KeyAt,
     value: Option<&Any>,

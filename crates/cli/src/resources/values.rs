@@ -44,8 +44,9 @@ pub(crate) fn typed(text: &str, is_json: bool) -> Result<Any> {
     }
 }
 
-/// Rejects a new key or element that was passed without `--json` if the collection already contains its JSON
-/// interpretation. For example, rejects the string `"7"` if the number `7` is present.
+/// Prevents a key or element from being added as a string by mistake. For example, if the user enters `7`
+/// without `--json` and the collection already contains the number `7`, this function rejects the string
+/// `"7"`.
 pub(crate) async fn reject_lookalike<F>(
     path: &str,
     key: &Any,

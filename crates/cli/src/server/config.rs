@@ -39,7 +39,8 @@ fn read_with_warnings(file: Option<&Path>, line: &ArgMatches) -> Result<Layers> 
     let lacks_etcd = (!cfg!(feature = "etcd")).then_some(crate::etcd::ABSENT);
     let layers = Layers::read(Origin { file: file.map(Into::into), line: Some(line.clone()), lacks_etcd })?;
     let mut warnings = variables::void(&layers);
-    // An application that embeds the command line may have its own subscriber, which could read `RUST_LOG`.
+    // Warn about `RUST_LOG` only if no subscriber is installed. An application that embeds the command line
+    // may have its own subscriber, which could read that variable.
     let has_rust_log = std::env::var_os("RUST_LOG").is_some_and(|value| !value.is_empty());
     if has_rust_log && layers.find("log").is_none() && !tracing::dispatcher::has_been_set() {
         warnings.push("RUST_LOG has no effect: did you mean ATOMIX_LOG?".into());

@@ -103,7 +103,8 @@ pub(crate) fn parse(text: &str) -> Result<Option<EnvFilter>, String> {
         return Ok(None);
     }
     let has_level = parts.iter().any(|part| is_level(part));
-    // A bare word is normally a mistyped level, but alongside other parts it may name an application's crate.
+    // An unknown word on its own is normally a mistyped log level. If the filter has other parts too, the
+    // word may be the name of an application's crate.
     let may_be_crate = |part: &str| has_level || (parts.len() > 1 && !is_like_a_level(part));
     if let Some(mistake) = parts.iter().find_map(|part| mistake(part, may_be_crate(part))) {
         return Err(wrong(&mistake));

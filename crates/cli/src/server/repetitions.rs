@@ -15,8 +15,8 @@ use crate::output::stderr;
 const MAX_LINES: u64 = 20;
 const PERIOD: Duration = Duration::from_secs(60);
 
-/// A layer that tracks, for each statement that logged a warning or error, when its current period started
-/// and how many times it has fired since.
+/// A `tracing` layer that rate-limits warnings and errors. For each logging statement, it stores the start of
+/// the current period and the number of events since then.
 #[derive(Default)]
 pub(super) struct Repetitions(Mutex<HashMap<Identifier, (Instant, u64)>>);
 

@@ -19,8 +19,8 @@ const LOG_TARGET: &str = "atomix_cli::serve";
 /// The minimum interval between status checks. Without it, we would wake up for every write, because each one
 /// changes the status.
 const PAUSE: Duration = Duration::from_millis(100);
-/// How long to go without extending the start timeout. We can't rely on status changes alone, because the
-/// status may not change while a snapshot is being transferred.
+/// The maximum interval between two extensions of systemd's start timeout. Extending it only when the status
+/// changes isn't enough, because the status may not change during a snapshot transfer.
 const MAX_PAUSE: Duration = Duration::from_secs(10);
 /// How much more startup time a server requests while it is loading its data or catching up, in microseconds.
 ///

@@ -15,7 +15,7 @@ pub(super) const EXACT_INTEGER: u128 = (1 << 53) - 1;
 const MAX_DEPTH: usize = 32;
 const ENCODED: &str = "$encoded";
 
-/// Whether data uses the encoding for keys or the one for values.
+/// Selects the encoding to use, since keys and values are encoded differently.
 #[derive(Clone, Copy)]
 pub(super) enum Form {
     Key,

@@ -87,7 +87,8 @@ pub(super) struct QueueSetup {
 }
 
 impl Record {
-    /// Returns a value that must be unique among a resource's records, as a namespace and a key.
+    /// Returns the record's identity, which consists of a namespace and a key. No two records of a resource
+    /// may have the same identity.
     ///
     /// Dead tasks and tasks without a key have no identity. A rerun may share the identity of an earlier
     /// task.

@@ -147,8 +147,8 @@ fn in_directory(directory: &Path, need: Need, process: &Process) -> Found {
             "the directory contains files that don't belong to a server, so choose a dedicated directory instead"
                 .into()
         }
-        // Don't suggest `chown` to a process that only reads, because the directory's server could then no
-        // longer use it.
+        // Don't suggest `chown` if this process only needs to read, because changing the owner would lock out
+        // the server that uses the directory.
         _ => format!("run the process as {owner}"),
     };
     process.report(first, &more, access, &remedy)

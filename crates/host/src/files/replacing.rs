@@ -45,7 +45,8 @@ pub(super) fn inherit(new: &File, path: &Path) -> io::Result<Option<String>> {
     if keeps_group {
         copy_access_list(new, path)?;
     } else {
-        // The new file belongs to a different group, which must get no more access than other users.
+        // The new file belongs to a different group than the old one, so don't give that group more access
+        // than other users have.
         mode = mode & !GROUP_BITS | as_others;
     }
     // Tolerate a rejection, because some file systems, such as FAT, don't support modes.

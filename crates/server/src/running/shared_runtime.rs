@@ -24,8 +24,8 @@ async fn turns(driver: &mut Driver) -> Result<Infallible, ServerError> {
         driver.begin_turn()?;
         while let Some(call) = driver.next_call() {
             let returned = call.run();
-            // A simulator has no standby thread. Imitate one by running the loop for as long as the call is
-            // supposed to take in simulated time.
+            // On real threads, a standby thread keeps the event loop running during a slow call. A simulator
+            // has no such thread, so imitate it by running the loop for the call's simulated duration.
             let time = driver.host.simulated_call_time();
             if !time.is_zero() {
                 tokio::select! {

@@ -17,7 +17,8 @@ use super::threads::subscriber;
 use crate::worker::no_thread;
 use crate::{ServerError, ServerOptions};
 
-/// The minimum number of cores at which the socket threads serve accepted connections by default.
+/// By default, the socket threads handle accepted connections only if the machine has at least this many
+/// cores.
 const ENOUGH_CORES: usize = 4;
 /// The maximum number of socket threads, unless the options set a number.
 const MAX_THREADS: usize = 8;
@@ -26,7 +27,8 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) struct Sockets {
     threads: usize,
-    /// The threads' runtime if they serve the accepted connections, or `None` if they only help with writes.
+    /// The socket threads' runtime if they handle all I/O for accepted connections, or `None` if they only
+    /// help with writes.
     pub(super) serving: Option<Handle>,
     /// The threads' runtime, once it has started. If the threads only help with writes, it starts when the
     /// first write is delegated.

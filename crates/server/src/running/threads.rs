@@ -27,10 +27,11 @@ use crate::driver::Driver;
 use crate::worker::{no_thread, panic_message};
 use crate::{ServerError, ServerOptions};
 
-/// How often the standby thread polls for a slow call. A quarter of the heartbeat interval is used instead if
-/// that is shorter.
+/// How often the standby thread checks whether the main thread is stuck in a slow state machine call. A
+/// quarter of the heartbeat interval is used instead if that is shorter.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// How often the main thread repeats its request for the driver after a call has returned.
+/// After a state machine call returns, the main thread asks the standby thread to release the driver. It
+/// repeats the request at this interval.
 const RETRY_INTERVAL: Duration = Duration::from_millis(1);
 /// The number of consecutive polls without a call after which the standby thread goes to sleep. It doesn't
 /// sleep sooner because waking it costs the main thread a system call.
@@ -85,8 +86,8 @@ impl Threads {
             runtime.map_err(|error| ServerError::System(format!("can't start a runtime: {error}")))?;
         let handle = runtime.handle().clone();
         let (start, started) = oneshot::channel();
-        // Hand over the runtime only after the thread has started. If the closure owned the runtime, a
-        // failed spawn would drop it in this async task, which panics.
+        // Send the runtime to the thread only after the thread has started. If the closure owned the runtime
+        // and spawning failed, the runtime would be dropped inside this async task, which causes a panic.
         let (give, given) = bounded::<Runtime>(1);
         let main = move || {
             let Ok(runtime) = given.recv() else { return };
@@ -186,8 +187,8 @@ impl Shared {
         let mut seen = 0;
         loop {
             self.is_asleep.store(true, SeqCst);
-            // A call that started before `is_asleep` was set sent no wake-up message, so check for one before
-            // sleeping.
+            // The main thread only sends a wake-up message if `is_asleep` is set. Before going to sleep,
+            // check whether a call started before we set that flag.
             let look = if self.calls.load(SeqCst) == seen { woken.recv().ok() } else { Some(POLL_INTERVAL) };
             let Some(look) = look else { return };
             let mut idle = 0;
@@ -213,8 +214,8 @@ impl Shared {
     /// Runs the event loop until the current call returns. Returns `false` if the loop stopped instead.
     fn take_over(&self, mut guard: Guard<'_>) -> bool {
         let Some(Running { driver, runtime, .. }) = &mut *guard else { return false };
-        // If no call is running, the lock was free because the main thread left its loop and is about to
-        // close the driver.
+        // If no state machine call is running, we only got the lock because the main thread has left its loop
+        // and is about to close the driver.
         if !driver.engine.is_lent() {
             return true;
         }

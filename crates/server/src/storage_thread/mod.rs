@@ -47,7 +47,8 @@ pub(crate) enum Job {
     SetAside(Opening),
     /// Writes the [`SEAL`]. No other write may follow.
     Seal(oneshot::Sender<Result<(), StorageError>>),
-    /// Reports whether the disk has free space, for an engine that replaced the previous one.
+    /// Reports whether the disk has free space. A new engine needs this report after it replaces the previous
+    /// engine.
     ReportSpace,
     /// Sets the histogram that records write latencies. The histogram can't be created earlier because its
     /// label contains the server's address, which is only known once the server is listening.
@@ -77,7 +78,8 @@ struct StorageLoop {
     done: UnboundedSender<Done>,
     /// Snapshots that couldn't be published yet because the disk was full.
     waiting: VecDeque<SnapshotMeta>,
-    /// The index through which to compact the log, if a compaction was postponed because the disk was full.
+    /// The last log index to discard in a compaction that was postponed because the disk was full, if there
+    /// is one.
     compactable: Option<Index>,
     /// Whether a write failed for lack of space since the last check. If so, the next check reports a full
     /// disk even if [`Storage::has_room`] returns `true`.
@@ -129,8 +131,8 @@ impl StorageLoop {
         if self.host.now() >= self.next_corruption_check {
             self.find_corruption();
         }
-        // While there is free space, check after every job, because one second of writes could use up the
-        // reserved space.
+        // As long as the disk has free space, check it after every job. Checking only once per second isn't
+        // enough, because one second of writes could use up the reserved space.
         if self.room || self.host.now() >= self.last_check + SPACE_INTERVAL {
             self.check_space()?;
         }

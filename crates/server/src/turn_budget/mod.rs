@@ -17,7 +17,8 @@ use crate::worker::Done;
 const EVENTS: usize = 512;
 /// A turn accepts no more client events once it has handled this many frames from clients.
 const CLIENT_FRAMES: usize = 2048;
-/// A turn accepts no more client events once this much time has passed since its first one.
+/// The maximum time that one event loop iteration keeps accepting client events, measured from the first such
+/// event.
 const CLIENT_TIME: Duration = Duration::from_millis(2);
 
 /// An event for the event loop to handle.
@@ -37,9 +38,9 @@ pub(crate) struct TurnBudget {
     client_frames: usize,
     /// When this turn took its first client event.
     clients_since: Option<LocalTime>,
-    /// The connection whose frames `next` just returned, unless they came from the preferred queue. The
-    /// frames may have completed a handshake, so before it takes another event, `next` checks whether the
-    /// connection belongs to a cluster member or a relay.
+    /// The connection whose frames `next` just returned, unless it already has priority. Those frames may
+    /// have completed a handshake, so the following call to `next` first checks whether the connection
+    /// belongs to a cluster member or a relay.
     candidate: Option<u64>,
     /// Whether the turn reached a limit, in which case more events may be waiting.
     pub(crate) is_full: bool,
@@ -62,8 +63,9 @@ impl TurnBudget {
         if let Some(link) = self.candidate.take() {
             match engine.link_use(LinkId(link)) {
                 LinkUse::Member => links.prefer(link),
-                // The relay already limits partially received frames for each of its clients. Applying the
-                // limit here would make all of them share one allowance.
+                // The relaying server already limits the partially received frames of each of its clients. If
+                // we applied the limit to this connection too, all of those clients would have to share a
+                // single client's limit.
                 LinkUse::Relayed => links.exempt(link),
                 LinkUse::Relaying | LinkUse::Other => {}
             }
@@ -90,7 +92,8 @@ impl TurnBudget {
         Some(self.count(host, engine, event))
     }
 
-    /// Charges an event to the clients' share of the turn, unless it contains frames from a cluster member.
+    /// Counts an event against this iteration's budget for clients, unless the event contains frames from a
+    /// cluster member.
     fn count(&mut self, host: &dyn Host, engine: &Engine, event: LinkEvent) -> Event {
         if let LinkEvent::Frames(link, frames) = &event {
             self.candidate = Some(*link);

@@ -31,7 +31,7 @@ const ETCD_TLS: [&str; 4] = ["etcd-cert", "etcd-key", "etcd-client-ca", "etcd-de
 const VOTERS: usize = 7;
 /// The minimum session timeout that a server allows.
 const SESSION_TIMEOUT_MIN: Duration = Duration::from_millis(200);
-/// A size below this threshold that has no unit was probably meant to be in megabytes or gigabytes.
+/// If a size has no unit and is below this threshold, the user probably meant megabytes or gigabytes.
 const PLAUSIBLE_BYTES: u64 = 1 << 20;
 
 /// A complete and consistent set of settings that a server can start with.

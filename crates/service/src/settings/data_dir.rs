@@ -38,7 +38,8 @@ impl<'a> DataDirectory<'a> {
     /// method returns a warning instead. The same goes for an ephemeral directory, which is empty at every start.
     pub fn check_shell_syntax(self) -> Result<Option<String>> {
         let DataDirectory { path, source, config_file, is_ephemeral } = self;
-        // The configuration file was found, so the name of its directory is correct however odd it looks.
+        // Don't check the part of the path that comes from the configuration file's directory. We found the
+        // file there, so that part is correct even if it looks like shell syntax.
         let written = config_file.and_then(|file| path.strip_prefix(file.parent()?).ok()).unwrap_or(path);
         let Some((syntax, remedy)) = shell_syntax(&written.to_string_lossy()) else { return Ok(None) };
         let problem = format!(

@@ -14,8 +14,8 @@ use super::values::{
 /// The roles that a server can request when it joins a cluster.
 const KINDS: [MemberKind; 3] = [MemberKind::Voter, MemberKind::Learner, MemberKind::Reserve];
 
-/// All settings of a server. Each flag is also a key of the file, a variable, and a row in
-/// `docs/operations/configuration.md`.
+/// All server settings. Each flag also has a key in the configuration file, an environment variable, and a
+/// row in `docs/operations/configuration.md`.
 #[derive(Clone, Debug, Args)]
 #[command(args = Limit::ALL.iter().map(limit_flag))]
 #[group(skip)]

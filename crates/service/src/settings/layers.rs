@@ -96,7 +96,7 @@ impl LayerValue {
 /// The unparsed values of the settings that were specified, by name.
 pub type Values = BTreeMap<&'static str, Vec<OsString>>;
 
-/// The sources of a server's settings, in addition to the environment.
+/// Specifies where to read a server's settings from. Environment variables are always read as well.
 #[derive(Clone, Debug, Default)]
 pub struct Origin {
     /// The configuration file. If this is `None`, the file named by `ATOMIX_CONFIG` is used.

@@ -25,7 +25,8 @@ fn the_page_lists_every_setting() {
     );
 }
 
-/// Kubernetes sets variables for each service. Clients read some, and jobs get some.
+/// A setting's environment variable must not clash with those that Kubernetes sets for each service, those
+/// that clients read, or those that `atomix` passes to the commands that it runs.
 #[test]
 fn no_variable_has_another_meaning() {
     for name in Setting::all().map(Setting::name) {

@@ -19,8 +19,8 @@ const WARNINGS: usize = 20;
 /// The variables that clients read, without the `ATOMIX_` prefix.
 const CLIENT_VARIABLES: [&str; 8] =
     ["CLUSTER", "CLUSTER_NAME", "LABEL", "TLS_CA", "TLS_CERT", "TLS_KEY", "TOKEN", "TOKEN_FILE"];
-/// The variables that `atomix` commands set for their child processes, plus `URL` for HTTP callers. They
-/// aren't mistakes, because such a child process may itself start a server or a client.
+/// The variables that `atomix` commands set for their child processes, plus `URL` for HTTP callers. We don't
+/// warn about these, because a child process that inherits them may itself start a server or a client.
 const OTHERS: [&str; 21] = [
     "ELECTION_PATH",
     "EPOCH",
@@ -113,8 +113,8 @@ pub fn warning(reader: Reader, name: &str, value: &str, is_set: &dyn Fn(&str) ->
     let meant = nearest(rest, &Vec::from_iter(known));
     let flag = ONLY_FLAGS.iter().find(|(only, _)| *only == rest);
     let advice = match (meant, flag) {
-        // With a different prefix, the variable may belong to another product, so only warn if the rest of
-        // its name matches exactly.
+        // A variable that doesn't start with `ATOMIX_` may belong to another product, so only warn if the
+        // rest of its name exactly matches one of ours.
         _ if prefix != PREFIX && meant != Some(rest) => return None,
         (_, Some((_, flag))) if reader == Reader::Client => format!("use {flag}"),
         (Some(meant), _) if reader != Reader::Client || !is_set(meant) => {
@@ -131,8 +131,8 @@ pub fn void(layers: &Layers) -> Vec<String> {
     let is_set = |name: &str| std::env::var_os(name).is_some_and(|value| !value.is_empty());
     let source = |setting: &str| layers.given.get(setting).map(|given| &*given.source);
     let mut warnings = Vec::new();
-    // If `ATOMIX_JOIN` is set, the user overrode it with `--bootstrap` and presumably meant to override these
-    // variables too.
+    // Don't warn if `ATOMIX_JOIN` is set. In that case, the user overrode it with `--bootstrap`, and
+    // presumably meant to override the related variables too.
     if let Some(bootstrap) = source("bootstrap").filter(|_| !is_set("ATOMIX_JOIN")) {
         for name in ["ATOMIX_AS", "ATOMIX_PRIORITY"].into_iter().filter(|name| is_set(name)) {
             warnings.push(format!(

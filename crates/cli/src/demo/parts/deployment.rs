@@ -14,7 +14,7 @@ use crate::exit::Result;
 
 /// How many acknowledged writes to wait for between steps.
 const WRITES_PER_PHASE: usize = 10;
-/// How long after it starts a server is still unable to win an election.
+/// How long a newly started server has to wait before it can win an election.
 const ELECTION_TIMEOUT: Duration = Duration::from_millis(300);
 
 pub(super) async fn run(stage: &mut Stage) -> Result {

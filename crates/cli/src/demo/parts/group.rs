@@ -53,8 +53,8 @@ pub(super) async fn run(stage: &mut Stage) -> Result {
     Ok(())
 }
 
-/// Returns the number of tasks that these members completed for each other, and the number of violations. A
-/// violation is a task that ran more than once, or that got a response without running.
+/// Returns the number of tasks that these members ran and responded to, and the number of violations. It is a
+/// violation if a task ran more than once, or if its caller received a response although the task never ran.
 fn count(events: &BTreeMap<&str, Vec<Event>>) -> (u64, u64) {
     // A task is identified by its caller, the member that runs it, and its number.
     let mut runs = BTreeMap::<(&str, &str, u64), u64>::new();

@@ -155,8 +155,8 @@ impl<'a> Holders<'a> {
         let mut refused = None;
         let mut lost = None;
         let mut done_late = 0;
-        // Allow one more `Written` event: the store may have accepted a write just before the freeze, and the
-        // holder only reads the response now.
+        // Tolerate one late `Written` event. The store may have accepted a write just before the holder was
+        // frozen, in which case the holder only reads the response now.
         while (refused.is_none() || lost.is_none()) && done_late <= 1 {
             match old.process.next().await? {
                 (_, Event::Refused { number, greatest }) => refused = Some((number, greatest)),

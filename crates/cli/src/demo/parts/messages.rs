@@ -119,8 +119,8 @@ async fn talk(id: &'static str, atomix: Atomix, log: Log<Receipt>) -> Result {
     }
 }
 
-/// Returns the length of the overlap between two subscribers' messages, or `None` if they don't overlap or
-/// differ within the overlap. The subscribers may have started and stopped at different times.
+/// Compares the messages of two subscribers, which may have started and stopped at different times. Returns
+/// the length of the part that overlaps, or `None` if there is no overlap or the messages in it differ.
 fn in_common<T: PartialEq>(one: &[T], other: &[T]) -> Option<usize> {
     let first = |of: &[T], wanted: &T| of.iter().position(|message| message == wanted);
     let (one, other) = match (first(one, other.first()?), first(other, one.first()?)) {

@@ -22,8 +22,8 @@ const ADDITIONS: &str = "/demo/additions";
 const OUTSTANDING: usize = 64;
 /// How many acknowledged writes to wait for before killing the leader, and again before restarting it.
 const WRITES_PER_PHASE: usize = 300;
-/// The maximum number of times to kill the leader. Part (b) stops killing leaders as soon as a new one
-/// answers a retried command with a stored response.
+/// The maximum number of times to kill the leader. The demo stops sooner if it sees a new leader deduplicate
+/// a retried command by returning its stored response.
 const ROUNDS: usize = 20;
 
 type Map = DistributedMap<String, String>;

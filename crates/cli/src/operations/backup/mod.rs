@@ -24,7 +24,8 @@ use crate::signals;
 
 /// The file name that stands for standard input or standard output.
 const STDIO_NAME: &str = "-";
-/// The `verify` subcommand. If no backup follows this word, it is treated as the name of the file to write.
+/// The name of the `verify` subcommand. If no other argument follows, `verify` is instead taken as the name
+/// of the backup file to write.
 const VERIFY: &str = "verify";
 /// The `inspect` subcommand, which is parsed in the same way as `VERIFY`.
 const INSPECT: &str = "inspect";
@@ -32,14 +33,15 @@ const INSPECT: &str = "inspect";
 /// backup under such a name by accident.
 const GUESSED_COMMANDS: &[&str] =
     &["list", "ls", "show", "status", "info", "check", "help", "restore", "delete", "remove", "rm", "prune"];
-/// The advice for a state that this binary can't read.
+/// The advice to print if this binary can't read the state in a backup or data directory.
 const OTHER_PROGRAM: &str = "use the same binary that the servers ran";
 
 /// Runs `atomix backup FILE`, `atomix backup verify BACKUP` or `atomix backup inspect BACKUP`.
 pub(crate) async fn run(args: &Backup, register: impl FnOnce(Registry) -> Registry) -> Result {
     let Backup { file, keep, allow_unknown_kinds, json, cluster, .. } = args;
     match (&args.verified, file.to_str(), keep) {
-        // Allow the name if the file exists, so that a job that already writes to it keeps working.
+        // Reject a word that looks like a subcommand, unless a file with that name exists. A job that already
+        // writes its backups to that file must keep working.
         (_, Some(word), None) if GUESSED_COMMANDS.contains(&word) && !file.exists() => bail!(
             Usage,
             "`atomix backup` has no `{word}` command, because backups are plain files. List them with \

@@ -69,8 +69,9 @@ pub(super) async fn run(
     Ok(())
 }
 
-/// Writes the unverified backup. If the disk is full, removes the backups in excess of `keep` and tries once
-/// more. The new backup doesn't count toward `keep` in that case, because the retry may fail too.
+/// Writes a new backup under the `UNVERIFIED` name. If the disk is full, removes all but `keep` of the old
+/// backups and tries once more. The new backup doesn't count toward `keep` at that point, because the retry
+/// may fail too.
 async fn save(atomix: &Atomix, directory: &Path, keep: NonZeroUsize) -> Result<(Saved, ClusterId)> {
     let unverified = directory.join(UNVERIFIED);
     let mut saved = atomix.save_unreported(&unverified).await;

@@ -78,7 +78,8 @@ pub(super) async fn newcomer(address: &str, operator: &Operator) -> Result<Statu
 /// removed member's data directory.
 pub(super) fn fits(address: &str, new: &Status, view: &View) -> Result {
     let Some(cluster) = new.cluster else { return Ok(()) };
-    // If the server has a newer configuration than `view`, it may have joined after we took the view.
+    // If the new server has a newer configuration than `view`, it may have joined after we queried the
+    // cluster.
     let knows_more = new.configuration_index > view.configuration.index && new.role != "removed";
     let own = new.members.iter().find(|member| member.incarnation == new.incarnation);
     let reason = match new.server.or(own.map(|own| own.id)) {
@@ -101,8 +102,8 @@ pub(super) fn fits(address: &str, new: &Status, view: &View) -> Result {
     )
 }
 
-/// Resolves the argument of `--replace` to a member ID. Returns `None` if an earlier run already replaced the
-/// member at that address.
+/// Resolves the argument of `--replace` to a member ID. Returns `None` if the argument is an address and an
+/// earlier run of this command already replaced the member there.
 ///
 /// `known` is the new server's entry in the configuration, if it is already a member.
 async fn replaced(
@@ -112,10 +113,12 @@ async fn replaced(
 ) -> Result<Option<ServerId>> {
     if let Some(own) = known.filter(|_| name.parse::<u64>().is_err()) {
         match members_at(&configuration.members, name).await[..] {
-            // The address is the new server's own, and its predecessor there is removed anyway.
+            // The address belongs to the new server itself. Any older member at that address is removed even
+            // without `--replace`.
             [member] if member.id == own.id => return Ok(None),
-            // If the new server is already a voter, an earlier run may have removed the member. Otherwise,
-            // the address is probably mistyped, and `id_of` reports it.
+            // No member has this address. If the new server is already a voter, an earlier run of this
+            // command may have removed the member. Otherwise, the address is probably mistyped, which `id_of`
+            // reports.
             [] if own.kind == MemberKind::Voter => {
                 note(&format!("no member has the address {name}, so no member will be removed"));
                 return Ok(None);
@@ -126,8 +129,9 @@ async fn replaced(
     id_of(name, configuration).await.map(Some)
 }
 
-/// Checks that the new server can replace `other`. Rejects an ID that isn't a member, unless an earlier run
-/// may have removed it, and a replacement that would remove a member needlessly.
+/// Checks that the new server can replace `other`. Fails if `other` isn't a member, unless an earlier run of
+/// this command may have removed it. Also fails if `other` is still a member but the new server is already a
+/// voter, or is `other` itself.
 async fn replaceable(
     operator: &Operator,
     address: &str,
@@ -167,8 +171,8 @@ pub(super) fn new_member(new: &Status, kind: MemberKind, priority: u8) -> NewMem
     NewMember { incarnation, peer_address, client_address, kind, priority }
 }
 
-/// Returns the members that have the new server's address but a different data directory, which is presumably
-/// lost. Members that are already leaving are excluded.
+/// Returns the members that have the same address as the new server but a different data directory. These are
+/// presumably earlier servers whose data was lost. Members that are already leaving are excluded.
 pub(super) fn predecessors(members: &[Member], new: &Status) -> Vec<ServerId> {
     let at_its_address = members.iter().filter(|member| member.peer_address == new.address);
     let others = at_its_address.filter(|member| member.incarnation != new.incarnation);
@@ -251,7 +255,8 @@ impl Goal {
     fn first(&self, expected: Index, members: &[Member], new: &Status) -> Change {
         let kind = if self.kind == MemberKind::Reserve { MemberKind::Reserve } else { MemberKind::Learner };
         let mut remove = predecessors(members, new);
-        // If the new server is to become a voter, keep the replaced member until the promotion.
+        // Remove the replaced member now, unless the new server will become a voter. In that case, the member
+        // is removed together with the promotion.
         if let Some(replaced) = self.replaces
             && self.kind != MemberKind::Voter
             && !remove.contains(&replaced)
@@ -262,8 +267,8 @@ impl Goal {
         Change { expected, add, remove, ..Change::default() }
     }
 
-    /// Returns the next change toward the goal, or `None` if member `id` has reached it. The last change also
-    /// removes the members that it replaces.
+    /// Returns the next change that member `id` needs to reach its requested role and priority, or `None` if
+    /// nothing is left to do. The final change also removes the members that `id` replaces.
     fn next(&self, configuration: &Configuration, id: ServerId) -> Result<Option<Change>> {
         let own = configuration.member(id).filter(|member| member.kind != MemberKind::Leaving);
         let own = own.ok_or_else(|| removed(&format!("server {id}")))?;

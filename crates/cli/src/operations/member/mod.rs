@@ -59,8 +59,8 @@ async fn execute(args: &Member, mut operator: Operator) -> Result {
 }
 
 impl ChangeOptions {
-    /// Returns an empty change that is conditional on the configuration index in `--expected`, or on the
-    /// index of `configuration` by default.
+    /// Returns an empty change that only applies if the cluster's configuration index still has the expected
+    /// value. That value comes from `--expected`, or else from `configuration`.
     fn change(&self, configuration: &Configuration) -> Change {
         Change { expected: self.expected.map_or(configuration.index, Index), ..Change::default() }
     }

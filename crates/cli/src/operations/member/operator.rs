@@ -22,7 +22,8 @@ use crate::args::Cluster;
 use crate::exit::{Exit, Failure, Result, bail, denial, failure};
 use crate::operations::status;
 
-/// The version number to assume for a server that doesn't report one. 0.1.2 was the last release that didn't.
+/// The version to assume for a server that doesn't report its version. Servers started reporting it after
+/// 0.1.2.
 const V0_1_2: u64 = 1_002;
 
 /// How long to wait before retrying a request.
@@ -37,17 +38,17 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 /// Sends the requests of one `atomix member` command, which all share one deadline.
 pub(super) struct Operator {
     transport: Arc<dyn Transport>,
-    /// `transport`, wrapped so that it can fall back to relays. The wrapper remembers which cluster responds
-    /// at the addresses in `--cluster`.
+    /// A wrapper around `transport` that can reach a server through another server if a direct connection
+    /// fails. The wrapper remembers which cluster responds at the addresses in `--cluster`.
     with_relays: Arc<dyn Transport>,
     cluster: Cluster,
-    /// The ID of the cluster that responded first. If we reach that cluster through a tunnel, its members'
-    /// addresses may lead to a different cluster from this machine.
+    /// The ID of the first cluster that responded. We need it to check later responses: if we reach the
+    /// cluster through a tunnel, connecting directly to a member's address may lead to a different cluster.
     cluster_id: Option<ClusterId>,
     /// The addresses in `--cluster`, followed by the member addresses that we learned from those servers.
     addresses: Vec<String>,
-    /// The newest term in which `view` saw a leader. `look_for` uses it to recognize a leader that was
-    /// elected after we sent the request.
+    /// The newest term in which the `view` method saw a leader. The `look_for` method uses this term to
+    /// recognize a leader that was elected after we sent our request.
     term: Term,
     until: Instant,
 }
@@ -156,7 +157,8 @@ impl Operator {
         has_time
     }
 
-    /// Returns the leader's view of the members, or the last result of `look` if the deadline passes.
+    /// Returns the members as the leader sees them. If the deadline passes first, returns the result of the
+    /// last query instead.
     ///
     /// Waits while there is no leader or the configuration is joint. Leaving a joint configuration changes
     /// the configuration index, so a change based on the current index would be rejected.
@@ -239,7 +241,7 @@ impl Operator {
 
     /// Transfers leadership and returns the ID of the new leader.
     pub(super) async fn transfer(&mut self, to: Option<&str>) -> Result<ServerId> {
-        // Look up the members first, because the servers in `--cluster` may have been removed.
+        // Look up the current members first, because the servers in `--cluster` may no longer be members.
         let view = self.view().await?;
         let before = view.leader().and_then(|leader| leader.server);
         let to = match to {
@@ -280,8 +282,9 @@ impl Operator {
     async fn request(&self, action: ManageAction) -> Result<ManageOutcome> {
         let left = self.until.saturating_duration_since(Instant::now()).max(MIN_REQUEST_TIMEOUT);
         let servers = self.addresses.iter().map(String::as_str);
-        // Use `with_relays`, because only it can tell the addresses in `--cluster` from those that we
-        // learned. If the cluster is a clone of another, a learned address may lead to the original.
+        // Use `with_relays`, because only that transport distinguishes the addresses in `--cluster` from the
+        // member addresses that we discovered. If this cluster is a clone, a discovered address may lead to
+        // the original cluster.
         let transport = self.with_relays.clone();
         let outcome = match self.cluster_id {
             Some(cluster) => manage_cluster_over(transport, servers, cluster, action, left).await,

@@ -17,8 +17,8 @@ pub(super) struct View {
 }
 
 impl View {
-    /// Builds a view from the responses of `cluster`'s servers, or of any cluster's if `cluster` is `None`.
-    /// Returns `None` if no such server responded.
+    /// Builds a view from the servers' responses. If `cluster` is set, only servers in that cluster can
+    /// supply the member list. Returns `None` if no suitable server responded.
     pub(super) fn of(cluster: Option<ClusterId>, answers: Vec<Answer>) -> Option<Self> {
         let is_wanted =
             |status: &Status| status.cluster.is_some() && cluster.or(status.cluster) == status.cluster;

@@ -60,8 +60,8 @@ pub(super) async fn run(args: &ShardRun) -> Result {
             }
             if args.hand_over || obstacle.is_some() { Departure::HandOver } else { Departure::Restart }
         };
-        // Never drop a handler, because the command must exit before its shard is released, even if the shard
-        // was lost.
+        // Don't let the library cancel a shard's handler, even if the shard was lost. The command must exit
+        // before its shard is released.
         let member = shards.member(&args.member, &data).grace(args.restart_grace).never_drop_handlers();
         let member = args.release.iter().fold(member, ShardMember::release);
         member.run_until(stop, async |shard| run_command(args, grace, &shard, &starts).await).await?;
@@ -103,8 +103,8 @@ async fn open(atomix: &Atomix, ShardRun { at, layout, .. }: &ShardRun) -> Result
 /// State that the handlers of all shards share to coordinate starting their commands.
 #[derive(Default)]
 struct StartState {
-    /// Makes commands start one at a time, so that the running ones can have their deadlines extended in
-    /// between.
+    /// Ensures that commands start one at a time, which gives us a chance to extend the deadlines of running
+    /// commands between starts.
     start_lock: Mutex<()>,
     /// Whether any command is known to have started. If so, a failure to start is treated as temporary.
     has_worked: AtomicBool,
@@ -154,8 +154,8 @@ async fn run_command(args: &ShardRun, grace: Duration, shard: &Shard, starts: &S
                 return Err("the command could not be started".into());
             }
             starts.impossible.notify_one();
-            // Wait for the member to stop this handler. Otherwise, every shard would report the same failure
-            // again.
+            // Wait until the member shuts down and stops this handler. If we returned right away, every shard
+            // would report the same failure again.
             let _ = timeout(grace, shard.stopping()).await;
             Ok(())
         }

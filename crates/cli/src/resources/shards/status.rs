@@ -20,7 +20,8 @@ pub(super) async fn run(StatusQuery { look: ResourceQuery { at, json }, long }: 
     if json || long {
         named.print(json, long, (text(&found), ShardStatus::from(&found)));
     } else {
-        // Omit the holders table, whose row for each shard would push the members off the screen.
+        // Omit the table of holders. It has a row for each shard, which would push the list of members off
+        // the screen.
         say!("{}", text(&found));
     }
     Ok(())

@@ -117,7 +117,8 @@ pub(super) fn as_json(task: &Task) -> String {
         _ => "waiting",
     };
     let mut details = json!(TaskFacts::from(task));
-    // `TaskFacts` is shared with the HTTP API, whose released names or formats differ for these fields.
+    // `TaskFacts` uses the HTTP API's field names and formats. Set the fields for which the command line's
+    // released output is different.
     details["state"] = json!(state);
     details["due_in_ms"] = json!((task.state == TaskState::Waiting).then(|| milliseconds(task.delay)));
     details["tick"] = json!(task.tick.map(utc));

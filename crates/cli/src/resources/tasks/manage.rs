@@ -76,8 +76,8 @@ pub(super) async fn revive(DeadTasks { at, id, .. }: &DeadTasks) -> Result {
         if tasks.revive(Index(*id)).await? {
             return Ok(true);
         }
-        // Ignore errors. Servers running 0.1.1 or older don't support this query, but they have no keys
-        // either.
+        // Look up the task's deduplication key to explain the rejection. Ignore errors: servers running 0.1.1
+        // or older don't support this query, but they don't support keys either.
         let dead = tasks.get(Index(*id)).await.ok().flatten().filter(|task| task.state == TaskState::Dead);
         let Some(key) = dead.and_then(|task| task.key) else { return Ok(false) };
         let holder = tasks.get_by_key(&key).await.ok().flatten();

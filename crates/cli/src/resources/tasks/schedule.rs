@@ -112,8 +112,9 @@ pub(super) async fn forget(at: &At, name: &str) -> Result {
     ensure(was_known, format!("{} has no schedule `{}`", at.path, excerpt(name)))
 }
 
-/// Warns about stored schedules that this version rejects, or that it may interpret differently from the
-/// client that runs them. The listing alone would only show a missing or different next scheduled time.
+/// Warns about stored schedules that this version of Atomix considers invalid, or may interpret differently
+/// from the client that runs them. Without a warning, the listing would show a missing or unexpected next run
+/// with no explanation.
 pub(super) fn warn_of_stored(schedules: &[ScheduleInfo]) {
     for ScheduleInfo { name, times, .. } in schedules {
         let about = |problem| format!("the schedule `{}`: {problem}", excerpt(name));

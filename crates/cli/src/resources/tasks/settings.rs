@@ -19,8 +19,8 @@ use crate::exit::{Result, bail, note, say};
 use crate::legacy;
 use crate::output::durations::exact;
 
-/// The delays before each retry of replacing an empty queue's settings. Another `atomix` process may briefly
-/// have the queue open to read them.
+/// How long to wait before each retry if we can't replace an empty queue's settings. The replacement can fail
+/// briefly while another `atomix` process has the queue open to read its settings.
 const PAUSES: [Duration; 2] = [Duration::from_millis(20), Duration::from_millis(100)];
 
 /// Opens a task queue with the given settings.
@@ -42,7 +42,8 @@ pub(super) async fn open(atomix: &Atomix, path: &str, given: &TaskSettings) -> R
                 return Ok(tasks);
             }
         }
-        // For compatibility with older releases, don't inherit `attempts` or `patience` from an unused queue.
+        // If `--attempts` or `--patience` wasn't passed, use "no limit" rather than the queue's previous
+        // value. Older releases behave the same way.
         let attempts = given.attempts.or(Some(None));
         let patience = given.patience.or(Some(None));
         let wanted = changed(found, &TaskSettings { attempts, patience, ..*given });

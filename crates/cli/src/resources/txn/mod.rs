@@ -44,7 +44,7 @@ pub(crate) async fn run(args: Txn) -> Result<u8> {
             Ok(Exit::Ok as u8)
         }
         Outcome::Unmet(place) => {
-            // A closed pipe must not turn this outcome into a success, so the write's result is dropped.
+            // Ignore the result of the write, so that we still exit with `UNMET` if the pipe is closed.
             if args.json {
                 let _ = try_write(answer::unmet(place).as_bytes());
             }
@@ -98,7 +98,7 @@ async fn execute<'a>(atomix: &Atomix, plan: &'a Plan, timeout: Duration) -> Resu
     }
 }
 
-/// Formats the parts of a transaction that a warning applies to, by naming the first and counting the rest.
+/// Formats a list of transaction parts for a warning, as the first part followed by "and N more".
 fn with_others(first: &Place, count: usize) -> String {
     if count > 1 { format!("{first} and {} more", count - 1) } else { first.to_string() }
 }
@@ -113,8 +113,9 @@ fn blame(place: &Place, failure: &Failure) -> Failure {
 async fn explained(atomix: &Atomix, path: &str, error: Error) -> Failure {
     let is_forbidden = error == Error::Resource(ResourceError::NotDone(NotDone::Forbidden));
     let mut failure = Failure::from(error);
-    // Don't call `exists` without read permission. It would be denied too, and overwrite the missing
-    // permission that was recorded for the failed open.
+    // Only call `exists` if the client has read permission. Otherwise, that call would be denied too, and
+    // would overwrite the client's record of which permission it was missing when it tried to open the
+    // resource.
     let may_read = atomix.missing_right().is_some_and(|missing| missing.right() != Right::Read);
     if is_forbidden && may_read && matches!(atomix.exists(path).await, Ok(None)) {
         failure.message += &format!("; {path} does not exist yet, and a transaction has to create it first");

@@ -43,16 +43,18 @@ pub(super) struct Facts {
     /// The highest log index in any export header.
     pub(super) index: u64,
     pub(super) signs: Signs,
-    /// The destination path of the last export, or `None` if the input has no export header.
+    /// The path to which the input's last export will be imported, or `None` if the input has no export
+    /// header.
     pub(super) folder: Option<String>,
-    /// Maps a line number to the export time that applies from that line on. The time is `None` if it is
-    /// unknown.
+    /// Records when each section of the input was exported, keyed by the section's first line number. The
+    /// time is `None` if it is unknown.
     times: BTreeMap<u64, Option<Timestamp>>,
-    /// The number of delays and TTLs in exports whose age is unknown.
+    /// The number of delays and TTLs that come from an export with an unknown timestamp.
     pub(super) undated: u64,
     /// The number of records whose TTL is shorter than the age of their export.
     pub(super) expired: u64,
-    /// Number of records outside any export whose TTL is zero. In an export, that means the record had expired.
+    /// The number of records that have a TTL of zero and aren't part of an export. Records within an export
+    /// aren't counted, because a zero TTL there just means that the record had expired.
     pub(super) zero_ttls: u64,
     /// The serialized size and line number of the largest record.
     pub(super) longest: (usize, u64),
@@ -70,13 +72,13 @@ impl Facts {
 pub(super) struct Resource {
     pub(super) kind: Kind,
     pub(super) records: u64,
-    /// A hash of the export's cluster ID and log index, and of the resource's original path. This
-    /// distinguishes two exports of a queue that happen to contain equal items.
+    /// A hash of the source cluster's ID, the export's log index and the resource's original path. The hash
+    /// distinguishes two exports of a queue even if they happen to contain identical items.
     pub(super) export_hash: [u8; 16],
     /// The byte ranges of the resource's records in the temporary file.
     places: Vec<Range<u64>>,
-    /// Whether the records have to be searched for duplicate identities (see `Record::identity`), because
-    /// they weren't contiguous and sorted.
+    /// Whether we have to search the records for duplicates (see `Record::identity`). The search is only
+    /// needed if the records weren't contiguous and sorted in the input.
     may_repeat: bool,
 }
 
@@ -118,8 +120,8 @@ impl Input {
         Ok(input)
     }
 
-    /// Returns a path to use in no-op commands. The importing client needs permission to read this path
-    /// anyway.
+    /// Returns a path to use in no-op commands. The path comes from the input, so the importing client
+    /// already needs permission to read it.
     pub(super) fn any_path(&self) -> &str {
         self.resources.keys().next().or(self.facts.folder.as_ref()).map_or("/", String::as_str)
     }
@@ -135,8 +137,9 @@ impl Input {
         })
     }
 
-    /// Returns the numbers of two lines that have the same identity, if there are any. A rerun is allowed to
-    /// follow a regular task with the same key. Uses 16 bytes of memory per record.
+    /// Looks for two records with the same key or name, and returns their line numbers. A rerun task doesn't
+    /// count as a duplicate if it follows a regular task with the same key. Uses 16 bytes of memory per
+    /// record.
     fn repetition(&self, resource: &Resource) -> Result<Option<[u32; 2]>> {
         let mut hashes = Vec::with_capacity(resource.records as usize);
         for record in self.records(resource) {
@@ -165,8 +168,8 @@ struct Parser<'a> {
     facts: Facts,
     file: BufWriter<File>,
     length: u64,
-    /// The identity of the last record that had one. As long as identities keep increasing, as a map's keys
-    /// do in an unedited export, there can't be any duplicates.
+    /// The most recent result of `Record::identity`. As long as these values keep increasing, there can't be
+    /// any duplicates. That is the case for a map's keys in an unedited export.
     last: (u8, Vec<u8>),
 }
 

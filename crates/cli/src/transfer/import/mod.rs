@@ -52,8 +52,9 @@ pub(crate) async fn run(args: &Import) -> Result {
         }
         if !args.dry_run {
             if let Some(goal) = goal {
-                // Raise the log index first, so that no application sees the data while IDs could still
-                // repeat.
+                // Advance the log index before importing anything. IDs are derived from the log index, so an
+                // application could otherwise see the data while new IDs might still collide with the ones in
+                // it.
                 let raised = numbers::raise(&session, &input, goal).await;
                 raised.map_err(|failure| with_effect(&failure, failure.exit, "nothing was imported"))?;
             }
@@ -76,7 +77,8 @@ pub(crate) async fn run(args: &Import) -> Result {
 }
 
 fn with_effect(failure: &Failure, exit: Exit, effect: &str) -> Failure {
-    // "Nothing was changed" refers to a single request, so replace it with the effect of the whole import.
+    // The phrase "nothing was changed" only describes the request that failed, so replace it with the effect
+    // of the whole import.
     Failure::new(exit, format!("{}; {effect}", failure.message.replace("; nothing was changed", "")))
 }
 

@@ -1,4 +1,4 @@
-//! Keeps IDs, fencing tokens and versions increasing when data moves from the exported cluster to this one.
+//! Ensures that IDs, fencing tokens and versions keep increasing when data is imported from another cluster.
 //!
 //! In every release, these numbers are derived from the log index. An export can't show whether a folder ever
 //! used them, because a lock or ID generator exists only while a client has it open. Unless
@@ -27,7 +27,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 const NUMBERING_KINDS: [&str; 5] = ["lock", "std/lock", "std/election", "std/shards", "std/ids"];
 /// A generated ID consists of a log index followed by this many bits.
 const ID_BITS: u32 = 12;
-/// A restore moves the log index to at least this value, provided that the machine's clock is correct.
+/// A restored cluster's log index is at least this high, provided that the machine's clock was correct.
 const RESTORED_INDEX: u64 = 1 << 47;
 /// Explains in messages when it is safe to use `--allow-lower-tokens`.
 const WHEN_SAFE: &str = "is safe only if no IDs, fencing tokens or entry versions from the exported cluster \
@@ -88,8 +88,9 @@ impl Signs {
 
     fn consider(&mut self, number: u64, exported: u64) {
         let index = number >> ID_BITS;
-        // If the exported cluster was restored, it skipped nearly all of the indexes in this range. A number
-        // that maps to one of them is more likely to be a timestamp than an ID.
+        // Restoring a cluster makes its log index jump over nearly all of this range. If the source cluster
+        // was restored, a number whose index falls in the range is therefore more likely to be a timestamp
+        // than an ID.
         let is_skipped = exported >= RESTORED_INDEX && (MAX_NO_OPS..RESTORED_INDEX).contains(&index);
         if index <= exported && !is_skipped {
             self.id = self.id.max(number);
@@ -97,14 +98,14 @@ impl Signs {
     }
 }
 
-/// Returns how far the log index was below `goal` when the session opened. A session's ID is the index of the
-/// entry that opened it.
+/// Returns how many entries the log was short of `goal` when the session opened. This relies on a session's
+/// ID being the index of the log entry that opened it.
 fn gap(session: &Arc<dyn Session>, goal: u64) -> u64 {
     goal.saturating_sub(session.id().0)
 }
 
-/// Returns the index that the log must reach, and tells the user if that requires no-ops. Fails if the input
-/// needs an index that is too far away.
+/// Returns the log index that this cluster must reach before the import, and tells the user if no-ops have to
+/// be appended to get there. Fails if the input requires more than `MAX_NO_OPS` of them.
 pub(super) fn goal(session: &Arc<dyn Session>, input: &Input) -> Result<u64> {
     let mut goal = input.facts.index;
     if gap(session, goal) > MAX_NO_OPS {

@@ -97,8 +97,8 @@ impl<'a> Pass<'a> {
             found => self.exists = found.is_some(),
         }
         match kind {
-            // Open a queue even when comparing, to check that the servers can import tasks. This is harmless
-            // because an unused queue is removed automatically.
+            // Open the queue even in the comparison pass, to check that the servers can import tasks.
+            // Creating a queue this way is harmless, because an unused queue is removed automatically.
             Kind::Queue => queues::import(&mut self).await?,
             // Opening the resource would create it, which the comparison pass must not do.
             _ if !self.exists && !self.is_writing => {

@@ -21,11 +21,12 @@ use crate::transfer::record::{QueueSetup, Record};
 /// A summary of one queue's records in the input.
 struct Summary {
     setup: Option<(u64, QueueSetup)>,
-    /// A hash of the export's identity and all of the queue's records. Imports by version 0.1.3 used this ID.
+    /// The import ID that version 0.1.3 used, which is a hash of the export's identity and all of the queue's
+    /// records.
     id_of_file: ImportId,
-    /// Like `id_of_file`, but covers only the records that have no origin.
+    /// Like `id_of_file`, but only hashes the records that have no origin (a source queue and task ID).
     id_of_rest: ImportId,
-    /// A hash of all records that is the same for any two exports that contain the same tasks.
+    /// A hash of all of the queue's records. Any two exports that contain the same tasks have the same hash.
     id_of_all: ImportId,
     records: u64,
     tasks: u64,
@@ -39,7 +40,8 @@ struct Summary {
 struct Progress {
     /// Whether tasks are sent with their origins.
     uses_origins: bool,
-    /// The import ID under which the queue counts the records that are sent without an origin.
+    /// The ID of this import. The queue uses the ID to count how many records it has received without an
+    /// origin (a source queue and task ID).
     import: ImportId,
     counted: u64,
     known_origins: u64,
@@ -288,7 +290,8 @@ async fn add_counted(
 }
 
 async fn add_once(queue: &Handle<Queue>, origins: Vec<Origin>, records: Vec<QueueRecord>) -> Result {
-    // The queue skips known tasks anyway, but filter them here because a full quota would reject the command.
+    // Filter out the tasks that were already imported. The queue would skip them anyway, but if the cluster
+    // is at its quota, it would reject the whole command.
     let known = queue.query(&HasOrigins { origins: origins.clone() }, Consistency::Linearizable).await?.1;
     let new = origins.into_iter().zip(records).zip(known).filter(|(_, is_known)| !is_known);
     let records = Vec::from_iter(new.map(|(record, _)| record));

@@ -48,7 +48,8 @@ async fn set_long(pass: &mut Pass<'_>, line: u64, wanted: i64) -> Result {
     } else {
         handle.query(&long::op::Get {}, Linearizable).await?.1
     };
-    // A counter that an application opened but never changed is zero, so zero isn't a conflict.
+    // Don't treat an existing value of zero as a conflict, because an application may have opened the counter
+    // without ever changing it.
     let is_untouched = held == 0 && (wanted != 0 || !pass.exists);
     let found = Found::of((!is_untouched).then_some(held), &wanted);
     if pass.decide(line, found) && found == Found::Other {

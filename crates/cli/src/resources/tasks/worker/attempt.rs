@@ -24,8 +24,8 @@ use crate::resources::tasks::forms::utc;
 /// The maximum size of a task that can be passed to a command. Linux limits an environment variable,
 /// including its name, to 128 KiB.
 const TASK_BYTES: usize = 131_000;
-/// When a service manager signals both the command and this process, our signal may arrive second. This is
-/// how long to wait for it.
+/// How long to wait for our own signal after the command was signaled. A service manager signals both the
+/// command and this process, and the command may receive its signal first.
 const SIGNAL_LAG: Duration = Duration::from_millis(250);
 /// How long a worker waits after it returned a task because its session was about to expire. Without a pause,
 /// it would take and return tasks as fast as it can until the session is renewed.
@@ -45,13 +45,14 @@ pub(super) struct Attempts<'a> {
 
 /// The outcome of an attempt.
 pub(super) enum End {
-    /// The attempt counts. If it failed, `error` describes the failure and what happens to the task next.
+    /// The command exited, and the run counts as an attempt. If the command failed, `error` describes the
+    /// failure and what happens to the task next.
     Exited {
         code: u8,
         error: Option<String>,
     },
-    /// A signal interrupted the attempt, so it doesn't count. Contains the command's exit code, unless this
-    /// process interrupted the command or never started it.
+    /// A signal interrupted the run, so it doesn't count as an attempt. Contains the command's exit code,
+    /// unless this process interrupted the command or never started it.
     Requeued(Option<u8>),
     /// The command couldn't be started, so the attempt doesn't count. Contains the supervisor's exit code.
     NotStarted(u8),
@@ -280,8 +281,9 @@ pub(super) fn undeliverable_reason(text: &str, attempt: Option<&Attempt>) -> Opt
     Some(format!("has a zero byte in its {unfit}"))
 }
 
-/// Returns the command's environment variables. Those without a value are removed from the environment,
-/// because this process may have inherited them as the command of another task.
+/// Returns the environment variables for the command. Variables without a value are removed from its
+/// environment, because this process may itself have been started for another task and inherited that task's
+/// variables.
 pub(super) fn variables(
     text: String,
     number: u32,

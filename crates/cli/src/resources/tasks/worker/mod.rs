@@ -31,8 +31,8 @@ use crate::signals::Signals;
 
 /// How long a worker waits before retrying after an error.
 const PAUSE: Duration = Duration::from_secs(1);
-/// The longest that a worker stops taking tasks after it receives a suspect task, which is one that may have
-/// crashed other workers.
+/// The maximum time for which a worker stops taking new tasks after it receives a suspect task. A task is
+/// suspect if it may have crashed other workers.
 const QUARANTINE: Duration = Duration::from_secs(30);
 
 /// Runs `atomix tasks run`. Returns the exit code.
@@ -120,8 +120,9 @@ struct Worker<'a> {
     /// The settings from the command line, or `None` once the queue has been opened with them. Later sessions
     /// accept the queue's current settings, which an operator may have changed.
     given: Option<&'a TaskSettings>,
-    /// The task ID and attempt number of each recent attempt that this process lost without crashing. The
-    /// next session reports them, so that the queue doesn't suspect those tasks of causing a crash.
+    /// The attempts that this process recently lost even though it didn't crash, as pairs of task ID and
+    /// attempt number. We report them in the next session, so that the queue doesn't suspect those tasks of
+    /// crashing a worker.
     lost: RefCell<Vec<(Index, u32)>>,
 }
 
@@ -157,12 +158,13 @@ impl Worker<'_> {
         running: &mut FuturesUnordered<F>,
         attempt: impl Fn(TakenTask<Any>) -> F,
     ) -> Result {
-        // After a suspect task, take no more tasks until this time or until all commands have finished.
+        // After receiving a task that may have crashed other workers, we take no more tasks until this
+        // deadline passes or all commands have finished.
         let mut quarantine = None;
         loop {
             let has_capacity = running.len() < self.concurrency && quarantine.is_none();
-            // The request isn't sent until it is first polled. Keeping it outside the inner loop preserves
-            // its position among the waiting workers when a command finishes.
+            // The request for a task isn't sent until it is first polled. Create it outside the inner loop,
+            // so that this worker keeps its place in line when a command finishes.
             let mut next = pin!(next_task(atomix, tasks));
             loop {
                 tokio::select! {
@@ -207,7 +209,8 @@ impl Worker<'_> {
             End::Undeliverable(failure) => failure.message,
             End::Lost(failure) => {
                 let mut lost = self.lost.borrow_mut();
-                // At most `concurrency` attempts can be lost with a session, so keep only the newest.
+                // Losing a session loses at most `concurrency` attempts, so drop the oldest entry beyond that
+                // number.
                 if lost.len() >= self.concurrency {
                     lost.remove(0);
                 }
