@@ -140,8 +140,8 @@ impl Problem {
         Problem::new(Code::Unavailable, "this server is stopping: use another server")
     }
 
-    /// Makes the problem's effect *not done*. Use this for operations that can't have changed anything that
-    /// the caller asked for, such as reads.
+    /// Reports the problem as *not done*. Use this if the failed operation can't have made any change that
+    /// the caller requested, as with a read.
     pub(crate) fn of_read(self) -> Self {
         match self.code {
             Code::OutcomeUnknown => Problem { code: Code::Unavailable, ..self },

@@ -21,7 +21,7 @@ pub(crate) struct TcpFrameListener {
     pub(crate) socket: TcpListener,
     pub(crate) address: String,
     pub(crate) options: TcpOptions,
-    /// When the listener last warned that it can't accept connections.
+    /// The time when the listener last warned that it can't accept connections.
     pub(crate) warned: Option<Instant>,
 }
 

@@ -19,10 +19,11 @@ use tokio::time::{Instant, timeout};
 
 use crate::race;
 
-/// How long an attempt waits for a lookup before it falls back to the name's previous addresses, if there are
-/// any.
+/// How long a connection attempt waits for a DNS lookup before it falls back to the host name's previous
+/// addresses, if there are any.
 const LOOKUP_TIMEOUT: Duration = Duration::from_millis(100);
-/// How long a lookup's unused result remains valid. After that, the name may point somewhere else.
+/// How long the result of a DNS lookup remains valid if no connection attempt has used it yet. After that,
+/// the host name may point somewhere else.
 const MAX_AGE: Duration = Duration::from_secs(30);
 /// The maximum number of cached names. When the cache is full, adding a name clears it.
 const NAMES: usize = 1_000;
@@ -40,12 +41,13 @@ pub(crate) struct Names {
 
 #[derive(Debug, Default)]
 struct Name {
-    /// The running lookup, or a finished one whose result no attempt has used yet.
+    /// The DNS lookup that is running, or that has finished but whose result no connection attempt has used
+    /// yet.
     current: Option<LookUp>,
-    /// The addresses from the last successful lookup that an attempt used.
+    /// The most recent list of addresses that a connection attempt got from a successful DNS lookup.
     last: Option<Vec<SocketAddr>>,
-    /// The addresses that were tried, from least to most recent. An index into the lookup's result wouldn't
-    /// work, because resolvers reorder their results.
+    /// The addresses that were tried, from least to most recent. Storing just a position in the DNS result
+    /// wouldn't work, because resolvers reorder their results.
     dialled: Vec<SocketAddr>,
 }
 
@@ -83,8 +85,8 @@ impl Names {
         }
     }
 
-    /// Waits for the running lookup, and returns the addresses that aren't in `known`, if there are any. The
-    /// lookup's result remains available for the next attempt.
+    /// Waits for the running DNS lookup, and returns any addresses that aren't in `known`. The lookup's
+    /// result remains available for the next connection attempt.
     async fn new_addresses(&self, name: &str, known: &[SocketAddr]) -> Option<Vec<SocketAddr>> {
         let mut current =
             self.names.lock().unwrap_or_else(PoisonError::into_inner).get(name)?.current.clone()?;

@@ -24,12 +24,12 @@ const READ_BYTES: usize = 128 << 10;
 const CALL_BYTES: usize = 1 << 20;
 /// How long to wait for the rest of a partially received frame.
 const FRAME_TIMEOUT: Duration = Duration::from_secs(30);
-/// The frame timeout is divided into this many consecutive timers. If this process freezes, it uses up only
-/// one of them instead of the whole timeout.
+/// The frame timeout is divided into this many consecutive timers. If this process is paused, the pause then
+/// uses up only one timer instead of the whole timeout.
 const STEPS: u32 = 10;
 
 thread_local! {
-    /// The buffer for the first read after a wait, shared by all connections on the thread.
+    /// The buffer for the first read after a socket becomes readable. All connections on the thread share it.
     ///
     /// Only the bytes that arrived are copied out of it. An idle connection therefore needs no buffer, and a
     /// small frame doesn't keep a large allocation alive.
@@ -39,14 +39,14 @@ thread_local! {
 pub(crate) struct TcpReceiver {
     socket: OwnedReadHalf,
     limit: usize,
-    /// The timeout for completing a frame. It is enabled only together with an allowance, because other users
-    /// of the transport may have a runtime without timers.
+    /// The timeout for receiving the rest of a partial frame. It is `None` until `FrameReceiver::limit` is
+    /// called, because code that sets no memory limit may use a runtime without timers.
     frame_timeout: Option<Duration>,
     /// Bytes that were received but not returned yet. Between calls, the buffer never holds a complete, valid
     /// frame.
     buffer: BytesMut,
-    /// The number and timer of the frame timeout's current step, once the receiver has had to wait in the
-    /// middle of a frame.
+    /// The progress of the frame timeout: how many of its `STEPS` timers have elapsed, and the timer that is
+    /// running. `None` until the receiver has to wait in the middle of a frame.
     step: Option<(u32, Pin<Box<Sleep>>)>,
     allowance: Option<Allowance>,
 }
@@ -92,7 +92,8 @@ impl TcpReceiver {
                 scratch.filled().len()
             })
         }))?;
-        // Keep reading only while reads fill their buffer. A shorter read means that the socket is drained.
+        // Keep reading as long as each read fills the available buffer space. A shorter read means that the
+        // socket is drained.
         let mut taken = read;
         let mut filled = read == READ_BYTES;
         while filled && taken < CALL_BYTES {

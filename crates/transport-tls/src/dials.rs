@@ -19,7 +19,9 @@ use tokio::time::timeout;
 
 use crate::listener::HANDSHAKES_PER_HOST;
 
-/// The maximum number of concurrent dials in one queue. An address can have two queues, which together stay
+/// The maximum number of concurrent outgoing handshakes per queue.
+///
+/// An address has separate queues for handshakes with and without a server certificate. Together, they stay
 /// within the listener's limit for one host.
 pub(crate) const DIALS: usize = HANDSHAKES_PER_HOST / 2;
 /// How long a dial waits before it first checks whether other dials are succeeding. This is shorter than a
@@ -40,9 +42,10 @@ pub(crate) struct Dials(Mutex<HashMap<(runtime::Id, String, bool), Weak<Queue>>>
 
 pub(crate) struct Queue {
     free: Semaphore,
-    /// The number of dials that have started. Dials are numbered in that order, starting at 1.
+    /// The number of outgoing handshakes that have started. Handshakes are numbered in the order in which
+    /// they start, beginning with 1.
     begun: AtomicU64,
-    /// The highest number among the dials that succeeded, or 0 if none did.
+    /// The highest number of any handshake that succeeded, or 0 if none did.
     succeeded: AtomicU64,
 }
 
@@ -72,8 +75,9 @@ impl Queue {
             if let Ok(dialed) = timeout(FIRST_CHECK, &mut dial).await {
                 break dialed;
             }
-            // If a later dial already succeeded, this one probably reached a frozen server behind a shared
-            // address. Release its slot, or such dials would soon occupy every slot.
+            // If a handshake that started later already succeeded, this one probably reached a frozen server
+            // that shares its address with working ones. Release the slot, because stuck handshakes would
+            // otherwise soon occupy every slot.
             if self.succeeded.load(Relaxed) > number {
                 drop(turn);
                 break dial.await;

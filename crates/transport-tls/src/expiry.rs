@@ -43,8 +43,8 @@ pub(crate) fn of_chain(
     let mut ends = Vec::from_iter(intermediates.iter().chain(&cas).map(|(end, _)| *end));
     ends.sort();
     ends.dedup();
-    // A binary search works, because a chain that is valid until one time is also valid until every earlier
-    // time.
+    // A binary search works, because a chain that remains valid until a given time is also valid until any
+    // earlier time.
     let lasting = ends.partition_point(lasts_until);
     ends.get(lasting.saturating_sub(1)).copied().unwrap_or(own_end)
 }

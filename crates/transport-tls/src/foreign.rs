@@ -73,8 +73,8 @@ fn verifier_of(pem: &Pem, provider: &Arc<CryptoProvider>) -> Result<Arc<dyn Clie
 /// Derives a client name from a foreign certificate's common name, replacing each disallowed character with
 /// `_`.
 pub(crate) fn client_name(leaf: &[u8]) -> Result<String, String> {
-    // A certificate with an Atomix URI must pass the cluster's own checks. It must not be accepted as a
-    // foreign one, because it could belong to another cluster.
+    // A certificate with an Atomix URI must pass the cluster's own checks. Never identify its holder by the
+    // common name instead, because the certificate could belong to another cluster.
     if !Fields::parse(leaf).is_ok_and(|fields| fields.uris.is_empty()) {
         return Err("the certificate has an atomix URI, but doesn't belong to this cluster".into());
     }

@@ -35,15 +35,15 @@ use crate::workers::Workers;
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the other end can take to send its first frame before the handshake counts as stalled.
 pub(crate) const FIRST_FRAME_STALL: Duration = Duration::from_millis(100);
-/// How long the other end can take for a later frame, which it has to compute first, before the handshake
-/// counts as stalled.
+/// How long the other end can take to send each frame after the first before the handshake counts as stalled.
+/// This is longer than `FIRST_FRAME_STALL` because the other end has to compute those frames.
 pub(crate) const LATER_FRAME_STALL: Duration = Duration::from_secs(2);
 const FLIGHT_BYTES: usize = 64 << 10;
 const FLIGHTS: usize = 4;
 const ACCEPTED: u8 = 1;
 const NOTICE: u8 = 0xff;
 
-/// When a handshake started waiting for the other end, and how long that wait can last before it counts as
+/// The time when a handshake started waiting for the other end, and how long it can wait before it counts as
 /// stalled. `None` while the handshake isn't waiting for the other end.
 pub(crate) type Waiting = Arc<Mutex<Option<(Instant, Duration)>>>;
 

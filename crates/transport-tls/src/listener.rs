@@ -35,8 +35,8 @@ use crate::workers::Workers;
 /// The maximum number of concurrent handshakes, which is a quarter of the usual open file limit. Additional
 /// connections wait in the inner listener.
 pub(crate) const HANDSHAKES: usize = 256;
-/// With this many unfinished handshakes, the server counts as having a backlog even if all of them are
-/// waiting for their dialers.
+/// With this many unfinished handshakes, the server counts as having a backlog even if all of them are just
+/// waiting for data from the other end.
 ///
 /// A client process runs only twice this many dials at a time, so thousands of its sessions could be queued
 /// behind them.
@@ -44,16 +44,18 @@ pub(crate) const BACKLOG_THRESHOLD: usize = DIALS / 2;
 /// The maximum number of established connections that can wait for `accept`. Beyond that, finished handshakes
 /// keep occupying their slots.
 pub(crate) const FINISHED: usize = 16;
-/// How long the inner listener's queue can remain nonempty before connections that find no free slot are
-/// rejected.
+/// How long connections can be continuously queued in the inner listener. After this time, a connection is
+/// rejected if no handshake slot is free.
 pub(crate) const BACKLOG_WAIT: Duration = Duration::from_millis(500);
 /// The maximum number of connections that are being rejected as busy at any one time. Each uses a file
 /// descriptor.
 const REFUSALS: usize = 64;
 /// When a host has more unfinished handshakes than this, its stalled ones are evicted.
 pub(crate) const HANDSHAKES_PER_HOST: usize = 128;
-/// After a host has a handshake evicted for exceeding `LATER_FRAME_STALL`, its handshakes get only
-/// `FIRST_FRAME_STALL` for this long. Otherwise, the host could keep all slots occupied.
+/// How long a host is penalized after one of its handshakes is evicted for exceeding `LATER_FRAME_STALL`.
+///
+/// During this time, the shorter `FIRST_FRAME_STALL` applies to all of the host's handshake frames.
+/// Otherwise, the host could keep all slots occupied.
 const HOST_PENALTY: Duration = Duration::from_secs(30);
 /// The interval between checks for stalled handshakes.
 const SWEEP: Duration = Duration::from_millis(10);
@@ -84,8 +86,8 @@ impl TlsListener {
         let name = transport.store.current().holder().map(|holder| holder.peer.clone());
         let chain_expiry = transport.store.chain_expiry.subscribe();
         let (ready, accepted) = mpsc::channel(FINISHED);
-        // Use separate workers from those of `transport`, so that a server's outgoing handshakes don't wait
-        // behind its clients.
+        // Don't share the worker threads of `transport`, so that a server's outgoing handshakes don't wait
+        // behind the handshakes of its clients.
         let workers = Workers::default();
         let backlog = workers.backlog.clone();
         let serving: Serving = Box::pin(async move {
@@ -160,8 +162,8 @@ async fn refresh(transport: &TlsTransport) {
 /// The connections that are waiting in the inner listener.
 struct Backlog {
     inner: Box<dyn Listener>,
-    /// When the listener ran out of handshake slots. Reset when the queue is found empty, or when every
-    /// handshake is only waiting for its dialer.
+    /// The time when the listener ran out of handshake slots. It is reset when no connection is queued, or
+    /// when every handshake is just waiting for the other end.
     since: Option<Instant>,
 }
 
@@ -219,9 +221,9 @@ async fn serve(
             }
             Some(_) = refusals.join_next() => {}
             _ = sweep.tick(), if pending.len() > HANDSHAKES_PER_HOST => {
-                // If every handshake is waiting for its dialer, the listener isn't overloaded, and eviction
-                // will free slots. Don't start rejecting connections, or idle connections could keep
-                // legitimate clients out.
+                // If every handshake is waiting for the other end, the listener isn't overloaded, and
+                // evicting the stalled ones will free slots. Don't start rejecting connections in this case,
+                // because idle connections could then keep legitimate clients out.
                 if pending.values().all(|entry| entry.waiting.lock().is_some()) {
                     backlog.since = None;
                 }
@@ -249,8 +251,8 @@ async fn serve(
     }
 }
 
-/// Evicts the stalled handshakes of every host that has more than its share. When all slots are taken, the
-/// shares shrink so that at least one host exceeds its share.
+/// Aborts the stalled handshakes of every host that is using more than its share of the slots. When all slots
+/// are taken, the share is reduced so that at least one host exceeds it.
 fn evict(pending: &mut HashMap<Id, Pending>, distrusted: &mut HashMap<String, Instant>) {
     let mut hosts: HashMap<String, usize> = HashMap::new();
     for entry in pending.values() {

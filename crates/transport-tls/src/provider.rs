@@ -13,7 +13,7 @@ use crate::files::TlsError;
 static BUILT_IN: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
     let mut provider = aws_lc_rs::default_provider();
     // Prefer X25519 over P-384, so that a peer without post-quantum key exchange can use the X25519 part of
-    // the hybrid key share. P-384 would dominate the cost of its handshake.
+    // the hybrid key share. With P-384, the key exchange would dominate the cost of that peer's handshake.
     provider
         .kx_groups
         .sort_by_key(|group| !matches!(group.name(), NamedGroup::X25519MLKEM768 | NamedGroup::X25519));

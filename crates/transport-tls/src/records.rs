@@ -17,9 +17,9 @@ use bytes::{Buf, Bytes, BytesMut};
 use parking_lot::Mutex;
 use tokio::time::{Instant, Sleep, sleep};
 
-/// The maximum size of an outer frame's payload.
+/// The maximum payload size of a plaintext frame.
 pub(crate) const FRAME_BYTES: usize = 4 << 20;
-/// How long to wait for the rest of a partially received outer frame.
+/// How long to wait for the rest of a partially received plaintext frame.
 const FRAME_TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum amount of plaintext in one TLS record.
 const RECORD_BYTES: usize = 16 << 10;
@@ -28,8 +28,8 @@ const HEADER_BYTES: usize = 4;
 /// The state that both halves share. Neither half holds the lock across an `await`.
 struct Session {
     tls: Mutex<rustls::Connection>,
-    /// When the connection must close, which is shortly before the other end's certificate expires. `None` if
-    /// the other end has no certificate.
+    /// The time when the connection must close, which is shortly before the other end's certificate expires.
+    /// `None` if the other end has no certificate.
     expires_at: Option<SystemTime>,
 }
 
@@ -54,8 +54,8 @@ fn jitter_expiry(end: SystemTime) -> SystemTime {
     end - Duration::from_millis(RandomState::new().hash_one(left) % (window + 1))
 }
 
-/// Wraps `inner` in an established TLS session. `sealed` holds any inner frames that were received along with
-/// the end of the handshake.
+/// Wraps `inner` in an established TLS session. `sealed` holds any encrypted frames that arrived together
+/// with the end of the handshake.
 pub(crate) fn wrap(
     inner: Connection,
     tls: rustls::Connection,
@@ -130,7 +130,7 @@ impl FrameSender for TlsSender {
     }
 }
 
-/// A writer that encrypts the data from each `write` call into one inner frame.
+/// A writer that encrypts the data from each `write` call into one frame for the wrapped transport.
 struct Sealer<'a> {
     session: &'a Session,
     sealed: &'a mut Vec<Bytes>,
@@ -166,9 +166,9 @@ impl Write for Sealer<'_> {
 struct TlsReceiver {
     inner: Box<dyn FrameReceiver>,
     session: Arc<Session>,
-    /// Inner frames that were received but not decrypted yet.
+    /// Frames that were received from the wrapped transport but not decrypted yet.
     sealed: Vec<Bytes>,
-    /// The decrypted part of the next outer frame.
+    /// The part of the next plaintext frame that was decrypted so far.
     plain: BytesMut,
     /// The time by which the partial frame in `plain` must be complete.
     deadline: Option<Instant>,

@@ -154,8 +154,8 @@ impl TlsTransport {
     pub(crate) async fn dial(&self, target: &str, host: &str) -> Result<Connection, DialError> {
         let TlsTransport { endpoint, is_anonymous, .. } = *self;
         let name = expected_name(endpoint, host)?;
-        // Compute the first flight before connecting, because a busy listener evicts connections that don't
-        // send anything right away.
+        // Compute the first handshake message before connecting, because a busy listener drops connections
+        // that don't send anything right away.
         let store = self.store.clone();
         let tls = self.workers.run(move || store.refresh().dial(endpoint, name, is_anonymous)).await?;
         let mut handshake = Handshake::new(self.inner.connect(target).await?, endpoint, self.workers.clone());

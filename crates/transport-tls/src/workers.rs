@@ -20,16 +20,17 @@ const THREADS: usize = 2;
 #[derive(Clone, Default)]
 pub(crate) struct Workers {
     queue: Arc<Mutex<Queue>>,
-    /// The server's accept backlog, to which jobs add their time. It is set by the listener's first `accept`
-    /// call, and remains unset for workers that only dial.
+    /// The server's accept backlog, in which each unfinished job counts as a waiting connection. The
+    /// listener's first `accept` call sets this field. It remains unset for workers that only handle outgoing
+    /// connections.
     pub(crate) backlog: Arc<OnceLock<AcceptBacklog>>,
 }
 
 #[derive(Default)]
 struct Queue {
     jobs: VecDeque<Box<dyn FnOnce() + Send>>,
-    /// Counts the threads, each of which holds a clone. The count remains correct even if a job panics or the
-    /// runtime shuts down before a thread starts.
+    /// Each worker thread holds a clone of this `Arc`, so its reference count tracks the number of threads.
+    /// The count remains correct even if a job panics or the runtime shuts down before a thread starts.
     threads: Arc<()>,
 }
 
@@ -58,8 +59,8 @@ impl Workers {
             spawn_blocking(move || {
                 loop {
                     let mut queue = shared.lock();
-                    // Drop the count while holding the lock, so that `push` never leaves a new job to a
-                    // thread that is about to exit.
+                    // Drop `thread` while holding the lock, so that `push` never counts on a thread that is
+                    // about to exit to run a new job.
                     let Some(job) = queue.jobs.pop_front() else { return drop(thread) };
                     drop(queue);
                     job();

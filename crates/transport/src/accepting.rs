@@ -24,8 +24,8 @@ pub(crate) async fn accept_all(
     max_links: usize,
 ) {
     let room = Arc::new(Semaphore::new((max_links / LINKS_PER_ACCEPTED).clamp(1, ACCEPTED)));
-    // `accept` is exempt from tokio's cooperative budget. When the budget runs out, the task yields at the
-    // semaphore instead, where the delay is counted as backlog.
+    // Exempt `accept` from tokio's cooperative budget. When the budget runs out, the task then yields at the
+    // semaphore below instead, where `AcceptBacklog` measures the delay.
     while let Ok(connection) = unconstrained(listener.accept()).await {
         let entry = AcceptBacklog::current().enter();
         let Ok(permit) = room.clone().acquire_owned().await else { return };

@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicU64, AtomicUsize};
 use crate::inbox::Inbox;
 use crate::{Connection, TransportError};
 
-/// A partial frame of up to this size doesn't count toward the limit. A client that reaches the limit with
-/// large frames therefore keeps the connections that send only small ones.
+/// A partially received frame of up to this size doesn't count toward the client's memory limit. If a client
+/// reaches the limit with large frames, its connections that send only small frames stay open.
 const GUARANTEED_BYTES: usize = 16 << 10;
 
 /// One connection's share of the memory that its client may use for partially received frames.

@@ -7,8 +7,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 tokio::task_local! {
-    /// The backlog of the server that runs the current task. As a task-local, it reaches a listener even
-    /// through other listeners that wrap it.
+    /// The backlog of the server that runs the current task. It is a task-local so that a listener can access
+    /// it even when wrapped in other listeners.
     static CURRENT: AcceptBacklog;
 }
 
@@ -40,7 +40,7 @@ struct State {
     /// The latest time at which a rejected client is expected to retry. That client counts as waiting until
     /// then.
     last_retry: Option<Instant>,
-    /// The start of the waiting time that isn't included in `waited` yet, or `None` if no connection is
+    /// The time up to which the current wait was already added to `waited`, or `None` if no connection is
     /// waiting.
     since: Option<Instant>,
     waited: Duration,

@@ -10,8 +10,8 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 tokio::task_local! {
-    /// When the most recently reported wait will be over. As a task-local, it can be set by a transport that
-    /// is wrapped in other transports.
+    /// The time when the delay that was last passed to `report_busy` ends. It is a task-local so that a
+    /// transport can set it even when wrapped in other transports.
     static BUSY_UNTIL: watch::Sender<Option<Instant>>;
 }
 

@@ -1,4 +1,4 @@
-//! Carries reports from a link's background tasks to the event loop.
+//! Carries messages from a connection's background tasks to the event loop.
 //!
 //! Each link has its own *inbox*, which keeps its *reports* in order. For every report, a *notice* is added
 //! to one of two shared queues, one for preferred links and one for all others. Inboxes are small, so a busy
@@ -12,9 +12,10 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 use crate::{BacklogEntry, Connection, TransportError};
 
-/// The maximum number of reports in an ordinary link's inbox. The link's tasks wait while the inbox is full.
+/// The maximum number of messages from a link's tasks that can wait for the event loop, unless the link is
+/// preferred. The tasks wait while the inbox is full.
 const CAPACITY: usize = 2;
-/// The maximum number of reports in a preferred link's inbox.
+/// The inbox capacity of a link that was given priority with `Links::prefer`.
 const PREFERRED_CAPACITY: usize = 128;
 
 /// A message from one of a link's tasks to the event loop.
@@ -32,7 +33,8 @@ pub(crate) enum Report {
 pub(crate) enum Notice {
     /// This link's inbox may contain a report.
     Link(u64),
-    /// Another thread attempted or dropped the delegated writes of these links.
+    /// Another thread finished with the writes that were delegated to it for these links. It either attempted
+    /// or dropped each write.
     Attempted(Vec<u64>),
     /// The listener accepted a connection. The permit limits how many such connections can be queued.
     Accepted(Connection, OwnedSemaphorePermit, BacklogEntry),
@@ -63,7 +65,8 @@ struct State {
     reports: VecDeque<Report>,
     notifier: mpsc::UnboundedSender<Notice>,
     preferred: bool,
-    /// Whether the link's partial frames are exempt from its client's `Allowance`.
+    /// Whether the link's partially received frames are exempt from its client's memory limit (see
+    /// `Allowance`).
     exempt: bool,
 }
 

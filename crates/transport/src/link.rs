@@ -51,8 +51,8 @@ pub(crate) struct Link {
 
 /// The state of a link's sending half.
 pub(crate) enum Outgoing {
-    /// The link is still connecting. The channel holds the end of the last wait that the transport reported
-    /// with `report_busy`.
+    /// The link is still connecting. If the transport reported a delay with `report_busy`, the channel holds
+    /// the time when the latest delay ends.
     Dialing(watch::Receiver<Option<Instant>>),
     /// A placeholder that is used while the sender is moved between states.
     Taken,

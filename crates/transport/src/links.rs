@@ -27,8 +27,8 @@ use crate::reader::Reader;
 use crate::waiting::Waiting;
 use crate::{AcceptBacklog, Connection, DelegatedWrites, Listener, Transport, TransportError, busy};
 
-/// The number of links that a flush writes itself before it delegates the rest, and the maximum number of
-/// links in one [`DelegatedWrites`].
+/// The number of links that the event loop writes to in one flush before it delegates the rest to other
+/// threads. This is also the maximum number of links in one [`DelegatedWrites`].
 ///
 /// This many writes take much longer than waking a thread, so delegating them pays off.
 const LINKS_PER_THREAD: usize = 64;
@@ -37,11 +37,11 @@ const LINKS_PER_THREAD: usize = 64;
 /// Writes get larger when the other threads fall behind. The event loop then has to perform them itself,
 /// which keeps it from filling memory with queued frames.
 const DELEGATED_BYTES: usize = 16 << 10;
-/// With [`Links::serve_on`], these bytes are divided equally among all links. A write that is larger than
-/// `DELEGATED_BYTES` can still be delegated if it fits in its link's share.
+/// A byte budget for delegated writes, which is divided equally among all links if [`Links::serve_on`] is
+/// used. A write that is larger than `DELEGATED_BYTES` can still be delegated if it fits in its link's share.
 const ALL_DELEGATED_BYTES: usize = 16 << 20;
-/// With [`Links::serve_on`], the event loop still performs a flush of up to this many frames itself.
-/// Otherwise, a lone client would have to wait for a thread to wake up.
+/// Even with [`Links::serve_on`], the event loop performs a flush itself if it has no more than this many
+/// frames. Otherwise, a lone client would have to wait for another thread to wake up.
 const OWN_FRAMES: usize = 4;
 
 /// Limits and timeouts for the connections that [`Links`] manages.
@@ -268,8 +268,8 @@ impl Links {
         self.links.insert(link, Link::new(None, inbox, Outgoing::Dialing(busy_until), task));
     }
 
-    /// Returns the connection attempts for which the transport called [`report_busy`](crate::report_busy)
-    /// since the previous call, each with its remaining wait.
+    /// Returns each connection attempt for which the transport called [`report_busy`](crate::report_busy)
+    /// since you last called this method, along with the time that it still has to wait.
     ///
     /// A report doesn't wake any task, so the attempt may already have failed by the time you call this
     /// method. The most recent such attempt is included too.

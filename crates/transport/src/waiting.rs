@@ -21,7 +21,7 @@ pub(crate) struct Waiting {
     total: usize,
     /// A `(bytes, link)` pair for each link that has waiting bytes. The last pair is the link with the most.
     pub(crate) links: BTreeSet<(usize, u64)>,
-    /// When the total rose above the limit, or `None` if it is within the limit.
+    /// The time when the total rose above the limit, or `None` if it is within the limit.
     above_since: Option<Instant>,
 }
 

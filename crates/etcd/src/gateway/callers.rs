@@ -41,7 +41,7 @@ impl ResourceHandle for StoreHandle {
 }
 
 pub(super) struct Callers {
-    /// The caller for the gateway's own requests, which has the server's permissions.
+    /// The `Caller` through which the gateway sends its own requests, using the server's permissions.
     pub(super) own: Caller,
     reception: Reception,
     local: Local,
@@ -54,8 +54,8 @@ impl Callers {
         (builder, servers): (AtomixBuilder, Vec<Address>),
         local: Local,
     ) -> Self {
-        // Don't report the server's process as the owner of these sessions, because they also carry work for
-        // callers: health probes, and the reads that follow their writes.
+        // Don't report the server's process as the owner of these sessions, because etcd clients cause some
+        // of their traffic, namely health probes and the read after each burst of writes.
         let builder = builder.on_behalf_of(&Introduction::default());
         Callers {
             own: Caller::new(builder, servers, local.clone(), false),
@@ -77,8 +77,9 @@ impl Callers {
         if let Some(known) = self.pool.find(&guest) {
             return Ok(known);
         }
-        // Validate the token before entering the pool. Validation may have to wait for the cluster, and
-        // invalid tokens would otherwise occupy the pool's admission slots and delay other callers.
+        // Validate the token before adding the caller to the pool. Validation may have to wait for the
+        // cluster, and the pool admits only a limited number of callers at a time, so invalid tokens would
+        // otherwise delay other callers.
         if let Guest::Token(token) = &guest
             && self.client_of(token).await?.is_none()
         {

@@ -28,13 +28,14 @@ const NOSPACE: i32 = 1;
 /// After this many election timeouts without a leader, the gateway fails the calls that require one. etcd
 /// waits for the same number.
 const ELECTIONS: u32 = 3;
-/// The minimum time that calls wait for a leader. If the server is hung or has stopped, they wait only this
-/// long, because no election can help.
+/// The minimum time that calls wait for a leader. If this server is hung or has stopped, calls wait no longer
+/// than this, because electing a leader wouldn't help.
 const MIN_WAIT: Duration = Duration::from_millis(1_500);
 
 pub(super) struct Cluster {
     pub(super) statuses: watch::Receiver<Status>,
-    /// When the server lost its leader or became stuck, or `None` while it is working and has a leader.
+    /// The time when the server lost its leader or became stuck, or `None` while it is working and has a
+    /// leader.
     leaderless: watch::Sender<Option<Instant>>,
     election_timeout: Duration,
 }

@@ -54,8 +54,10 @@ impl Deref for View {
 #[derive(Clone)]
 pub(super) struct Local {
     reader: LocalReader,
-    /// The log index that serializable reads wait for. It is the index of the newest command that this
-    /// gateway acknowledged, or the commit index at which the server caught up.
+    /// The log index that the local copy should reach before it serves a serializable read.
+    ///
+    /// This is the index of the newest command that this gateway acknowledged, or the commit index when the
+    /// server first caught up with the leader, whichever is higher.
     shown: Arc<AtomicU64>,
     /// Whether the server has caught up with the leader since it started. Until then, its copy may be as old
     /// as its last snapshot.
@@ -115,8 +117,8 @@ impl Local {
         if let Ok(view) = timeout(OWN_WRITES_TIMEOUT, self.reach(Index(shown))).await {
             return view;
         }
-        // The server is partitioned or lagging. Serve what it has, and don't make later reads wait for the
-        // same entry again.
+        // The server is partitioned or lagging. Serve its current copy, and reset `shown` so that later reads
+        // don't wait for the same entry again.
         _ = self.shown.compare_exchange(shown, 0, Ordering::Relaxed, Ordering::Relaxed);
         self.reach(Index::ZERO).await
     }

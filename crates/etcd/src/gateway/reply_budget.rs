@@ -33,8 +33,8 @@ pub(super) struct ReplyBudget {
     /// The unused memory, with one semaphore permit per KiB.
     free: Arc<Semaphore>,
     pub(super) bytes: usize,
-    /// The responses that were given a permit, so that stalled ones can be found. Finished ones are removed
-    /// lazily.
+    /// The responses for which memory was reserved. The list is used to find stalled responses, and finished
+    /// ones are removed lazily.
     replies: Mutex<Vec<Weak<Mutex<PendingReply>>>>,
 }
 
@@ -81,8 +81,8 @@ impl ReplyWriter {
         ReplyWriter { budget, pending: Mutex::default() }
     }
 
-    /// Waits for a permit of `bytes` bytes for the next response, unless that response is small or already
-    /// has one. Fails if the response is larger than the whole budget.
+    /// Waits until `bytes` bytes of the memory budget can be reserved for the next response. Does nothing if
+    /// the response is small or already has a reservation, and fails if it exceeds the whole budget.
     pub(super) async fn reserve(&self, bytes: usize) -> Result<()> {
         if bytes <= SMALL || self.pending.lock().is_some() {
             return Ok(());
@@ -120,8 +120,9 @@ impl ReplyWriter {
         Ok(())
     }
 
-    /// Hands over an encoded response. If the response has a permit, the writer keeps it and
-    /// [`ReplyWriter::next`] returns it in chunks. Otherwise, it is returned to be sent directly.
+    /// Passes an encoded response to the writer. If memory was reserved for the response, the writer keeps it
+    /// and [`ReplyWriter::next`] returns it in chunks. Otherwise, returns the response so that it can be sent
+    /// directly.
     pub(super) fn load(&self, reply: Bytes) -> Option<Bytes> {
         let Some(pending) = &*self.pending.lock() else { return Some(reply) };
         let mut pending = pending.lock();

@@ -96,8 +96,8 @@ impl IncomingCall {
             async move { send(&call, form, reply?, true).await }
         });
         let mut replies = until(replies.boxed(), call.clone());
-        // JSON has no trailers, so wait for the first response. The HTTP status can then show whether the
-        // first request was accepted.
+        // The JSON API has no trailers in which to report an error. Wait for the first response before
+        // sending the headers, so that the HTTP status can show whether the first request was accepted.
         let first = if form == Form::Json { replies.next().await } else { None };
         match first.transpose() {
             Ok(first) => respond(call, form, first.flatten(), replies),

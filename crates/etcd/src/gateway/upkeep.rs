@@ -28,7 +28,7 @@ const QUIET: Duration = Duration::from_millis(1);
 /// How many times automatic compaction runs per retention period, at most.
 const COMPACTIONS: u32 = 10;
 
-/// Publishes the store's size and quota as gauges of the server, where `atomix doctor` reads them.
+/// Publishes the store's size and quota among the server's gauges, so that `atomix doctor` can read them.
 pub(super) struct Gauges(pub(super) Arc<SetGauge>);
 
 type SetGauge = dyn Fn(&'static str, u64) + Send + Sync;
@@ -98,8 +98,8 @@ async fn propagate_commits(shared: Arc<Shared>) {
         while shared.written.notified().now_or_never().is_some() {
             sleep(QUIET).await;
         }
-        // Use a short timeout. The read also waits for this server to catch up, which must not delay the read
-        // for the next burst.
+        // Use a short timeout. A linearizable read also waits for this server to catch up, and that wait must
+        // not delay the read after the next burst of writes.
         _ = timeout(ROUND / 20, shared.callers.own.latest()).await;
     }
 }

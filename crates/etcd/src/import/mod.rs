@@ -21,12 +21,12 @@ use crate::wire::client::Client;
 use crate::wire::messages::{AuthenticateRequest, AuthenticateResponse, RangeRequest};
 use crate::{PATH, QUOTA};
 
-/// The maximum number of keys in a page that is read from the source, and the target size of a page. The
-/// first page is small, and later pages grow as long as the values are small enough.
+/// The maximum number of keys, and the target size in bytes, of each page that is read from the source
+/// cluster. The first page is small, and later pages grow as long as the values are small enough.
 const PAGE_KEYS: usize = 8_192;
 const PAGE_BYTES: usize = 16 << 20;
-/// The maximum size of a page with several keys. A page can exceed `PAGE_BYTES` if its values are larger than
-/// those in the previous page.
+/// The maximum size in bytes of a page that has more than one key. A page can exceed `PAGE_BYTES` if its
+/// values are larger than those in the previous page.
 const MAX_PAGE: usize = 2 * PAGE_BYTES;
 /// The maximum number of keys and bytes in one import command. A larger entry is sent on its own.
 const BATCH_KEYS: usize = 2_000;

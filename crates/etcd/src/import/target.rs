@@ -46,8 +46,8 @@ impl Target {
     ) -> Result<(), ImportError> {
         self.leases.extend(leases.iter().map(|(id, _)| *id));
         for id in entries.iter().map(|entry| entry.lease).filter(|id| *id != NO_LEASE) {
-            // If a key's lease isn't known, it expired or was revoked after the copied revision. Create it
-            // with the minimum TTL.
+            // If the source didn't list a key's lease, the lease expired or was revoked after the revision
+            // that is being copied. Create the lease with the minimum TTL.
             leases.extend(self.leases.insert(id).then_some((id, 0)));
         }
         let (import, quota) = (self.import, self.quota);

@@ -16,7 +16,7 @@ use super::txn::{
 };
 
 /// The maximum number of keys that one command's reads can visit, and the maximum size of their results.
-/// Reads that don't fit are deferred to the gateway.
+/// Reads that exceed these limits are deferred, which means that the gateway performs them on its local copy.
 const REPLY_KEYS: usize = 1_000;
 const REPLY_BYTES: usize = 256 << 10;
 

@@ -84,8 +84,9 @@ impl Apply<FinishImport> for Store {
         if !(1..MAX_REVISION).contains(&finish.revision) {
             return Err(Refusal::Malformed);
         }
-        // A watcher that saw all of the source's changes resumes at the next revision. Skip one more so that
-        // this revision counts as compacted too, because the copy may be missing the source's last changes.
+        // A watcher that saw all of the source's changes resumes at `finish.revision + 1`. Skip past that
+        // revision so that it counts as compacted too, because the import may have missed the source's last
+        // changes.
         self.skip_to(finish.revision + 2);
         self.import = None;
         self.opened = cx.time();

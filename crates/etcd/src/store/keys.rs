@@ -12,8 +12,8 @@ use super::budget::Budget;
 use super::op::Refusal;
 use super::txn::{Detail, Entry, Field, Page, Read, Record, Span, weight};
 
-/// The position of a change in the history. When it is used as a point in time (a *moment*), it means just
-/// before that change.
+/// The position of a change in the history. A position can also serve as a point in time (a *moment*), in
+/// which case it refers to the state just before that change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Position {
     pub(crate) revision: i64,
@@ -111,8 +111,8 @@ impl Keys {
         self.usage.bytes += entry.bytes();
     }
 
-    /// Removes changes older than `revision` from the history, stopping once their total weight reaches
-    /// `max`. Returns `false` if it stopped early, in which case more may remain.
+    /// Removes changes older than `revision` from the history, up to a limit of `max` changes. A change to a
+    /// long key counts as several. Returns `false` if the limit was reached, in which case more may remain.
     pub(crate) fn prune(&mut self, revision: i64, mut max: usize) -> bool {
         while max > 0 {
             let first = self.history.get_min().map(|(position, _)| *position);
@@ -168,8 +168,8 @@ impl Keys {
             let Some(key) = changed.filter(is_next) else { return present.next().map(Ok) };
             let now = present.next_if(|entry| entry.key == key);
             changed = changed_from(Bound::Excluded((key.clone(), Position::LAST)));
-            // The key's first change after the moment records the entry that it replaced. If there is no such
-            // change, the current entry is still the right one.
+            // The first change to the key after `moment` stores the entry that it replaced, which is the
+            // entry that existed at `moment`. If there is no such change, use the current entry.
             let later = self.by_key.range((key.clone(), moment)..=(key.clone(), Position::LAST)).next();
             let later = later.and_then(|(_, position)| self.history.get(position));
             Some(later.map_or(now, |change| change.previous.as_ref()).ok_or(key))

@@ -19,12 +19,13 @@ use super::txn::{NO_LEASE, weight};
 /// one is rejected.
 const MIN_TTL: i64 = 2;
 const MAX_TTL: i64 = 9_000_000_000;
-/// The longest grace period after a leader change, which is longer than a client's usual request timeout.
+/// The maximum grace period that a lease gets after a leader change. It is longer than a client's usual
+/// request timeout.
 ///
 /// etcd resets each lease to its full TTL instead, but then frequent elections could keep a dead client's
 /// lease alive forever.
 const LEADER_CHANGE_GRACE: Duration = Duration::from_secs(15);
-/// The time that is added to a lease's TTL to get its grace period, up to `LEADER_CHANGE_GRACE`.
+/// A lease's grace period after a leader change is its TTL plus this margin, capped at `LEADER_CHANGE_GRACE`.
 ///
 /// etcd takes longer to elect a leader and then extends leases by an election timeout, and the timeouts of
 /// its clients rely on that extra time.
@@ -92,8 +93,8 @@ impl Store {
         }
     }
 
-    /// Handles a lease's deadline by expiring the lease (K4), or by postponing the deadline if the lease is
-    /// entitled to more time. Returns the weight of the deleted keys.
+    /// Expires a lease whose deadline was reached (K4), or postpones the deadline if a recent import or
+    /// leader change entitles the lease to more time. Returns the total `weight` of the deleted keys.
     pub(super) fn expire(&mut self, cx: &mut Context<'_>, id: i64) -> usize {
         let Some(lease) = self.leases.get(&id) else { return 0 };
         let left = self.min_remaining(cx, id, lease);
@@ -109,8 +110,8 @@ impl Store {
         0
     }
 
-    /// Returns the minimum time that a lease has left because an import or a leader change may have kept its
-    /// holder from renewing it.
+    /// Returns how much longer the lease must be kept, regardless of its own deadline. A lease gets this
+    /// extra time after an import or a leader change, when its holder may have been unable to renew it.
     fn min_remaining(&self, cx: &Context<'_>, id: i64, lease: &Lease) -> Duration {
         let since_change = LEADER_CHANGE_GRACE
             .saturating_sub(self.due.remaining(&Due::Reprieve, cx.time()).unwrap_or_default());
@@ -127,7 +128,8 @@ impl Store {
         lease.lifetime().saturating_sub(since_import)
     }
 
-    /// Removes a lease and deletes all of its keys in one revision. Returns the weight of those keys.
+    /// Removes a lease and deletes all of its keys in one revision. Returns the total `weight` of those keys,
+    /// which measures the work done.
     fn end_lease(&mut self, cx: &mut Context<'_>, id: i64) -> usize {
         let Some(lease) = self.leases.remove(&id) else { return 0 };
         self.due.clear(cx, &Due::ReprieveLimit(id));

@@ -20,13 +20,16 @@ use super::{MANY_KEYS, MAX_KEYS, legacy};
 /// How long compacted changes are kept, because deferred reads and watches on a lagging server may still need
 /// them.
 const GRACE: Duration = Duration::from_secs(5);
-/// The maximum number of changes that are pruned per log entry. Expiring a lease with at least this many keys
-/// also postpones the remaining deadlines to the next entry.
+/// The maximum number of changes that are removed from the history per log entry.
+///
+/// The same limit applies to lease expiry. If an expired lease had at least this many keys, any other
+/// deadlines that are due wait for the next log entry.
 const PRUNED_PER_ENTRY: usize = 1_000;
-/// The approximate size of an entry or a lease, excluding its key and value, in memory and in a snapshot.
+/// The approximate overhead in bytes of an entry or a lease, not counting any key or value. The first
+/// constant applies in memory, and the second in a snapshot.
 const MEMORY_OVERHEAD: usize = 384;
 const SNAPSHOT_OVERHEAD: usize = 16;
-/// The divisor that turns the first log index after a restore into the store's revision.
+/// After a restore, the first log index is divided by this number to get the store's new revision.
 ///
 /// That index is the time in microseconds since 2020, so the revision stays ahead of a cluster that averaged
 /// up to 50,000 writes per second. Until 2083, the revision also fits in 14 digits, which is as many as Lua
@@ -43,9 +46,9 @@ pub(super) enum Due {
     Lease(i64),
     /// Remove the changes before this revision from the history.
     Prune(i64),
-    /// The grace period that leases get after a leader change is over.
+    /// End the grace period that leases get after a leader change.
     Reprieve,
-    /// Leader changes can't extend the lease with this ID past this deadline.
+    /// The latest time to which leader changes can extend the lease with this ID.
     ///
     /// The deadline is set only once a lease has outlived its TTL, and is never earlier than the lease's own
     /// deadline.
@@ -67,7 +70,7 @@ pub(crate) struct Store {
     pub(super) due: Deadlines<Due>,
     /// The ID of the import in progress, if any.
     pub(super) import: Option<u64>,
-    /// When the last import finished. The TTLs of imported leases count from this time.
+    /// The time when the last import finished. The TTLs of imported leases count from this time.
     pub(super) opened: ClusterTime,
 }
 
@@ -190,8 +193,8 @@ impl Store {
             return;
         }
         let by_clock = (first.0 / INDEXES_PER_REVISION).cast_signed();
-        // If an import or a restore with 0.1.2 already put the revision ahead of the clock, advance it by the
-        // skipped indexes, scaled in the same way.
+        // The revision may already be higher than `by_clock`, because of an import or a restore with 0.1.2.
+        // In that case, advance it in proportion to the number of log indexes that the restore skipped.
         let ahead = self.revision.saturating_add_unsigned(skipped / INDEXES_PER_REVISION);
         // Cap the revision well below the maximum, so that later writes can't make it overflow.
         self.skip_to(if by_clock > self.revision { by_clock } else { ahead.min(i64::MAX / 4 * 3) });

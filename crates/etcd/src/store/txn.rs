@@ -13,8 +13,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 /// The lease ID of a key that has no lease.
 pub(crate) const NO_LEASE: i64 = 0;
 
-/// Returns how many keys an operation on `bytes` bytes counts as in limits and budgets. Long keys weigh more
-/// because they take longer to compare.
+/// Returns the cost of operating on a key of `bytes` bytes, for use in limits and budgets. A short key costs
+/// 1, and longer keys cost more because they take longer to compare.
 pub(super) fn weight(bytes: usize) -> usize {
     1 + bytes / 1_024
 }
@@ -78,7 +78,7 @@ impl<'de> Deserialize<'de> for Entry {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum Span {
     Key(Bytes),
-    /// The keys from the first (inclusive) to the second (exclusive).
+    /// The range from the first key (inclusive) to the second key (exclusive).
     Between(Bytes, Bytes),
     From(Bytes),
 }

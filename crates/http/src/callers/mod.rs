@@ -31,16 +31,17 @@ use crate::gateway::Shared;
 use crate::operators::Survey;
 use crate::problem::{Code, Problem, Result};
 
-/// How long an admission remains valid for a caller that has no connected client.
+/// How long the gateway trusts a check of a caller's credentials if the caller has no connected client.
 const ADMISSION: Duration = Duration::from_secs(2);
 /// How long to wait for a server to accept or reject a caller's credentials.
 const ADMISSION_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long an audited operation waits for a dedicated client before it falls back to the shared one.
+/// How long an audited operation waits to connect a client that reports the request's address. After this
+/// time, the operation uses the caller's shared client instead.
 const OWN_CLIENT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often idle callers and handles are cleaned up.
 const SWEEP: Duration = Duration::from_secs(1);
 
-/// The callers that the cluster has admitted.
+/// The callers whose credentials the cluster accepted.
 pub(crate) struct Callers {
     pool: Pool<CallerState>,
     sweeper: Once,
@@ -55,7 +56,7 @@ impl Callers {
 struct CallerState {
     guest: Guest,
     transport: Arc<dyn Transport>,
-    /// When the servers were last asked to check the caller's credentials.
+    /// The time when the servers were last asked to check the caller's credentials.
     admitted: Mutex<Instant>,
     client: OnDemand<Client>,
     holding_client: OnDemand<Client>,
@@ -63,7 +64,8 @@ struct CallerState {
     survey: OnceLock<Survey>,
 }
 
-/// The admitted caller of a request. The cluster still checks the caller's permissions for each operation.
+/// The authenticated sender of an HTTP request. The cluster still checks the caller's permissions for each
+/// operation.
 #[derive(Clone)]
 pub(crate) struct Caller {
     pub(crate) shared: Arc<Shared>,
@@ -87,8 +89,8 @@ impl Caller {
         shared.callers.sweeper.call_once(|| drop(tokio::spawn(sweep(Arc::downgrade(&shared)))));
         let known = shared.callers.pool.get(&guest, CallerState::admit(&shared, &guest)).await;
         let known = known.map_err(|Refusal(problem)| problem)?;
-        // A known caller remains admitted if no server responds. This is safe because the servers still check
-        // each of its operations.
+        // If no server responds, keep trusting the credentials that were accepted earlier. This is safe
+        // because the servers still check each of the caller's operations.
         if known.needs_admission(source)
             && let Err(denial @ Error::Denied(_)) = ask_servers(&shared, &known.transport).await
         {
@@ -119,7 +121,7 @@ impl Caller {
         self.known.transport.clone()
     }
 
-    /// Returns the caller's status connections to the individual servers.
+    /// Returns the `Survey` that polls each server for its status with this caller's credentials.
     pub(crate) fn survey(&self) -> &Survey {
         self.known.survey.get_or_init(|| Survey::new(self.transport(), self.shared.reception.servers()))
     }
@@ -130,8 +132,8 @@ impl Caller {
         Ok(self.shared.reception.builder(&self.known.guest)?.connect_timeout(time).operation_timeout(time))
     }
 
-    /// Returns a doctor with the caller's permissions. It uses the caller's session if one is connected, because
-    /// opening another would write to the log.
+    /// Returns a `Doctor` that checks the cluster with the caller's permissions. The doctor reuses the
+    /// caller's session if one is connected, because opening another session would write to the log.
     pub(crate) fn doctor(&self) -> Result<Doctor> {
         let doctor = self.shared.reception.doctor(&self.known.guest)?;
         let own = self.source.and_then(|source| self.known.sources.present(source));
@@ -141,8 +143,8 @@ impl Caller {
         })
     }
 
-    /// Returns the dedicated client of the request's address if there is one, or else the caller's shared
-    /// client. Opens a new session if necessary.
+    /// Returns the client to use for this request, opening a new session if necessary. This is the caller's
+    /// shared client unless the request's source address has a dedicated one.
     pub(crate) async fn client(&self) -> Result<Arc<Client>> {
         match self.source.and_then(|source| self.known.sources.present(source)) {
             Some(own) => Ok(own),
@@ -150,8 +152,8 @@ impl Caller {
         }
     }
 
-    /// Returns a client for an operation that appears in the audit log. If possible, the client reports this
-    /// request's address.
+    /// Returns a client for an operation that appears in the audit log. If possible, the client reports the
+    /// request's source address, so that the log shows where the operation came from.
     pub(crate) async fn audited_client(&self) -> Result<Arc<Client>> {
         let Some(source) = self.source else { return self.client().await };
         let place = self.known.sources.reserve(source).unwrap_or_else(sources::new_client);
@@ -276,8 +278,8 @@ impl CallerState {
     /// Returns `true` if this request must check the caller's credentials again. Concurrent requests proceed
     /// without waiting for that check.
     fn needs_admission(&self, source: Option<Source>) -> bool {
-        // A connected client shows that the caller still has access, because the cluster disconnects a client
-        // that loses its last permission.
+        // The cluster disconnects a client that loses its last permission. If one of the caller's clients is
+        // still connected, the caller must therefore still have access.
         let shared = [&self.client, &self.holding_client].into_iter().filter_map(OnDemand::present);
         let is_connected = shared
             .chain(source.and_then(|source| self.sources.present(source)))
@@ -291,8 +293,8 @@ impl CallerState {
     }
 }
 
-/// Checks a caller's credentials by requesting the status of every server, which any permission allows. The
-/// first server to accept or deny the request decides.
+/// Checks a caller's credentials by asking every server for its status, which a client with any permission
+/// may do. The first server that accepts or denies the request determines the result.
 async fn ask_servers(shared: &Shared, transport: &Arc<dyn Transport>) -> Result<(), Error> {
     let servers = shared.reception.servers();
     let ask = |server| cluster_status_over(transport.clone(), server);

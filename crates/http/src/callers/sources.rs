@@ -14,13 +14,15 @@ use parking_lot::Mutex;
 
 use super::Client;
 
-/// An address is busy once it sends this many requests between two sweeps.
+/// An address that sends this many requests between two cleanup sweeps counts as busy, and can get a
+/// dedicated client.
 const BUSY: u32 = 50;
 /// The maximum number of dedicated clients per caller.
 const OWN_CLIENTS: usize = 8;
 /// The maximum number of addresses per caller whose requests are counted between two sweeps.
 const MAX_COUNTED_ADDRESSES: usize = 4_096;
-/// A dedicated client is dropped after this many sweeps in which its address didn't need it.
+/// An address's dedicated client is dropped after this many cleanup sweeps in which the address was neither
+/// busy nor performed an audited operation.
 const QUIET_SWEEPS: u32 = 30;
 
 /// Where a request came from. The address from `X-Forwarded-For` isn't verified.
@@ -53,13 +55,14 @@ pub(super) struct Sources(Mutex<Tables>);
 struct Tables {
     /// The number of requests from each address since the last sweep.
     requests: HashMap<Source, u32>,
-    /// The dedicated clients, each with the number of sweeps since it was last reserved.
+    /// Each address's dedicated client, and the number of cleanup sweeps since `reserve` was last called for
+    /// that address.
     clients: HashMap<Source, (OwnClient, u32)>,
 }
 
 impl Sources {
-    /// Counts a request, and returns `true` if it is the one that makes its address busy in this sweep
-    /// interval.
+    /// Counts a request from `source`. Returns `true` if this request brings the address's count since the
+    /// last cleanup sweep to exactly `BUSY`.
     pub(super) fn count(&self, source: Source) -> bool {
         let requests = &mut self.0.lock().requests;
         if requests.len() >= MAX_COUNTED_ADDRESSES && !requests.contains_key(&source) {

@@ -99,7 +99,7 @@ pub(crate) fn files() -> Router {
 
 async fn page(OriginalUri(uri): OriginalUri, request: HeaderMap) -> Response {
     // If the page is served at `/prefix` without a trailing slash, a browser resolves relative URLs against
-    // the parent path, so they need the prefix added.
+    // the parent path. Add the last path segment to the page's URLs to compensate.
     let page = match uri.path().rsplit('/').next() {
         None | Some("") => PAGE.into(),
         Some(last) => {
@@ -113,7 +113,8 @@ fn respond(request: &HeaderMap, kind: &'static str, content: impl Hash + Into<Bo
     let mut hasher = DefaultHasher::new();
     content.hash(&mut hasher);
     let tag = format!("\"{:016x}\"", hasher.finish());
-    // Match on a substring, because a compressing proxy adds `W/` to make the tag weak.
+    // Search for the `ETag` as a substring, because a proxy that compresses the response may prefix it with
+    // `W/`.
     let known = request.get(IF_NONE_MATCH).and_then(|tags| tags.to_str().ok());
     if known.is_some_and(|tags| tags.contains(&tag)) {
         return (StatusCode::NOT_MODIFIED, HEADERS, [(ETAG, tag)]).into_response();

@@ -79,8 +79,8 @@ fn conform_list(new: &[Any], old: &[Any], place: &str) -> Result<Any> {
 fn conform_map(new: &[(Any, Any)], old: &[(Any, Any)]) -> Result<Any> {
     let by_name: HashMap<String, &(Any, Any)> =
         old.iter().map(|entry| (field_name(&entry.0), entry)).collect();
-    // A struct only has string keys. Any other keys belong to a real map, whose new entries must have the
-    // same types as the existing ones.
+    // A struct's field names are always strings. If none of the stored keys is a string, the value must be a
+    // map, so new entries must have the same types as the existing ones.
     let example = old.first().filter(|_| old.iter().all(|(key, _)| !matches!(key, Any::Text(_))));
     let entries = new.iter().map(|(key, value)| {
         let name = field_name(key);

@@ -32,8 +32,8 @@ use crate::problem::{Code, Problem, Result};
 
 /// How often an idle stream sends a comment, which keeps proxies from closing the connection.
 const HEARTBEAT: Duration = Duration::from_secs(15);
-/// How long a feed's session must be suspended before its readers are told. Shorter suspensions aren't
-/// reported, because every new session starts with one.
+/// How long the session behind an event stream must be suspended before the stream reports it. Shorter
+/// suspensions aren't reported, because every new session starts out briefly suspended.
 const BRIEF_SUSPENSION: Duration = Duration::from_millis(500);
 
 /// An event from a resource.
@@ -63,8 +63,8 @@ fn in_one_line(json: String) -> String {
     })
 }
 
-/// Converts the error that ended a subscription to a problem. While the session is open, a subscription only
-/// ends without a cause if its resource was deleted.
+/// Converts the error that ended a subscription into a `Problem`. If a subscription ends without a cause
+/// while its session is still open, the resource must have been deleted.
 pub(crate) fn end_of(error: impl Into<Error>) -> Problem {
     match error.into() {
         Error::StreamEnded(StreamEnd::Ended) => ResourceError::Deleted.into(),
@@ -116,8 +116,8 @@ where
     let place = caller.shared.events.admit_reader()?;
     let client = caller.client().await?;
     let feed = match client.kept::<Feed>(name).filter(|feed| !feed.ring.lock().has_ended()) {
-        // Query the cluster before reusing a feed. A partitioned server must not present its buffered events
-        // as current, or accept a token that may have been revoked.
+        // Query the cluster before reusing an existing subscription. Otherwise, a partitioned server could
+        // present its buffered events as current, or accept a token that was revoked.
         Some(feed) => match client.atomix.sees_all_sessions().await {
             // Servers up to 0.1.1 don't support this query.
             Ok(_) | Err(Error::Resource(ResourceError::NotUnderstood { .. })) => feed,
@@ -159,8 +159,8 @@ impl Drop for Feed {
     }
 }
 
-/// Appends the events of `source` to the ring until `source` ends. Also tracks whether the session is
-/// suspended, and drops expired events.
+/// Appends the events from `source` to the ring buffer until `source` ends. Also tracks whether the session
+/// is suspended, and drops expired events.
 async fn fill(ring: Arc<Mutex<Ring>>, source: impl Stream<Item = Result<Event>>, atomix: Atomix) {
     let mut states = atomix.states();
     let mut source = pin!(source);

@@ -62,7 +62,8 @@ struct Reader {
     cursor: Cursor,
     changes: watch::Receiver<()>,
     is_stopping: watch::Receiver<bool>,
-    /// The reader's stream permit, and its `Caller`, which keeps the session from being closed as idle.
+    /// The permit that counts this reader toward the stream limit, and the reader's `Caller`. Holding the
+    /// `Caller` keeps its session from being closed as idle.
     _held: (OwnedSemaphorePermit, Caller),
 }
 

@@ -16,7 +16,7 @@ use crate::problem::{Code, Problem, Result};
 const RETENTION: Duration = Duration::from_secs(60);
 /// The estimated memory that an event uses in addition to its text, in bytes.
 const OVERHEAD: usize = 48;
-/// A single ring may use at most `1 / LARGEST_PART` of the budget.
+/// A single ring buffer may use at most `1 / LARGEST_PART` of the memory budget for events.
 const LARGEST_PART: usize = 4;
 
 /// The limits on readers and memory that all event streams of a gateway share.
@@ -49,8 +49,8 @@ impl Budget {
         self.readers.clone().try_acquire_owned().map_err(|_| Problem::new(Code::Limit, refusal))
     }
 
-    /// Rejects a new feed if the rings use more than twice the budget. They can exceed the budget because
-    /// each ring keeps its newest event regardless of size.
+    /// Rejects a new subscription if the ring buffers together use more than twice the memory budget. They
+    /// can exceed the budget because each one keeps its newest event regardless of size.
     pub(super) fn admit_feed(&self) -> Result<()> {
         if self.bytes.load(Ordering::Relaxed) / 2 <= self.max_bytes {
             return Ok(());
@@ -61,8 +61,8 @@ impl Budget {
         ))
     }
 
-    /// Returns how many bytes one ring may currently keep. While the budget is exceeded, it is divided
-    /// equally among the rings.
+    /// Returns how many bytes one ring buffer may currently keep. While the buffers together exceed the
+    /// memory budget, none of them may keep more than an equal share.
     fn allowance(&self) -> usize {
         let is_used_up = self.bytes.load(Ordering::Relaxed) > self.max_bytes;
         let parts = if is_used_up { self.rings.load(Ordering::Relaxed) } else { 1 };
@@ -106,8 +106,8 @@ impl Ring {
         self.changed.send_replace(());
     }
 
-    /// Drops the oldest events until the ring fits its allowance. The newest event is always kept, so that
-    /// even a very large one can be delivered.
+    /// Drops the oldest events until the ring is within its share of the memory budget. The newest event is
+    /// always kept, so that even a very large one can be delivered.
     fn trim(&mut self) {
         while self.events.len() > 1 && self.bytes > self.budget.allowance() {
             self.drop_oldest();
@@ -181,7 +181,7 @@ impl Ring {
         self.events.get(place).map(|(_, text)| &**text)
     }
 
-    /// Formats an event whose ID makes a reader resume at `position`.
+    /// Formats a server-sent event. A reader that reconnects with this event's ID resumes at `position`.
     pub(super) fn text(&self, name: &str, data: &str, position: u64) -> String {
         // Put the ID last, so that a simple parser doesn't record the ID of a truncated event.
         format!("event: {name}\ndata: {data}\nid: {:x}-{position}\n\n", self.feed)
@@ -195,8 +195,10 @@ impl Drop for Ring {
     }
 }
 
-/// Formats the `end` event that closes a stream. The event has no ID, so a reader that reconnects to a new
-/// feed presents an ID from the old one and gets a `gap` event.
+/// Formats the `end` event that closes a stream.
+///
+/// The event has no ID, so the reader reconnects with the ID of the previous event. A new feed doesn't
+/// recognize that ID, and therefore sends a `gap` event.
 pub(super) fn last_event(problem: &Problem) -> String {
     format!("event: end\ndata: {}\n\n", super::in_one_line(serde_json::json!(problem.body()).to_string()))
 }

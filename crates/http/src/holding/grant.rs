@@ -1,4 +1,5 @@
-//! Types that describe what a caller requests, the grant that it receives, and how it ends that grant.
+//! Types for requesting, describing and releasing a *grant*, which is something that a session holds, such as
+//! a lock or a task.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -58,7 +59,7 @@ impl Wanted {
     }
 }
 
-/// How a caller ends a grant. The variants only differ for items and tasks.
+/// How a caller gives up something that it holds. The distinction only matters for queue items and tasks.
 pub(super) enum Ending {
     Release,
     Done,
@@ -66,10 +67,10 @@ pub(super) enum Ending {
 }
 
 impl Ending {
-    /// The name of each ending, indexed by its code.
+    /// The name of each `Ending` variant, indexed by the result of `code`.
     pub(super) const NAMES: [&str; 3] = ["released", "done", "failed"];
 
-    /// Returns the code that a delegated session stores to remember this ending.
+    /// Returns the number that represents this variant in a delegated session's stored state.
     pub(super) fn code(&self) -> u8 {
         match self {
             Ending::Release => 0,
@@ -217,8 +218,8 @@ pub(super) struct LostGrant {
     pub(super) cause: Cause,
 }
 
-/// Shortens `time` to allow for clock drift. The result is guaranteed to elapse on any clock before `time`
-/// elapses on any other.
+/// Shortens `time` to allow for clock drift. Even on the slowest allowed clock, the shortened time runs out
+/// before `time` does on the fastest one.
 pub(super) fn shorten_for_drift(time: Duration) -> Duration {
     time.mul_f64((1.0 - CLOCK_DRIFT) / (1.0 + CLOCK_DRIFT))
 }

@@ -79,8 +79,8 @@ async fn join_group(
     _: NoParams,
     Options(Joining { id, data }): Options<Joining>,
 ) -> Result<Json<Grant>, Rejection> {
-    // A failed join may still have had an effect that leaving doesn't undo. Other clients may have seen it,
-    // and it may have taken a persistent ID from another member.
+    // A failed join may still have had effects that leaving the group doesn't undo. Other clients may have
+    // seen the new member, and the join may have taken a persistent ID from another member.
     let in_doubt = |problem: Problem| match problem.code {
         Code::Unavailable | Code::Unreadable => Problem::new(Code::OutcomeUnknown, problem.detail).into(),
         Code::SessionEnded | Code::Lost => Rejection::in_doubt(problem),

@@ -1,4 +1,5 @@
-//! Errors about sessions and grants, shared by delegated and bound sessions.
+//! Builds the errors for requests that involve a session or something that it holds. Both delegated sessions
+//! and legacy (bound) sessions use these errors.
 
 use std::fmt::Display;
 
@@ -106,7 +107,8 @@ pub(super) fn forgotten(number: u64) -> Rejection {
     ))
 }
 
-/// Rejects a release whose grant number was replaced by a later `PUT`.
+/// Rejects a release that has an outdated grant number. A later `PUT` acquired the grant again under the
+/// number `newest`.
 pub(super) fn renumbered(newest: u64, path: &str) -> Rejection {
     let detail = format!(
         "the session still holds {path}, because a later `PUT` reacquired it with a new grant number. If \
@@ -115,7 +117,7 @@ pub(super) fn renumbered(newest: u64, path: &str) -> Rejection {
     Rejection::still_held(newest, detail)
 }
 
-/// Rejects an attempt to stop waiting, because the session already holds the grant.
+/// Rejects a request to stop waiting for a lock or other grant, because the session has already acquired it.
 pub(super) fn held(number: u64, path: &str) -> Rejection {
     Rejection::still_held(number, format!("this session holds {path}: to release it, add `?grant={number}`"))
 }

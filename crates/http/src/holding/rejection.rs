@@ -14,7 +14,8 @@ pub(super) struct Rejection {
 }
 
 impl Rejection {
-    /// Rejects a release, and reports the number under which the session still holds the grant.
+    /// Rejects a release because the session still holds the grant. The response includes the current grant
+    /// number.
     pub(super) fn still_held(grant: u64, detail: impl Display) -> Self {
         Rejection { problem: Problem::new(Code::Refused, detail), fields: json!({"grant": grant}) }
     }
@@ -24,8 +25,8 @@ impl Rejection {
         Rejection { problem, fields: json!({"effect": Outcome::Unknown}) }
     }
 
-    /// Converts the error from a request for a grant. An unknown outcome gets the code `Unavailable`, because
-    /// the caller should retry whether or not the request took effect.
+    /// Converts the error from a request to acquire a lock or other grant. If the outcome is unknown, the
+    /// code becomes `Unavailable`, because the caller should retry whether or not the request took effect.
     pub(super) fn of_request(problem: Problem) -> Self {
         if problem.code == Code::OutcomeUnknown {
             Rejection::in_doubt(problem.of_read())
@@ -34,8 +35,10 @@ impl Rejection {
         }
     }
 
-    /// Adjusts the error from a report. If the session can't be used, the effect is *unknown*, because only
-    /// the session knew whether an earlier attempt succeeded.
+    /// Adjusts the error from a request that completes, fails or releases an item or task.
+    ///
+    /// Only the session records whether an earlier attempt at that request succeeded. If the session has
+    /// ended or is on another gateway, the effect is therefore *unknown*.
     pub(super) fn of_report(self) -> Self {
         match self.problem.code {
             Code::SessionEnded | Code::SessionElsewhere => Rejection::in_doubt(self.problem),

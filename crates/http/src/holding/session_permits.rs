@@ -14,8 +14,10 @@ use crate::problem::Result;
 /// The maximum number of sessions that can be opening at the same time. Each one needs a connection while it
 /// opens.
 pub(super) const MAX_OPENINGS: usize = 64;
-/// A low `Limits::callers` can't reduce the number of permits below this. A single account, which gets at
-/// least half of the permits, can then still open `MAX_OPENINGS` sessions at a time.
+/// The minimum number of session permits that a low `Limits::callers` leaves available.
+///
+/// Each account may use at least half of the permits, so this minimum lets one account open `MAX_OPENINGS`
+/// sessions at a time.
 const MIN_PERMITS: usize = 2 * MAX_OPENINGS;
 
 /// A group of callers whose sessions count toward the same limit.
@@ -50,8 +52,8 @@ impl Account {
     }
 }
 
-/// Counts the sessions that use one of this gateway's connections, which are the bound sessions and any that
-/// are still opening.
+/// Counts the sessions that occupy one of this gateway's connections to the cluster. These are legacy (bound)
+/// sessions, and sessions that are still being opened.
 pub(super) struct SessionPermits {
     max: usize,
     taken: Arc<Mutex<Taken>>,

@@ -29,7 +29,7 @@ use crate::request::single;
 const SESSION: HeaderName = HeaderName::from_static("atomix-session");
 /// The number of hexadecimal digits in a session ID.
 const ID_DIGITS: usize = 48;
-/// The session timeout in the cluster, as a multiple of the caller's TTL.
+/// The ratio between a session's timeout in the cluster and the TTL that the caller requested.
 ///
 /// A client sends a keep-alive after a third of its timeout, and deducts a tenth for clock drift. With this
 /// factor, a bound session's remaining validity still covers a whole TTL.
@@ -61,7 +61,7 @@ pub(super) struct Connection {
     pub(super) permit: SessionPermit,
 }
 
-/// A new session that has been promised to its caller.
+/// A newly opened session, and how long the caller can rely on it.
 pub(super) struct Opened {
     pub(super) id: String,
     pub(super) number: u64,
@@ -110,7 +110,8 @@ impl Sessions {
         } else {
             caller.shared.sessions.bound.open(caller, connection).await
         };
-        // Any failure is *not done*. Even if the session was opened, the caller can't use it without the ID.
+        // Report any failure as *not done*. Even if the session was opened, the caller can't use it without
+        // its ID.
         opened.map_err(Problem::of_read)
     }
 }
@@ -174,7 +175,7 @@ impl<S: Send + Sync> FromRequestParts<S> for SessionRequest {
 }
 
 impl SessionRequest {
-    /// Renews the promises for the session and all of its grants.
+    /// Renews the session and everything that it holds.
     pub(super) async fn renew(&self) -> Result<Renewal> {
         match self {
             SessionRequest::Delegated(request) => request.renew().await,
@@ -190,8 +191,8 @@ impl SessionRequest {
         }
     }
 
-    /// Acquires a grant, or promises it again if the session already holds it. Returns `None` if none became
-    /// available in time.
+    /// Acquires a lock, task or other grant, or renews it if the session already holds it. Returns `None` if
+    /// it didn't become available in time.
     pub(super) async fn acquire(
         &self,
         path: &str,

@@ -35,8 +35,8 @@ impl<'de> Deserialize<'de> for Data {
     }
 }
 
-/// Returns the key that the user probably meant, if the string `key` is missing from a collection that
-/// contains its meaning as JSON.
+/// Returns the key that the user probably meant by the string `key`. For example, returns the number `7` for
+/// `"7"` if the collection contains the number but not the string.
 ///
 /// If a collection had both `7` and `"7"`, an application could no longer read all of its keys as one type.
 ///

@@ -9,15 +9,15 @@ use serde::de::DeserializeOwned;
 
 use super::Data;
 
-/// What a collection contains instead of a missing key. This is either one item, or a multimap's key and
-/// value.
+/// An entry that looks like a missing one but has a different type, such as `7` instead of `"7"`. Holds
+/// either one key or member, or a multimap's key and value.
 ///
 /// The search functions return `None` on errors, because failing to find a hint shouldn't fail a command.
 #[derive(Debug)]
 pub struct Lookalike(pub Vec<Any>);
 
 impl Lookalike {
-    /// Looks for a key that a map has only with another type.
+    /// Checks whether the map is missing `key` but contains the same key with a different type.
     pub async fn in_map<V>(map: &DistributedMap<Any, V>, key: &Any) -> Option<Self>
     where
         V: Serialize + DeserializeOwned,
@@ -25,12 +25,13 @@ impl Lookalike {
         Self::find(key, |key| map.contains_key(key)).await
     }
 
-    /// Looks for a member that a set has only with another type.
+    /// Checks whether the set is missing `member` but contains the same member with a different type.
     pub async fn in_set(set: &DistributedSet<Any>, member: &Any) -> Option<Self> {
         Self::find(member, |member| set.contains(member)).await
     }
 
-    /// Looks for a key, or a key and value, that a multimap has only with other types.
+    /// Checks whether the multimap contains `key`, or the pair of `key` and `value`, only with different
+    /// types than the given ones.
     pub async fn in_multimap(
         map: &DistributedMultiMap<Any, Any>,
         key: &Any,

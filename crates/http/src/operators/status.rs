@@ -131,7 +131,8 @@ async fn get_cluster_status(caller: Caller, _: NoParams) -> Result<Json<ClusterS
 
 fn unanswered(readings: &BTreeMap<Address, Reading>) -> Problem {
     let failures = readings.iter().filter_map(|(address, reading)| Some((address, reading.as_ref().err()?)));
-    // Prefer reporting a denial, since the caller may have lost its permissions after it was admitted.
+    // If any server denied the request, report that error. The caller may have lost its permissions since the
+    // gateway checked its credentials.
     if let Some((_, denial)) = failures.clone().find(|(_, problem)| problem.code != Code::Unavailable) {
         return denial.clone();
     }
@@ -202,7 +203,8 @@ struct ClusterProbe {
 async fn probe_cluster(caller: Caller, _: NoParams) -> Result<Json<ClusterProbe>> {
     let client = caller.client().await?;
     let begun = Instant::now();
-    // This query is never denied, so it doesn't make the leader log a denial.
+    // Any client may send this query, so checking the permission this way never makes the leader log a
+    // denial.
     let manages = client.atomix.sees_all_sessions().await?;
     let read_micros = u64::try_from(begun.elapsed().as_micros()).unwrap_or(u64::MAX);
     caller.survey().set_may_manage(manages);

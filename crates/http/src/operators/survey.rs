@@ -47,13 +47,13 @@ pub(super) struct Answer {
 /// A server's response, or the reason why there is none.
 pub(super) type Reading = Result<Arc<Answer>, Problem>;
 
-/// One caller's status connections to the individual servers.
+/// Polls the individual servers for their status on behalf of one caller.
 pub(crate) struct Survey {
     listed: Vec<Address>,
     client: Arc<StatusClient>,
     pollers: Mutex<BTreeMap<Address, Arc<Poller>>>,
-    /// The transport without relays, for reading the cluster's name. A server reports the name only once per
-    /// connection, and the relaying transport would consume it.
+    /// A transport that doesn't use relays, for reading the cluster's name. A server sends the name only once
+    /// per connection, and the relaying transport would consume that message.
     direct: Arc<dyn Transport>,
     name: Mutex<CachedName>,
 }
@@ -66,8 +66,8 @@ struct CachedName {
 
 struct StatusClient {
     transport: Arc<dyn Transport>,
-    /// Whether the caller might have the `manage` permission, which reading a server's setup requires. It is
-    /// cleared after one failure, because servers log every denial.
+    /// Whether the caller might have the `manage` permission, which is required to read a server's setup. One
+    /// failed read sets this to `false`, because the servers log every denial.
     may_manage: AtomicBool,
 }
 
@@ -83,7 +83,7 @@ struct Poller {
 struct PollerState {
     /// The time and result of the last completed query.
     last: Option<(Instant, Reading)>,
-    /// When the query that is in flight started, if there is one.
+    /// The time when the query in flight started, or `None` if there is no such query.
     asking: Option<Instant>,
 }
 
@@ -103,12 +103,14 @@ impl Survey {
         Survey { listed, client, pollers: Mutex::new(pollers), direct, name: Mutex::default() }
     }
 
-    /// Returns the cluster name that the first responding listed server reports.
+    /// Returns the cluster's name, which is cached. To refresh it, asks the first configured server that is
+    /// responding.
     pub(super) async fn cluster_name(&self, readings: &BTreeMap<Address, Reading>) -> Option<String> {
         let is_due = self.name.lock().expires.is_none_or(|expires| expires <= Instant::now());
         let responds = |address: &&Address| readings.get(*address).is_some_and(Result::is_ok);
         if is_due && let Some(address) = self.listed.iter().find(responds) {
-            // Concurrent requests use the cached name. If this attempt fails, a later request retries.
+            // Extend the cache entry so that concurrent requests use the cached name. If this attempt fails,
+            // a later request retries.
             self.name.lock().expires = Some(Instant::now() + DISCONNECT_AFTER);
             if let Ok(name) = reported_cluster_name(self.direct.clone(), address, UNREACHABLE_AFTER).await {
                 *self.name.lock() = CachedName { name, expires: Some(Instant::now() + NAME_LIFETIME) };
@@ -122,7 +124,8 @@ impl Survey {
         self.client.may_manage.store(may_manage, Ordering::Relaxed);
     }
 
-    /// Returns a reading for each listed server, and for each member that the newest response reports.
+    /// Returns the status or error of each configured server, and of each member in the most recent known
+    /// membership.
     pub(super) async fn read(&self) -> BTreeMap<Address, Reading> {
         let known = self.pollers.lock().keys().cloned().collect();
         let mut readings = self.read_at(known).await;
@@ -137,8 +140,8 @@ impl Survey {
 
     /// Returns the response with the most recent view of the leader and the membership.
     pub(super) fn newest(&self, readings: &BTreeMap<Address, Reading>) -> Option<Arc<Answer>> {
-        // A member's address may now belong to another cluster, so only consider responses from the same
-        // cluster as the listed servers.
+        // A member's address may now belong to another cluster, so only consider responses with the same
+        // cluster ID as the configured servers.
         let mut listed = self.listed.iter().filter_map(|address| readings.get(address)?.as_ref().ok());
         let cluster = listed.find_map(|answer| answer.status.cluster);
         let answers = readings.values().flatten();
@@ -210,7 +213,7 @@ impl PollerState {
         self.asking.is_none() && self.last.as_ref().is_none_or(is_old)
     }
 
-    /// Returns how long an HTTP request waits for the query in flight, as a deadline.
+    /// Returns the time at which an HTTP request stops waiting for the query in flight.
     fn deadline(&self) -> Instant {
         let Some(begun) = self.asking else { return Instant::now() };
         match &self.last {

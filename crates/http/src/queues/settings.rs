@@ -78,8 +78,8 @@ impl From<QueueSettings> for TaskSettings {
 
 impl From<TaskSettings> for QueueSettings {
     fn from(given: TaskSettings) -> Self {
-        // Responses cap large settings at `MAX_EXACT`. Undo the cap, so that a caller that writes the
-        // settings back doesn't shorten a value such as `Duration::MAX`.
+        // The API reports any setting above `MAX_EXACT` as `MAX_EXACT`. Treat that value as the maximum here,
+        // so that reading the settings and writing them back doesn't shorten a value such as `Duration::MAX`.
         let uncapped = |number: u64| if number == MAX_EXACT { u64::MAX } else { number };
         let time = |number: u64| Duration::from_millis(uncapped(number));
         let (first, longest) = QueueSettings::default().get_backoff();

@@ -43,8 +43,8 @@ pub(crate) struct ConditionHeaders {
 }
 
 impl Condition {
-    /// Evaluates a removal from a resource that doesn't exist. Fails if the condition requires a value, and
-    /// otherwise returns `false` because nothing was removed.
+    /// Returns the result of a conditional removal if the resource doesn't exist. Fails if the condition
+    /// requires an existing value, and otherwise returns `false` because nothing was removed.
     pub(crate) fn of_missing(self) -> Result<bool> {
         if matches!(self, Condition::None | Condition::Absent) { Ok(false) } else { Err(self.failed()) }
     }

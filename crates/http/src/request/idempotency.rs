@@ -1,5 +1,5 @@
-//! Implements the `Idempotency-Key` header, with which a write takes effect at most once and every retry gets
-//! the original response.
+//! Implements the `Idempotency-Key` header, which ensures that a write takes effect at most once and that
+//! every retry gets the original response.
 //!
 //! The cluster stores the idempotency records, so a retry can go to any server. The handler runs again for
 //! each retry. Its write receives the original reply from the record, so the handler builds the same
@@ -47,7 +47,8 @@ pub(crate) fn is_replay() -> bool {
     IS_REPLAY.try_get().unwrap_or(false)
 }
 
-/// What a request writes to. A route without a `{*path}` parameter adds this to its response's extensions.
+/// Tells the idempotency middleware which resource a request writes to. A route without a `{*path}` parameter
+/// adds this value to its response's extensions.
 #[derive(Clone)]
 pub(crate) enum Writes {
     /// The request only reads, so it needs no idempotency record and a retry simply runs again.
@@ -85,7 +86,7 @@ pub(super) fn is_keyed<B>(request: &axum::http::Request<B>) -> bool {
     !request.method().is_safe() && request.headers().contains_key(KEY)
 }
 
-/// Returns the error response for a keyed request that failed before the cluster ruled on its key.
+/// Returns the error response for a request that failed before the cluster could check its idempotency key.
 ///
 /// The request may be a retry of a write that succeeded, so its effect is reported as *unknown*. Only a
 /// malformed or oversized request remains *not done*, because earlier attempts would have failed too.
@@ -115,14 +116,16 @@ async fn answer(shared: &Shared, request: Request, next: Next) -> Result<Respons
     let mut caller = Caller::from_request_parts(&mut parts, &()).await?;
     let key = key_of(&parts)?.to_owned();
     let body = Bytes::from(json::read(body, shared).await?);
-    // Charge the body to the budget here, exactly once, because the handler may run twice or not read it.
+    // Count the body toward the memory budget here, so that it is counted exactly once. The handler may run
+    // twice, or may not read the body at all.
     if let Some(budget) = parts.extensions.remove::<Arc<BodyBudget>>() {
         budget.take(&body)?;
     }
     let keyed = keyed_request(&caller, &key, &parts, &body);
     caller.keyed = Some(keyed.clone());
     parts.extensions.insert(caller.clone());
-    // The handler only runs a second time if closing the key reveals that an earlier attempt already wrote.
+    // The handler runs a second time only if storing its response under the key reveals that an earlier
+    // attempt already performed the write.
     for is_replay in [false, true] {
         let run = next.clone().run(Request::from_parts(parts.clone(), Body::from(body.clone())));
         let mut response = IS_REPLAY.scope(is_replay, run).await;
@@ -133,7 +136,7 @@ async fn answer(shared: &Shared, request: Request, next: Next) -> Result<Respons
                 if let Some(problem) = response.extensions().get::<Problem>()
                     && !is_final(problem.code)
                     // A transaction's size depends on the results of its reads, so an earlier attempt may
-                    // have fit.
+                    // have been within the size limit.
                     && (problem.code != Code::TooLarge || writes.is_none())
                 {
                     return Err(problem.clone());
@@ -165,7 +168,8 @@ fn is_final(code: Code) -> bool {
     matches!(code, Code::NotFound | Code::ConditionFailed | Code::Refused | Code::Fenced | Code::WrongKind)
 }
 
-/// Returns the response for what the cluster found under the key, or `None` if the handler must run again.
+/// Chooses the response based on what the cluster found for the idempotency key. Returns `None` if the
+/// handler must run again.
 fn conclusion(finding: Finding, response: Response) -> Option<Result<Response>> {
     let replayed = |response| ([(REPLAYED, "true")], response).into_response();
     Some(match finding {
@@ -215,8 +219,8 @@ fn keyed_request(caller: &Caller, key: &str, parts: &Parts, body: &[u8]) -> Keye
     KeyedRequest::new(&[caller.identity().as_bytes(), key.as_bytes()], &request)
 }
 
-/// Encodes a response as a note, which consists of the status in two big-endian bytes followed by the body.
-/// You must not change this format, because gateways of other versions read it.
+/// Encodes a response for storage in an idempotency record: the status as two big-endian bytes, followed by
+/// the body. You must not change this format, because gateways of other versions read it.
 async fn note_of(response: Response) -> Result<Bytes> {
     let status = response.status().as_u16().to_be_bytes();
     let body = to_bytes(response.into_body(), NOTE_BYTES - status.len()).await;

@@ -88,8 +88,8 @@ async fn with_caller(shared: Arc<Shared>, mut request: Request) -> Result<Reques
     let mut peer = request.extensions().get::<Peer>().cloned().unwrap_or_default();
     peer.address = peer.address.or_else(|| Some(request.extensions().get::<ConnectInfo<SocketAddr>>()?.0));
     let guest = guest(&request, &peer)?;
-    // Event streams always use the caller's shared client, because a stream can only resume without a gap
-    // through the client that served it.
+    // Event streams always use the caller's shared client. Each client buffers its own events, so a stream
+    // that resumed through a different client would have a gap.
     let is_stream = request.uri().path().split('/').nth(3) == Some("events");
     let source = peer
         .address
@@ -100,8 +100,8 @@ async fn with_caller(shared: Arc<Shared>, mut request: Request) -> Result<Reques
     Ok(request)
 }
 
-/// Returns `true` if an `Authorization` header uses a scheme that browsers send automatically. Such
-/// credentials are meant for a proxy that requested and then forwarded them, so the gateway ignores them.
+/// Returns `true` if an `Authorization` header uses a scheme that browsers send automatically, such as
+/// `Basic`. The gateway ignores such credentials, because they are meant for a proxy in front of it.
 fn is_for_a_proxy(header: &HeaderValue) -> bool {
     let scheme = header.as_bytes().trim_ascii().split(|byte| *byte == b' ').next().unwrap_or_default();
     ["basic", "digest", "negotiate", "ntlm"].iter().any(|known| scheme.eq_ignore_ascii_case(known.as_bytes()))

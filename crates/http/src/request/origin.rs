@@ -28,7 +28,8 @@ impl Hosts {
     /// reveals the attack.
     pub(super) fn check_host(&self, request: &Request) -> Result<()> {
         let is_https = request.extensions().get::<Peer>().is_some_and(|peer| peer.is_https);
-        // A request without a host can't come from a browser. With HTTPS, the caller verified the name.
+        // Skip the check if the request has no host, because browsers always send one. Also skip it for
+        // HTTPS, where the caller already verified the host name.
         let Some(authority) = authority(request).filter(|_| !is_https) else { return Ok(()) };
         let host = Authority::parse(authority).host;
         if host.parse::<IpAddr>().is_ok()

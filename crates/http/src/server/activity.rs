@@ -40,7 +40,7 @@ pub(super) struct Activity {
 pub(super) struct State {
     pub(super) phase: Phase,
     class: ConnectionClass,
-    /// When the socket stopped accepting writes, if it is currently blocked.
+    /// The time when the socket stopped accepting writes, or `None` if it isn't blocked.
     pub(super) blocked: Option<Instant>,
     /// The number of bytes that the response body produced since the buffers were last empty.
     pub(super) buffered: usize,
@@ -86,8 +86,8 @@ impl Activity {
         let mut state = self.state();
         state.phase = Phase::Answering;
         let connections = &self.context.connections;
-        // A probe doesn't count as a request, so its connection can still be evicted. A caller that never
-        // reads its response therefore can't lock out other probes.
+        // A probe (such as a health check) doesn't count as a request, so its connection can still be
+        // evicted. This keeps a caller that never reads its probe responses from locking out other probes.
         state.class = if is_probe {
             connections.wait(Some(state.class), &self.replaced)
         } else {

@@ -90,8 +90,8 @@ struct Fields<'a> {
 }
 
 impl Fields<'_> {
-    /// Finds an authority with a literal value. An indexed one was already repaired when it entered the
-    /// table.
+    /// Finds an `:authority` field whose value is sent as a literal. A field that only refers to HPACK's
+    /// dynamic table needs no repair, because its value was repaired before it entered the table.
     fn authority(&mut self) -> Option<Literal> {
         loop {
             let (mask, has_value) = match *self.bytes.get(self.next)? {
@@ -162,8 +162,9 @@ impl Literal {
             return Some(Cow::Borrowed(body));
         }
         let mut text = Vec::new();
-        // The code is canonical: codes of the same length are consecutive numbers, and the numbers after them
-        // are prefixes of longer codes. `rank` counts from the first code of the current length.
+        // HPACK uses a canonical Huffman code: codes of the same length are consecutive numbers, and the
+        // numbers after them are prefixes of longer codes. `length` is the number of bits read for the
+        // current character, and `rank` is their value relative to the first code of that length.
         let mut length = 0_usize;
         let mut rank = 0_usize;
         for bit in body.iter().flat_map(|&byte| (0..8_u8).rev().map(move |shift| (byte >> shift) & 1_u8)) {

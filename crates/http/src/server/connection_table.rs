@@ -12,7 +12,8 @@ use tokio::sync::Notify;
 
 use super::ConnectionLimits;
 
-/// How a connection counts toward the limits. The number is its position in the eviction order.
+/// Determines how a connection counts toward the limits. For a connection that can be evicted, the variant
+/// holds its position in the eviction order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ConnectionClass {
     Handshake(u64),
@@ -32,7 +33,8 @@ pub(super) struct ConnectionTable {
     table: Mutex<Table>,
 }
 
-/// The connections by class. Each one that can be evicted has a signal that closes it.
+/// The connections, grouped by `ConnectionClass`. Each evictable connection is stored with the `Notify` that
+/// tells it to close.
 #[derive(Default)]
 struct Table {
     handshakes: BTreeMap<u64, Arc<Notify>>,

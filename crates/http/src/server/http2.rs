@@ -77,9 +77,10 @@ pub(super) async fn serve_requests(
     activity: &Arc<Activity>,
 ) {
     let context = &activity.context;
-    // An HTTP/2 connection may carry streams at any time, so it counts as one request and can't be evicted.
-    // However, unauthenticated callers must not be able to take all the permits. A TLS connection without a
-    // client certificate therefore remains evictable until a call other than a probe succeeds.
+    // An HTTP/2 connection may start a stream at any time, so it counts as one request in progress and can't
+    // be evicted. However, unauthenticated callers must not be able to use up the request limit this way. A
+    // TLS connection without a client certificate therefore remains evictable until one of its calls
+    // succeeds, not counting probes.
     let is_stranger = peer.is_https && peer.certificate.is_none();
     let has_capacity = || is_stranger || activity.begin_request(false).is_ok();
     has_capacity();
@@ -159,7 +160,8 @@ fn is_excessive_load(error: &hyper::Error) -> bool {
 struct Inspected {
     /// Bytes that were read from the stream but not yet passed to hyper.
     held: BytesMut,
-    /// How many upcoming bytes can be passed on without further inspection. They may not have arrived yet.
+    /// The number of upcoming bytes that can be passed to hyper without further inspection. The count can
+    /// include bytes that haven't arrived yet.
     cleared: usize,
     stream: Box<dyn Stream>,
     is_http2: bool,

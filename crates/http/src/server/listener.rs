@@ -107,7 +107,8 @@ async fn acquire_permit(permits: &Arc<Semaphore>, context: &Context) -> Option<O
         return Some(free);
     }
     context.meters.refused(Limit::Connections);
-    // Requests can never hold all the permits, so there is a connection to evict and the wait is short.
+    // The request limit is lower than the connection limit, so some connection has no request and can be
+    // evicted. The wait for its permit is therefore short.
     context.connections.evict_oldest();
     permits.clone().acquire_owned().await.ok()
 }

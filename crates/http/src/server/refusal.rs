@@ -8,7 +8,8 @@ use tokio::time::timeout;
 use super::wire::Stream;
 use crate::problem::{PROBLEM_JSON, Problem};
 
-/// The maximum time to spend on sending an error response, and again on discarding the rest of the request.
+/// The timeout for sending an error response. The same timeout applies separately to discarding the rest of
+/// the request.
 const LINGER: Duration = Duration::from_secs(5);
 /// The caller is assumed to have finished sending if nothing arrives for this long.
 const QUIET: Duration = Duration::from_millis(500);

@@ -18,8 +18,8 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 pub(super) struct Wire {
     pub(super) stream: Box<dyn Stream>,
     pub(super) activity: Arc<Activity>,
-    /// Whether hyper tried to reject a request head that it couldn't parse. hyper's response has no body, so
-    /// it is discarded and the server must send its own.
+    /// Whether the server still has to send an error for a request head that hyper couldn't parse. hyper's
+    /// own error response is discarded, because it has no body.
     pub(super) owes_refusal: bool,
 }
 

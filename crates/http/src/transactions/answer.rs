@@ -9,7 +9,8 @@ type Row = Vec<(&'static str, Any)>;
 /// The result of one part.
 #[derive(Debug)]
 pub enum Answer {
-    /// The part has no result, or found nothing. A stored `null` is a row instead.
+    /// The operation has no result, or found nothing. Reading a stored `null` produces a row, not this
+    /// variant.
     Nothing,
     /// One row.
     One(Row),
@@ -62,7 +63,7 @@ pub(crate) fn list(answers: &[Answer]) -> Any {
 /// The results of a committed transaction.
 #[derive(Debug)]
 pub struct Report {
-    /// The version shared by all of the transaction's writes, or `None` if it has no effects.
+    /// The version shared by all of the transaction's writes, or `None` if its `then` list is empty.
     pub version: Option<Index>,
     /// The results of the `read` list.
     pub reads: Vec<Answer>,

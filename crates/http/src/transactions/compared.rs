@@ -31,8 +31,8 @@ impl<'de> Deserialize<'de> for Compared {
 fn normal(value: Any) -> Any {
     match value {
         Any::Some(_) => Any::Null,
-        // Convert through the printed digits, which are what the user sees. Widening the float would produce
-        // different digits.
+        // Convert to `f64` through the decimal text, which is what the user sees. A direct conversion would
+        // turn `0.1` into `0.10000000149011612`.
         Any::F32(number) => normal(Any::F64(number.to_string().parse().unwrap_or(number.into()))),
         Any::F64(number) if number.fract() == 0.0 && number.abs() <= EXACT => integer(number as i64),
         Any::Bytes(bytes) => Any::List(bytes.iter().copied().map(integer).collect()),

@@ -51,7 +51,8 @@ pub(super) const CONDITIONS: &[Operation<Condition>] = &[
 ];
 
 impl Condition {
-    /// Adds exactly one part to a transaction.
+    /// Adds this condition to `txn` as exactly one part, so that `Plan::place_of` can trace an error back to
+    /// it.
     pub(super) fn add(&self, handles: &Handles, path: &str, txn: &Transaction) {
         let map = || handles.maps[path].within(txn);
         let set = || handles.sets[path].within(txn);

@@ -123,7 +123,7 @@ fn key_of_task(part: &Fields<'_>) -> Parsed<String> {
 }
 
 impl Effect {
-    /// Adds exactly one part to a transaction.
+    /// Adds this write to `txn` as exactly one part, so that `Plan::place_of` can trace an error back to it.
     pub(super) fn add(&self, handles: &Handles, path: &str, txn: &Transaction) -> DeferredAnswer {
         let map = || handles.maps[path].within(txn);
         let set = || handles.sets[path].within(txn);

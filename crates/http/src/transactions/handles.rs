@@ -36,8 +36,8 @@ pub(super) enum Kind {
     Long,
     Queue,
     Tasks,
-    /// A task queue in which the transaction completes a task. The cluster must support doing that for a
-    /// delegated session.
+    /// A task queue in which the transaction completes a task. This requires a cluster whose transactions can
+    /// complete the tasks of delegated sessions.
     TakenTasks,
     Topic,
     LockGrants,
@@ -61,7 +61,8 @@ pub struct Handles {
     pub(super) queues: ByPath<DistributedQueue<Any>>,
     pub(super) tasks: ByPath<DistributedTaskQueue<Any>>,
     pub(super) topics: ByPath<DistributedTopic<Any>>,
-    /// A fencing token for each path, in which only the resource's ID is filled in.
+    /// A fencing token template for each path. Only the resource's ID is set, and the condition supplies the
+    /// token number.
     pub(super) grants: ByPath<FencingToken>,
 }
 
@@ -72,8 +73,8 @@ impl std::fmt::Debug for Handles {
 }
 
 impl Handles {
-    /// Opens the resource that a part uses. Returns `false` if the part requires a grant from a resource that
-    /// doesn't exist.
+    /// Opens the resource that one part of the transaction uses. Returns `false` if that part requires
+    /// holding a lock or similar resource that doesn't exist.
     ///
     /// # Errors
     /// Returns the same errors as [`Atomix::get`].
@@ -99,8 +100,8 @@ impl Handles {
             Kind::Queue => client.forget::<DistributedQueue<Any>>(path),
             Kind::Tasks | Kind::TakenTasks => client.forget::<DistributedTaskQueue<Any>>(path),
             Kind::Topic => client.forget::<DistributedTopic<Any>>(path),
-            // These handles are never cached. A token for a deleted lock just fails as "not held", so a stale
-            // handle would go unnoticed.
+            // These handles are never cached. The cluster rejects a token for a deleted lock as "not held"
+            // rather than "deleted", so we couldn't tell that a cached handle was stale.
             Kind::LockGrants | Kind::ElectionGrants | Kind::ShardGrants | Kind::TaskGrants => {}
         }
     }
@@ -151,7 +152,7 @@ struct Source<'a> {
     client: Option<&'a Client>,
 }
 
-/// A marker that a client caches once it knows that transactions can complete tasks in this cluster.
+/// A marker in the client's cache, which records that this cluster supports completing tasks in transactions.
 struct HasCompletions;
 
 impl Source<'_> {

@@ -117,20 +117,22 @@ impl Plan {
         }
     }
 
-    /// Returns the first part in the `then` list, or `None` if the transaction doesn't write.
+    /// Returns the position of the first operation in the `then` list, or `None` if the transaction doesn't
+    /// write.
     #[must_use]
     pub fn first_effect(&self) -> Option<&Place> {
         self.effects.first().map(|(place, _)| place)
     }
 
-    /// Returns the places of the conditions, the reads and the effects, in that order.
+    /// Returns the position and resource of every operation in the `if`, `read` and `then` lists, in that
+    /// order.
     pub fn places(&self) -> impl Iterator<Item = &Place> {
         let conditions = self.conditions.iter().map(|(place, _)| place);
         let reads = self.reads.iter().map(|(place, _)| place);
         conditions.chain(reads).chain(self.effects.iter().map(|(place, _)| place))
     }
 
-    /// Maps a part number from a library error back to its place in the JSON.
+    /// Finds the operation in the JSON that corresponds to the part number in a transaction error.
     ///
     /// Each additional page of a long read is numbered after all other parts, so those are matched by path.
     #[must_use]
@@ -141,7 +143,8 @@ impl Plan {
     }
 }
 
-/// Rejects a transaction that completes the same task twice, which the queue would report as a lost task.
+/// Rejects a transaction that completes the same task twice. The queue would otherwise report the second
+/// completion as a lost task.
 fn refuse_repeated_tasks(effects: &[(Place, Effect)]) -> Parsed<()> {
     let mut completed = BTreeSet::new();
     for (place, effect) in effects {

@@ -25,8 +25,8 @@ impl Plan {
         })
     }
 
-    /// Returns the parts whose key or set member exists only with another type. You must open every part's
-    /// resource in `handles` first.
+    /// Returns the parts whose key or set member is stored only with a different type, such as `7` instead of
+    /// `"7"`. You must open every part's resource in `handles` first.
     pub async fn lookalikes(&self, handles: &Handles) -> Vec<(&Place, Lookalike)> {
         let conditions = self.conditions.iter().filter_map(|(place, it)| Some((place, of_condition(it)?)));
         let reads = self.reads.iter().filter_map(|(place, it)| Some((place, of_read(it)?)));

@@ -74,8 +74,8 @@ pub(super) fn observe(
     })
 }
 
-/// An observer's progress: the last revision that it examined, and the modification revision of the leader
-/// key that it last reported.
+/// The progress of an `Observe` stream: the last revision that it examined, and the modification revision of
+/// the last leader key that it reported.
 type Seen = Option<(i64, i64)>;
 
 async fn next_leader(
@@ -90,8 +90,8 @@ async fn next_leader(
             None => call.caller.latest().await?,
             Some(examined) => changed(&call, [span.clone()], examined).await?,
         };
-        // Examine the next revision that changed a contender. If that part of the history was removed, skip
-        // to the current revision.
+        // Examine the next revision in which a candidate's key changed. If that part of the history was
+        // removed, skip to the current revision.
         let next = examined.filter(|examined| *examined >= view.kept_from).and_then(|examined| {
             let mut changes = view.keys.changes(&span, examined + 1);
             changes.find(|change| span.contains(&change.entry.key)).map(|change| change.entry.modified)

@@ -1,5 +1,5 @@
-//! Waits for a contender's key to reach the head of a lock's or election's queue, and *withdraws* (deletes)
-//! the key if the call is abandoned.
+//! Queues a call for a lock or election by writing a key, and waits for that key to reach the head of the
+//! queue. If the call is abandoned, the key is *withdrawn* (deleted).
 //!
 //! A client may retry its call on another server with the same key, and the withdrawal of the old call must
 //! not release a lock that the retry acquired. Every call therefore writes the key, and can withdraw it only
@@ -16,11 +16,11 @@ use crate::store::op::RemoveMany;
 use crate::store::txn::{Block, Condition, Detail, NO_LEASE, Operand, Put, Read, Relation, Span, Step, Txn};
 use crate::wire::messages::{LeaderKey, LeaseGrantRequest};
 
-/// The TTL in seconds of the lease that is created for a contender that didn't provide one. etcd uses the
-/// same TTL.
+/// The TTL in seconds of the lease that is created if a lock or election call doesn't provide one. etcd uses
+/// the same TTL.
 const DEFAULT_LEASE: i64 = 60;
 
-/// The key that represents a call in the queue.
+/// The key that holds a call's position in the queue for a lock or election.
 #[derive(Clone)]
 struct QueuedKey {
     key: LeaderKey,
@@ -30,8 +30,8 @@ struct QueuedKey {
     may_be_held: bool,
 }
 
-/// A call that is still waiting in the queue. Dropping the waiter withdraws its key, unless `call` was
-/// cleared because it acquired the lock.
+/// A call that is still waiting for a lock or leadership. Dropping the waiter deletes its key from the queue,
+/// unless `call` is `None`, which means that the call succeeded.
 struct Waiter {
     place: QueuedKey,
     call: Option<CallContext>,
@@ -47,8 +47,8 @@ impl Drop for Waiter {
 }
 
 impl QueuedKey {
-    /// Deletes the key unless another call wrote it since. A key at the head of the queue is kept if another
-    /// call may be relying on it.
+    /// Deletes the key, unless another call overwrote it after this one. A key at the head of the queue is
+    /// also kept if another call may have acquired the lock with it.
     async fn withdraw(self, call: CallContext) -> Result<()> {
         let QueuedKey { key: LeaderKey { name, key, rev, .. }, written, may_be_held } = self;
         let is_last = Condition {
@@ -75,8 +75,8 @@ impl QueuedKey {
         run(&call, &Txn { blocks: vec![if_last(Step::Nested(1)), unless_head] }).await.map(drop)
     }
 
-    /// Writes the key again, so that the other call that wrote it last can no longer withdraw it. Returns the
-    /// revision of the write.
+    /// Writes the key again after another call overwrote it, so that the other call can no longer delete it.
+    /// Returns the revision of the write.
     async fn claim(&self, call: &CallContext) -> Result<i64> {
         let key = self.key.key.clone();
         let again = Step::Put(Put { key: key.clone(), value: None, lease: None, returns_previous: false });
@@ -89,8 +89,8 @@ fn expired() -> Status {
     Status::unknown("mutex: session is expired")
 }
 
-/// Joins the queue for `name` and waits to reach its head. Returns the key, and a revision at which it held
-/// the lock (K5).
+/// Joins the queue for the lock or election `name`, and waits to reach the head of the queue. Returns this
+/// call's key, and a revision at which that key held the lock (K5).
 pub(super) async fn contend(
     call: &CallContext,
     name: Bytes,
@@ -127,8 +127,8 @@ pub(super) async fn contend(
     }
 }
 
-/// Puts the contender's key, after creating a lease if necessary. A key that is already in the queue keeps
-/// its position and gets the new value.
+/// Writes the key that represents this call in the queue, after creating a lease if necessary. If the key is
+/// already in the queue, it keeps its position and gets the new value.
 async fn join(call: CallContext, name: Bytes, mut lease: i64, value: Option<Bytes>) -> Result<Waiter> {
     if lease == NO_LEASE {
         lease = leases::grant(call.clone(), LeaseGrantRequest { ttl: DEFAULT_LEASE, id: NO_LEASE }).await?.id;

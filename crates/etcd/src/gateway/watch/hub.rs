@@ -24,7 +24,7 @@ const MAX_WATCHES: usize = 200_000;
 /// instead.
 const MAX_CHANGES: usize = 50_000;
 
-/// The watches on one span. Maps the subscriber's number and the watch's ID to the watch's start revision.
+/// The watches on one key range. Maps `(subscriber number, watch ID)` to the watch's start revision.
 type Watchers = BTreeMap<(u64, i64), i64>;
 
 #[derive(Default)]
@@ -37,7 +37,8 @@ pub(in crate::gateway) struct Hub {
 
 #[derive(Default)]
 struct Table {
-    /// The view whose changes are all reflected in the inboxes, or `None` if there are no watches.
+    /// The newest view of the store that the hub has processed, or `None` if there are no watches. The
+    /// subscribers' inboxes reflect all changes up to this view.
     view: Option<View>,
     by_key: HashMap<Bytes, Watchers>,
     by_range: BTreeMap<Span, Watchers>,
@@ -46,7 +47,8 @@ struct Table {
 }
 
 struct Inbox {
-    /// Maps each watch that may have new events to the revision from which it has to search.
+    /// Maps the ID of each watch that may have new events to the revision where the search for those events
+    /// starts.
     behind: BTreeMap<i64, i64>,
     /// Whether the store was deleted. The watches can't continue, because a recreated store has unrelated
     /// revisions.

@@ -31,8 +31,8 @@ const FRAGMENT_BYTES: usize = 1 << 20;
 /// The interval between progress notifications for watches that asked for them and had no events in the
 /// meantime.
 const PROGRESS: Duration = Duration::from_secs(5);
-/// How often a pending progress request is checked again while the store hasn't reached the start revision of
-/// some watch.
+/// How often to retry a progress request that can't be answered yet because a watch starts at a future
+/// revision.
 const RETRY: Duration = Duration::from_millis(50);
 
 pub(in crate::gateway) fn serve(
@@ -74,8 +74,8 @@ impl Watch {
     }
 }
 
-/// A response that is ready to send. Its events are kept as changes, which share their memory with the store,
-/// until it is sent.
+/// A response that is ready to send. Until it is sent, its events are kept as `Change` values, which share
+/// their memory with the store.
 struct Ready {
     response: WatchResponse,
     changes: Vec<Change>,
@@ -88,7 +88,8 @@ struct Stream {
     requests: Option<Requests<WatchRequest>>,
     subscriber: Subscriber,
     watches: BTreeMap<i64, Watch>,
-    /// Maps each watch that may have unsent events to the revision from which it has to search.
+    /// Maps the ID of each watch that may have unsent events to the revision where the search for those
+    /// events starts.
     behind: BTreeMap<i64, i64>,
     /// The watch ID at which the next search starts. Searching in round-robin order keeps a busy watch from
     /// starving the others.
@@ -97,7 +98,7 @@ struct Stream {
     next_id: i64,
     /// Whether the client sent a progress request that hasn't been answered yet.
     owes_progress: bool,
-    /// When the next periodic progress notifications are due.
+    /// The time when the next periodic progress notifications are due.
     next_report: Option<Instant>,
 }
 

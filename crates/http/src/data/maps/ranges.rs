@@ -156,7 +156,8 @@ async fn list_entries(caller: Caller, At(path): At, Params(range): Params<Range>
 }
 
 async fn read_page(map: Map, range: &Range, bounds: Bounds, limit: u64) -> Result<EntryPage> {
-    // If a prefix has no upper bound, its range also includes non-string keys, which must be skipped.
+    // The range for some prefixes, such as the empty one, has no upper bound. Such a range also includes keys
+    // that aren't strings, which must be skipped.
     let skips_keys = range.prefix.is_some() && bounds.1 == Bound::Unbounded;
     let entries = range_versioned(&map.with_consistency(consistency(range.consistency)), bounds);
     // Read one extra entry to find out whether there is another page.

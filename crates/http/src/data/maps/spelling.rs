@@ -15,7 +15,8 @@ use crate::callers::Caller;
 use crate::json::{Data, twin_in};
 use crate::problem::{Code, Problem, Result};
 
-/// Rejects a new string key if the map contains the key that the string means as JSON.
+/// Rejects a new string key such as `"7"` if the map already contains the key that results from parsing the
+/// string as JSON, such as the number `7`.
 ///
 /// This protects writes that omit `json_key`, which would otherwise succeed with the wrong key.
 pub(super) async fn reject_lookalike(map: &Map, path: &str, key: &Any) -> Result<()> {
@@ -35,7 +36,8 @@ pub(super) async fn absent(caller: &Caller, path: &str, key: &Any) -> Problem {
     with_hint(caller, path, key, problem).await
 }
 
-/// Adds a hint about the key's other type, if the problem may have been caused by a missing key.
+/// Adds a hint to a `NotFound` or `ConditionFailed` problem if the map contains the key with a different
+/// type, such as `7` instead of `"7"`.
 pub(super) async fn with_hint(caller: &Caller, path: &str, key: &Any, problem: Problem) -> Problem {
     if !matches!(problem.code, Code::NotFound | Code::ConditionFailed) {
         return problem;
@@ -56,8 +58,8 @@ pub(super) fn with_comment(events: Response) -> Response {
     events.map(|body| Body::from_stream(comment.chain(body.into_data_stream())))
 }
 
-/// Returns a hint if the map contains `key` only with another type. Errors are ignored, because the request's
-/// outcome is already decided.
+/// Returns a hint if the map doesn't contain `key` but has the same key with a different type, such as `7`
+/// instead of `"7"`. Errors are ignored, because the request's outcome is already decided.
 pub(super) async fn hint(caller: &Caller, path: &str, key: &Any) -> Option<String> {
     let (other, remedy) = match key {
         Any::Text(text) => (serde_json::from_str::<Data>(text).ok()?.0, "add `json_key=true` to the request"),

@@ -44,7 +44,8 @@ struct TransactionResult {
     then: Data,
 }
 
-/// The outcome of a transaction: either it committed, or the given part's requirement wasn't met.
+/// The outcome of a transaction. Either it committed, or one of its requirements wasn't met, in which case
+/// `Unmet` identifies the part that failed.
 enum Outcome<'a> {
     Done(Report),
     Unmet(&'a Place),
@@ -106,8 +107,8 @@ fn parse(json: &Any) -> Result<Plan> {
 
 fn done(report: &Report, keyed: Option<&KeyedRequest>) -> Response {
     let read = match keyed.and_then(KeyedRequest::finding) {
-        // Return the original reads from the idempotency record. This request's own reads ran after the
-        // original writes, so they may differ.
+        // If this is a retry, return the read results that are stored in the idempotency record. The retry's
+        // own reads ran after the original writes, so their results may differ.
         Some(Finding::Replayed(note)) => serde_json::from_slice(&note).ok(),
         _ => RawValue::from_string(list(&report.reads).to_string()).ok(),
     };
@@ -143,7 +144,7 @@ impl<'a> Run<'a> {
         let mut handles = Handles::default();
         let places = Vec::from_iter(self.plan.places());
         for place in places {
-            // Opening a resource isn't the write that the caller asked for, so a failure is *not done*.
+            // If opening a resource fails, the transaction was never sent, so report the error as *not done*.
             let failed = |error| blame(place, client.explain(&place.path, Problem::from(error).of_read()));
             if !handles.open_kept(client, place).await.map_err(failed)? {
                 return Ok(Outcome::Unmet(place));
@@ -194,7 +195,8 @@ impl<'a> Run<'a> {
             txn.require_held(token);
         }
         if let Some(keyed) = self.keyed {
-            // A replay returns the original note, so don't spend space on this run's reads.
+            // Store the read results in the idempotency record. A replay can skip this, because it returns
+            // the results that the original request stored.
             keyed.set_note(if is_replay() { Bytes::new() } else { list(reads).to_string().into() });
         }
     }

@@ -1,4 +1,4 @@
-//! Acquires grants in a delegated session by long polling.
+//! Acquires locks, tasks and other grants for a delegated session by long polling.
 //!
 //! The cluster stores the request and its position in the wait queue. The gateway only waits for a wake-up
 //! event, and then asks the cluster again.
@@ -21,12 +21,13 @@ use crate::json::milliseconds;
 use crate::problem::{Code, Problem, Result};
 use crate::request::json::Data;
 
-/// The maximum time between two commands of a poll. This also bounds how long a poll remains active after its
-/// gateway dies.
+/// The longest that a long poll waits before it sends the cluster another command. This also limits how long
+/// the poll remains active in the cluster after its gateway dies.
 const ROUND: Duration = Duration::from_secs(10);
 
 impl SessionRequest {
-    /// Acquires a grant, or returns `None` if none became available in time.
+    /// Acquires the lock, task or other grant that `wanted` describes. Returns `None` if it didn't become
+    /// available in time.
     pub(in crate::holding) async fn acquire(
         &self,
         path: &str,
@@ -37,8 +38,8 @@ impl SessionRequest {
         let longest = shared.limits.wait_time.min(self.id.ttl.saturating_mul(WAIT_FACTOR));
         let wait = Duration::from_millis(wait_ms.unwrap_or(0)).min(longest);
         let contact = self.contact().await?;
-        // Opening a handle checks the total number of permits. The handle also keeps a newly created
-        // semaphore alive until the delegated session has opened it.
+        // Open a handle in order to validate the semaphore's total number of permits. The handle also keeps a
+        // newly created semaphore alive until the delegated session has opened it.
         let _semaphore: Option<DistributedSemaphore> = match wanted {
             Wanted::Permits { permits, .. } => {
                 let client = self.caller.client().await?;
@@ -60,8 +61,8 @@ impl SessionRequest {
                 Err(Problem { code: Code::OutcomeUnknown, ..refusals::unconfirmed() })
             }
         };
-        // If the poll failed with an error that isn't final, the session may have a request or grant that the
-        // caller doesn't know about. In that case, drop `wakes` without ending it, which tells the cluster to
+        // After most errors, the session may still be queued for the grant, or even hold it, without the
+        // caller knowing. In that case, drop `wakes` without calling `end`, which tells the cluster to
         // abandon the poll.
         let is_final = |problem: &Problem| matches!(problem.code, Code::SessionEnded | Code::Forbidden);
         if grant.as_ref().err().is_none_or(is_final) {
@@ -172,11 +173,12 @@ impl Polling<'_> {
 }
 
 impl Contact<'_> {
-    /// Waits until the group's watchers have been told about a new member, as joining does in the Rust API.
+    /// Waits until the group's watchers have been notified of a new member. Joining a group through the Rust
+    /// API waits in the same way.
     async fn await_delivery(&self, index: atomix::Index) -> Result<()> {
         let max_wait = self.session_request.caller.shared.limits.operation_time;
-        // Use the caller's ordinary client. On the holding client, the responses to renewals would have to
-        // wait behind this query.
+        // Use the caller's ordinary client. The holding client also carries session renewals, whose responses
+        // would have to wait behind this query.
         let session = self.session_request.caller.client().await?.atomix.session().await?;
         let delivered = timeout(max_wait, delegation::await_delivery(&*session, index)).await;
         Ok(delivered.map_err(|_| {
@@ -187,8 +189,8 @@ impl Contact<'_> {
         })??)
     }
 
-    /// Builds the `Grant` for a promise, including the value of an item or task. If that value can't be
-    /// decoded, returns the item or task to its queue and fails.
+    /// Converts the cluster's `Promise` into the `Grant` that the caller receives, including the value of an
+    /// item or task. If that value can't be decoded, puts the item or task back in its queue and fails.
     pub(super) async fn grant_with_data(
         &self,
         kind: Kind,

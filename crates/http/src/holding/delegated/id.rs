@@ -24,8 +24,8 @@ const CHECKED: usize = 44;
 
 pub(super) struct Id {
     pub(super) key: Key,
-    /// The session's approximate TTL, capped at about four minutes. It only determines how long gateways
-    /// wait.
+    /// The session's approximate TTL, capped at about four minutes. Gateways use this value only to choose
+    /// their own timeouts.
     pub(super) ttl: Duration,
 }
 
@@ -41,8 +41,8 @@ impl Id {
         Ok(format!("{text}{}", checksum(&text)))
     }
 
-    /// Parses an ID that was sent by the caller with this identity. Returns `None` if it isn't the ID of a
-    /// delegated session.
+    /// Parses a session ID. `identity` identifies the caller that sent it. Returns `None` if `id` isn't the
+    /// ID of a delegated session.
     pub(super) fn read(id: &str, identity: &str) -> Option<Self> {
         let (text, _) = id.split_at_checked(CHECKED).filter(|(text, sum)| checksum(text) == *sum)?;
         let number = |digits| u64::from_str_radix(text.get(digits)?, 16).ok();

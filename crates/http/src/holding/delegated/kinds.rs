@@ -1,5 +1,5 @@
-//! The details that differ between kinds of grants: which commands request and end a grant, and how the grant
-//! is described to the caller.
+//! Defines, for each kind of grant (such as a lock or a task), which commands acquire and release it, and how
+//! it is described to the caller.
 
 use std::collections::BTreeMap;
 
@@ -19,15 +19,15 @@ use atomix::{FencingToken, ResourceError};
 use crate::holding::grant::{Ending, Grant, Kind, Wanted};
 use crate::problem::{Code, Problem, Result};
 
-/// Identifies the type that gateways decode tasks into, for reporting a task that can't be decoded.
+/// The decoder ID that gateways send to the queue when they report that they can't decode a task.
 const READER: Reader = Reader(1);
 
-/// A request for a grant, along with what the gateway needs to interpret the response.
+/// A request for a lock, task or other grant, along with what the gateway needs to interpret the response.
 pub(super) struct Request {
     pub(super) ask: Ask,
     pub(super) resource_kind: &'static str,
-    /// Decodes the reply of a resource that neither granted nor queued the request. Returns `Ok` if the only
-    /// reason is that other clients hold the grant.
+    /// Decodes the resource's reply if the request was neither granted nor queued. Returns `Ok` if the
+    /// request failed only because other clients hold what it asked for.
     pub(super) refusal: fn(&Bytes) -> Result<()>,
 }
 
@@ -149,8 +149,8 @@ pub(super) fn check_repeat(reply: &Bytes) -> Result<()> {
     if has_room { Ok(()) } else { Err(GroupError::from(group::JoinRefusal::Full).into()) }
 }
 
-/// Returns the command that reports `ending` to the queue. Returns `None` for a release, because the session
-/// already stores that command.
+/// Returns the command that tells the queue that an item or task is done or has failed. Returns `None` for a
+/// release, because the session already stores the release command.
 pub(super) fn report(ending: &Ending) -> Option<Call> {
     match ending {
         Ending::Release => None,
@@ -175,7 +175,8 @@ pub(super) fn kind_of(name: &Name) -> Option<Kind> {
     Kind::ALL.get(usize::from(name.kind)).copied()
 }
 
-/// Builds the `Grant` for a promise, leaving `valid_for_ms` and `data` unset.
+/// Converts the cluster's `Promise` into the `Grant` that the caller receives, leaving `valid_for_ms` and
+/// `data` unset.
 pub(super) fn describe(kind: Kind, promise: &Promise) -> Result<Grant> {
     let Promise { number, name, resource, token, details, .. } = promise;
     let fence = token.map(|token| FencingToken { lock: *resource, token });

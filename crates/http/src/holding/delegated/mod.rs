@@ -29,16 +29,16 @@ use crate::callers::{Caller, Client};
 use crate::json::milliseconds;
 use crate::problem::{Code, Problem, Result};
 
-/// The minimum time for which a request waits to connect to the leader, or a poll waits to reconnect. It is
-/// long enough to cover an election.
+/// The minimum timeout for connecting to the leader, and for reconnecting during a long poll. It is long
+/// enough to cover an election.
 const RECONNECTION: Duration = Duration::from_secs(2);
 
 /// Turns a connection's session into a delegated session, and drops the connection.
 pub(super) async fn open(caller: &Caller, connection: Connection) -> Result<Opened> {
     let Connection { cluster, ttl, permit, .. } = &connection;
     let (sessions, identity) = (&caller.shared.sessions, caller.identity());
-    // Connect the holding client first. Otherwise, a caller at its session limit could open this session but
-    // never use it.
+    // Connect the client that will carry this session's requests first. Otherwise, a caller at its session
+    // limit could open this session but never be able to use it.
     caller.holding_client().await?;
     let id = Id::make(cluster.id(), *ttl)?;
     let Id { key, .. } = Id::read(&id, &identity).expect("a newly created session ID should be valid");
@@ -54,8 +54,8 @@ pub(super) async fn open(caller: &Caller, connection: Connection) -> Result<Open
     };
     match delegation::send(&**cluster, &Command::Delegate(terms)).await?.1 {
         Answer::Renewed(renewal) => {
-            // Shut the client down but keep the session open. A client never asks the cluster to close a
-            // session that is marked as outlived.
+            // Shut the client down but keep the session open. `set_outlived` keeps the client from asking the
+            // cluster to close the session.
             cluster.set_outlived(true);
             cluster.begin_closing();
             let valid_for_ms = milliseconds(shorten_for_drift(Duration::from_millis(renewal.valid_ms)));
@@ -77,9 +77,11 @@ pub(in crate::holding) struct SessionRequest {
 struct Contact<'a> {
     session_request: &'a SessionRequest,
     client: Arc<Client>,
-    /// The holding client's session, which carries the commands for the delegated session.
+    /// The session of the gateway's own client (see `Caller::holding_client`), through which the commands for
+    /// the delegated session are sent.
     session: Arc<dyn Session>,
-    /// When the gateway started handling the request, which is after the caller sent it.
+    /// The time when the gateway started handling the request. The caller must have sent the request before
+    /// this time.
     arrived: LocalTime,
 }
 
@@ -87,7 +89,7 @@ struct Contact<'a> {
 struct Reply {
     answer: Answer,
     index: Index,
-    /// When the gateway sent the command, which is before the leader logged it.
+    /// The time when the gateway sent the command. The leader must have logged the command after this time.
     sent: LocalTime,
 }
 
@@ -96,8 +98,8 @@ fn unexpected() -> Problem {
     ResourceError::Undecodable.into()
 }
 
-/// Turns `Unavailable` into `OutcomeUnknown` for a request that ends a session, wait or grant. An earlier
-/// attempt may have succeeded through another gateway.
+/// Turns `Unavailable` into `OutcomeUnknown` for a request that closes a session, stops waiting or releases a
+/// grant. An earlier attempt at the same request may have succeeded through another gateway.
 fn in_doubt(problem: Problem) -> Problem {
     if problem.code == Code::Unavailable {
         Problem { code: Code::OutcomeUnknown, ..problem }
@@ -125,7 +127,8 @@ impl SessionRequest {
         Ok(Contact { session_request: self, arrived: session.now(), client, session })
     }
 
-    /// Sends an action that ends a session, wait or grant, and therefore returns no promise.
+    /// Sends an action that closes the session, stops waiting or releases a grant. Only the `Answer` is
+    /// returned, because these actions have no validity period to calculate.
     async fn send(&self, path: &str, action: Action) -> Result<Answer> {
         let sent = async { self.contact().await?.send(path, action).await };
         Ok(sent.await.map_err(in_doubt)?.answer)
@@ -234,12 +237,14 @@ impl Contact<'_> {
         }
     }
 
-    /// Converts the duration of the cluster's promise to the caller's `valid_for_ms`.
+    /// Calculates the caller's `valid_for_ms` from `valid_ms`, the time for which the cluster guarantees a
+    /// session or grant.
     ///
     /// The caller counts from before `arrived`, and the cluster counts from after `sent`. With the allowance
     /// for drift, the caller's validity therefore expires first, even if its clock is slow.
     fn validity(&self, sent: LocalTime, valid_ms: u64) -> Result<u64> {
-        // After a restore, a client from the lost part of the history may still rely on the same grant (S13).
+        // Shortly after a restore, a client may still be relying on the same grant, having acquired it in log
+        // entries that the restore lost (S13).
         if sent < self.session.settled_at() {
             return Err(refusals::unconfirmed());
         }

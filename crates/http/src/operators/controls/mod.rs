@@ -128,7 +128,8 @@ impl Controls {
         let changed = match (servers[place].condition, condition) {
             (_, Condition::Killed) => cluster.kill(place).await,
             (Condition::Killed, Condition::Running) => {
-                // Kill the server first. If it stopped by itself, `restart` would only return the reason why.
+                // Call `kill` first. If the server exited on its own, `restart` would otherwise just return
+                // the error that stopped it.
                 cluster.kill(place).await.and(cluster.restart(place).await)
             }
             (Condition::Killed, _) => {
