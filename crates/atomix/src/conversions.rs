@@ -14,7 +14,7 @@ use atomix_transport::TransportError;
 use crate::{Denial, Error};
 
 /// Implements `From` for error types that have no matching variant in [`Error`]. The conversion preserves the
-/// effect and the message.
+/// error's message and its `Effect`, which says whether the failed call changed anything.
 macro_rules! by_effect {
     ($($error:ty),* $(,)?) => {$(
         impl From<$error> for Error {

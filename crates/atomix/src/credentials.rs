@@ -36,7 +36,8 @@ pub struct Credentials {
     inner: Option<CustomTransport>,
 }
 
-/// Handles to a transport's TLS and token layers, through which a running server can replace its credentials.
+/// References to a transport's TLS and access token layers. A running server uses them to replace its
+/// credentials.
 #[derive(Debug, Default)]
 #[cfg_attr(
     not(unix),

@@ -48,8 +48,8 @@ fn cause_of(error: &AnyError) -> Option<&AnyError> {
 }
 
 fn own_effect(error: &AnyError) -> Option<Effect> {
-    // Ignore these two errors, because they are also the `source` of a call that ran out of space partway
-    // through. Finding one therefore doesn't prove that the call had no effect.
+    // Ignore these two errors. They can also be the `source` of an error from a call that ran out of space
+    // partway through, so they don't prove that the call had no effect.
     if matches!(error.downcast_ref(), Some(NotDone::Full | NotDone::OverQuota)) {
         return None;
     }

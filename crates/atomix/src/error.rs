@@ -233,8 +233,9 @@ impl fmt::Display for Error {
     }
 }
 
-/// If the error was caused by a full quota, disk or queue, `source()` returns that cause. A task queue worker
-/// can therefore recognize it even if your handler wraps the error in another type.
+/// If the error was caused by a full disk, a full queue or an exceeded quota, `source()` returns that cause.
+/// A task queue worker can therefore recognize the cause even if your handler wraps the error in another
+/// type.
 impl std::error::Error for Error {
     fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
         match self {
@@ -330,8 +331,8 @@ impl Error {
         }
     }
 
-    /// Converts an error that has no matching variant, preserving its effect. A *not done* error becomes
-    /// [`Error::Refused`], and any other error becomes `Error::Resource`.
+    /// Converts an error that has no matching variant, preserving its `Effect`. If the failed call is known
+    /// to have changed nothing, the result is [`Error::Refused`]. Otherwise, it is `Error::Resource`.
     pub(crate) fn with_effect_of(error: &(impl HasEffect + fmt::Display)) -> Self {
         match error.effect() {
             Effect::NotDone => Error::Refused(error.to_string()),
@@ -385,8 +386,8 @@ pub enum DirectoryProblem {
     OtherCluster,
     /// The data is intact, but this application can't decode the state of one of the resources.
     Unreadable,
-    /// The data is intact, but the directory is sealed because it contains committed writes that a leader was
-    /// missing. No server will start in a sealed directory.
+    /// The data is intact, but the server sealed the directory to protect committed writes that the cluster's
+    /// leader didn't have. No server will start in a sealed directory.
     ///
     /// You can either restore the cluster from this directory, or give up those writes and start the server
     /// with an empty directory.

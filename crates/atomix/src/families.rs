@@ -1,5 +1,5 @@
-//! Registration of the resource types and error types of each resource family (such as collections) that is
-//! enabled in this build.
+//! Registers the built-in resource types and their error types. The types come in families, such as
+//! collections, and each family is enabled by a Cargo feature.
 
 #[cfg(unix)]
 use atomix_resource::Registry;
@@ -19,8 +19,8 @@ pub(crate) fn families() -> Registry {
     registry
 }
 
-/// Registers the error types that `atomix-collections` can't refer to itself, so that task queue workers can
-/// inspect them when a handler fails.
+/// Registers error types from other crates with `atomix-collections`, which can't refer to them directly.
+/// This lets a task queue worker inspect such an error when a handler returns it.
 #[cfg(feature = "collections")]
 #[expect(unsafe_code, reason = "there is no trait bound for a type that has no lifetime parameters")]
 pub(crate) fn register_errors() {

@@ -12,8 +12,8 @@ use rand::RngExt;
 use crate::shared::Random;
 
 const SECTOR: usize = 512;
-/// The maximum number of unsynced writes per file. Older writes become durable, which mimics the operating
-/// system's background write-back.
+/// The maximum number of unsynced writes per file. Beyond this limit, the oldest writes become durable even
+/// without a sync, which mimics the operating system's background write-back.
 const WRITE_BACK: usize = 16;
 
 /// A change that the disk is about to make.
@@ -55,8 +55,8 @@ type Names = BTreeMap<String, u64>;
 #[derive(Clone, Default)]
 struct Image {
     names: Names,
-    /// The directory's contents before each change since it was last synced. A power cut can revert the
-    /// directory to any of these.
+    /// The states that the directory has passed through since it was last synced. A power cut can revert the
+    /// directory to any of them.
     earlier_names: Vec<Names>,
     files: BTreeMap<u64, File>,
     last_file: u64,
@@ -92,8 +92,8 @@ impl File {
         }
     }
 
-    /// Simulates a power cut, in which each unsynced write survives with probability `keep`. Half of the
-    /// remaining writes are torn, meaning that a random subset of their sectors survives.
+    /// Simulates a power cut, in which each unsynced write survives intact with probability `keep`. Any other
+    /// write has a 50% chance of being torn, meaning that a random subset of its sectors survives.
     fn lose_power(&mut self, keep: f64, random: &mut Random) {
         for (offset, bytes) in self.unsynced.drain(..) {
             if random.random_bool(keep) {

@@ -24,8 +24,8 @@ const LIBRARY: [&str; 7] = [
     "atomix_transport",
     "atomix_transport_tls",
 ];
-/// The `tracing` target that reports new sessions. It logs at the `DEBUG` level, so it is exempt from the
-/// level filter.
+/// The `tracing` target that reports new sessions. We exempt it from the level filter, which would otherwise
+/// drop its `DEBUG` events.
 const OPENS_SESSIONS: &str = "atomix_client::attempt";
 
 /// Returns a subscriber that records the program's events up to `level`, and Atomix's events up to `INFO`.

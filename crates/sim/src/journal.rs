@@ -1,5 +1,5 @@
-//! The record of a run, which consists of its timeline, the marks that it reached, and a digest for comparing
-//! runs.
+//! The record of a run: its timeline of events, the marks (named situations of interest) that it reached, and
+//! a hash for comparing it with other runs.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,7 +13,8 @@ pub(crate) struct Journal {
     pub(crate) marks: BTreeMap<String, u64>,
     /// A hash of all packets, disk jobs and timeline lines so far, including their times.
     pub(crate) digest: u64,
-    /// The number of random faults that the seed has chosen so far, including those that shrinking omits.
+    /// The number of random faults chosen so far. This includes faults that were skipped to find a smaller
+    /// run that still fails.
     pub(crate) drawn: u32,
     /// Whether any fault has been injected yet.
     pub(crate) has_faults: bool,

@@ -84,9 +84,10 @@ pub(crate) struct State {
     /// The neighbors that `World::add_clone` created. Unlike other neighbors, they can connect to any
     /// machine.
     pub(crate) clones: Vec<usize>,
-    /// The machines that the seed address resolves to in addition to `servers`.
+    /// Additional machines that the seed address resolves to besides `servers`, as if its DNS records were
+    /// out of date.
     pub(crate) stale_seeds: Vec<usize>,
-    /// The highest term that had a leader.
+    /// The most recent Raft term in which a leader was elected.
     pub(crate) term: u64,
     /// The machine that is the leader of `term`, or `None` if that leader exited or stepped down.
     pub(crate) leader: Option<usize>,
@@ -123,7 +124,8 @@ pub(crate) struct Machine {
     pub(crate) paused_until: Option<Time>,
     pub(crate) stalls: Stalls,
     pub(crate) clock: Clock,
-    /// The total time that the clock has missed while the virtual machine was paused.
+    /// The total time for which this virtual machine has been paused. Its monotonic clock didn't count that
+    /// time.
     pub(crate) missed: watch::Sender<Duration>,
     pub(crate) disk: SimDisk,
     pub(crate) slow_disk_until: Time,
@@ -148,7 +150,7 @@ pub(crate) struct Machine {
     pub(crate) program: Random,
 }
 
-/// The times until which a process's tasks and main future are stalled.
+/// The times when a process's stalled tasks and its stalled main future can run again.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Stalls {
     pub(crate) tasks_until: Time,
@@ -165,8 +167,8 @@ pub(crate) struct Thread {
     pub(crate) due: Option<Time>,
 }
 
-/// A machine's monotonic clock. The clock reads `shown` until the time `since`, and advances at `rate` after
-/// that.
+/// A machine's monotonic clock. It is stopped at the value `shown` until virtual time reaches `since`. From
+/// then on, it advances at `rate`.
 #[derive(Clone, Copy)]
 pub(crate) struct Clock {
     since: Time,
@@ -253,8 +255,8 @@ impl State {
         self.at(at, move |world| world.restart(machine));
     }
 
-    /// Returns the time at which data that a machine's process sends now will leave the machine. If the
-    /// process was just paused at a call, everything that it sends is delayed until the pause ends.
+    /// Returns the earliest time when data can leave a machine. This is normally now, but if a `PauseAtCall`
+    /// fault just paused the process, everything that it sends is delayed until the pause ends.
     pub(crate) fn departure(&self, machine: usize) -> Time {
         self.machines[machine].paused_until.unwrap_or(self.now).max(self.now)
     }

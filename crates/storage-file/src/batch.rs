@@ -32,7 +32,8 @@ pub(crate) fn entry_bytes(entry: &Entry) -> u64 {
 #[derive(Debug)]
 pub(crate) struct EncodedBatch<'a> {
     own: Vec<u8>,
-    /// The large payloads, each with the offset in `own` at which it belongs.
+    /// The large payloads. Each is stored with the offset in `own` where it must be inserted when the batch
+    /// is written.
     payloads: Vec<(usize, &'a [u8])>,
     place: BatchPosition,
     chain: u32,
@@ -123,12 +124,13 @@ impl<'a> EncodedBatch<'a> {
         parts
     }
 
-    /// Returns the CRC of the last record's header. The next batch's first record stores it as its `chain`.
+    /// Returns the CRC of the last record's header. The first record of the next batch stores this CRC in its
+    /// `chain` field, which links the two batches.
     pub(crate) fn chain(&self) -> u32 {
         self.chain
     }
 
-    /// Returns the length of the batch, without `front`.
+    /// Returns the length of the batch in bytes, excluding any segment header that precedes it.
     pub(crate) fn length(&self) -> u64 {
         self.length
     }

@@ -7,7 +7,8 @@
 
 use atomix_protocol::{EntryId, Index, Term};
 
-/// The number of log bytes between two points, which limits how far a read scans to find its first entry.
+/// The catalog records an entry's file offset about once per this many bytes of log. This limits how far a
+/// read has to scan to find its first entry.
 pub(crate) const POINT_BYTES: u64 = 64 << 10;
 
 /// An index of the log's entries. A batch is added only after it is synced, so all of the entries are
@@ -16,10 +17,11 @@ pub(crate) const POINT_BYTES: u64 = 64 << 10;
 pub(crate) struct Catalog {
     /// The entry immediately before the log's first entry.
     base: EntryId,
-    /// Invariant: the runs start immediately after `base`, and are in ascending order without gaps or
-    /// overlaps.
+    /// The log's entries, divided into runs of consecutive entries. Invariant: the runs start immediately
+    /// after `base`, and are in ascending order without gaps or overlaps.
     runs: Vec<Run>,
-    /// The first index of each term. Invariant: both fields are ascending, and every entry is covered.
+    /// Each term in the log, paired with the index of its first entry. Invariant: both the indexes and the
+    /// terms are ascending, and every entry's term is listed.
     terms: Vec<(Index, Term)>,
     /// Whether the log was truncated since the last append. If so, the next entry starts a new run, so that
     /// reads skip the records of the removed entries.
@@ -130,7 +132,8 @@ impl Catalog {
         })
     }
 
-    /// Returns the last entry in `segment` or an earlier one, or the base if there is none.
+    /// Returns the last entry that is stored in `segment` or in an earlier segment. If there is none, returns
+    /// the entry immediately before the log.
     pub(crate) fn last_until(&self, segment: u64) -> EntryId {
         let after = self.runs.partition_point(|run| run.segment <= segment);
         let last = after.checked_sub(1).map(|run| self.runs[run].last);

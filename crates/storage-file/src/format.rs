@@ -76,7 +76,7 @@ pub(crate) fn is_sealed(header: &[u8; HEADER], key: u32) -> bool {
 pub(crate) enum Decoded<T> {
     /// The header is valid, and belongs to this version.
     Valid(T),
-    /// The header is valid, but belongs to another version, checksum algorithm or group.
+    /// The header is valid, but specifies a different format version, checksum algorithm or Raft group.
     Foreign,
     /// The header is corrupt, or not a header.
     Invalid,
@@ -154,9 +154,11 @@ pub(crate) struct SegmentHeader {
     pub(crate) first_batch: u64,
     /// The log's last entry at the time this segment was started.
     pub(crate) base: EntryId,
-    /// The initial value of the CRCs in this segment's record headers, and the first record's `chain`. This
-    /// is the CRC of the previous segment's last record header, or comes from `first_seed` if the log starts
-    /// here.
+    /// The initial value for the CRCs in this segment's record headers. The first record also stores this
+    /// value in its `chain` field.
+    ///
+    /// The seed is the CRC of the last record header in the previous segment. If the log starts in this
+    /// segment, the seed comes from `first_seed` instead.
     pub(crate) seed: u32,
 }
 
@@ -229,13 +231,14 @@ pub(crate) struct RecordHeader {
     pub(crate) batch: u64,
     pub(crate) id: EntryId,
     pub(crate) time: ClusterTime,
-    /// The CRC of the previous record's header, which in turn covers that record's payload CRC. A segment's
-    /// first record stores the segment's seed instead.
+    /// The CRC of the previous record's header, which links the two records. That header includes the CRC of
+    /// its payload, so the link covers the payload too. A segment's first record stores the segment's seed
+    /// instead.
     pub(crate) chain: u32,
 }
 
 impl RecordHeader {
-    /// Returns the encoded header, and the value of `chain` for the next record.
+    /// Returns the encoded header and its CRC, which the next record must store in its `chain` field.
     ///
     /// The CRC is initialized with the segment's seed, so that client data or a reused file's old contents
     /// aren't mistaken for a record of this segment.
@@ -255,8 +258,8 @@ impl RecordHeader {
         (bytes, u32_at(&bytes, CRC_AT))
     }
 
-    /// Returns the header, and the value of `chain` for the next record. Returns `None` if the bytes are not
-    /// a record header of this segment.
+    /// Decodes a record header, and returns it with its CRC, which the next record must have in its `chain`
+    /// field. Returns `None` if the bytes aren't a valid record header for this segment.
     #[inline(always)]
     pub(crate) fn decode(bytes: &[u8; HEADER], segment: u64, seed: u32) -> Option<(RecordHeader, u32)> {
         // The cheapest checks come first, because a search for records tries many positions.
@@ -337,8 +340,8 @@ impl Mark {
     }
 }
 
-/// Returns the checksum seed for the first segment of a log. The seed is derived from the server's random
-/// incarnation, so it differs between data directories.
+/// Returns the initial CRC value (the *seed*) for the first segment of a log. The seed is derived from the
+/// server's random incarnation ID, so it differs between data directories.
 pub(crate) fn first_seed(identity: Option<Identity>, segment: u64) -> u32 {
     let identity = identity.map_or([0; 16], |identity| identity.incarnation.0.to_le_bytes());
     crc32c::crc32c_append(crc32c::crc32c(&identity), &segment.to_le_bytes())

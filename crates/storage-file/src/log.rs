@@ -37,8 +37,8 @@ pub(crate) struct Extent {
     pub(crate) end: u64,
 }
 
-/// The log's segments in ascending order, shared with the scrub. A segment is removed from this list before
-/// its file is deleted or renamed.
+/// The log's segments in ascending order. The scrub, which checks the files for corruption in the background,
+/// shares this list. A segment is removed from the list before its file is deleted or renamed.
 pub(crate) type Segments = Arc<Mutex<VecDeque<Extent>>>;
 
 /// Appends batches to the log and manages its segments.
@@ -57,13 +57,14 @@ pub(crate) struct Log {
     /// The numbers and lengths of the segments that recovery left out of the log. Their files are kept until
     /// a leader has resent the lost entries.
     abandoned: Vec<(u64, u64)>,
-    /// Whether recovery found the log corrupt and no batch was written since. While this is set, a restart
-    /// would find the same corruption again.
+    /// Whether the log still ends in the corruption that recovery found, because no batch has been written
+    /// since then. While this is set, a restart would find the same corruption again.
     ends_corrupt: bool,
-    /// The newest segment whose file turned out to be lost during a write, with a description of the error.
-    /// Listing the directory may not reveal the loss, because a copy may have replaced the file.
+    /// The number of the newest segment whose file a write found to be lost, and a description of the error.
+    /// We remember this because the file may have been replaced with a copy, in which case a directory
+    /// listing wouldn't reveal the loss.
     lost: Option<(u64, String)>,
-    /// Whether the next batch must start a short segment, even if it would fit in the current one.
+    /// Whether the next batch must start a new, short segment, even if it would fit in the current segment.
     pub(crate) ends_early: bool,
     /// A truncation that couldn't be written because the disk was full. It is written with the next entries.
     deferred: Option<EntryId>,
@@ -139,8 +140,8 @@ impl Log {
         let name = names::segment(tail.segment);
         let last = survey.scanned.last.clone();
         let marked = survey.mark.is_some_and(|mark| mark.batch + 1 == tail.next_batch);
-        // The last batch is known to be durable only if the sync mark covers it. The mark never covers a
-        // segment header that has no batch after it.
+        // We know that the last batch is durable only if the sync mark records it as synced. If the segment
+        // has a header but no batch yet, the mark says nothing about that header.
         let unsure = !marked || last.end == HEADER as u64;
         if unsure {
             // If an earlier sync failed, these bytes may exist only in the page cache, which considers them
@@ -165,7 +166,8 @@ impl Log {
         if unsure || remains > tail.offset {
             disk.sync(&name).map_err(failed("sync", &name))?;
             match self.mark.ensure(disk, &mut self.spares) {
-                // The next write also needs the mark file, and will try again to create it.
+                // There is no space to create the sync mark's file. That's fine for now, because the next
+                // write will try again.
                 Err(StorageError::Full(_)) => return Ok(()),
                 result => result?,
             }
@@ -226,13 +228,14 @@ impl Log {
         self.tail.map_or(0, |tail| tail.length.saturating_sub(tail.offset))
     }
 
-    /// Returns whether the log is free of unfinished recovery work: a corrupt end, abandoned segments or a
-    /// deferred truncation.
+    /// Returns `true` if the log has no unfinished repair work. That means that it doesn't end in corruption,
+    /// has no abandoned segments, and has no truncation that is waiting to be written.
     fn is_sound(&self) -> bool {
         !self.ends_corrupt && self.abandoned.is_empty() && self.deferred.is_none()
     }
 
-    /// Makes space for a snapshot on a full volume by cutting off part of the newest segment's unused end.
+    /// Makes space for a snapshot on a full volume by trimming some of the unused space from the end of the
+    /// newest segment.
     ///
     /// After a crash, the file may have the old or the new length. It contains all of its batches either way.
     pub(crate) fn free_space_for_snapshot(&mut self, disk: &mut dyn Disk) -> Result<(), StorageError> {
@@ -258,8 +261,8 @@ impl Log {
         }
     }
 
-    /// Returns whether to switch to a new segment before the current one is full, so that a snapshot can
-    /// replace the current one. Always returns `false` while recovery work is unfinished.
+    /// Returns whether to switch to a new segment before the current one is full, so that the current one can
+    /// be deleted after the next snapshot. Always returns `false` while the log has unfinished repair work.
     pub(crate) fn may_end_early(&self, disk: &mut dyn Disk) -> bool {
         let is_worth =
             |tail: Tail| tail.segment < self.trusted_from || self.spares.may_end_early(disk, tail.length);
@@ -340,7 +343,7 @@ impl Log {
         Ok(())
     }
 
-    /// Records that the segment of `tail` is durable up to `end`.
+    /// Records that the segment that `tail` points into is durable up to the offset `end`.
     fn extend(&self, tail: Tail, end: u64) {
         let mut segments = self.segments.lock();
         match segments.back_mut().filter(|newest| newest.number == tail.segment) {
@@ -387,9 +390,9 @@ impl Log {
         } else {
             self.spares.begin(disk, segment, HEADER as u64 + bytes)?
         };
-        // Make the name durable before the first write, because the file may be a renamed spare. If a crash
-        // undid the rename, the spare would contain this batch, and the batch would reappear the next time
-        // that the spare became a segment with this number.
+        // Sync the directory before the first write, because the file may be a spare segment that was just
+        // renamed. If a crash undid the rename, the spare would still contain this batch. The batch would
+        // then reappear when the spare was next reused for a segment with this number.
         disk.sync_dir().map_err(failed("sync", "the data directory"))?;
         self.next_segment = segment + 1;
         Ok((Tail::begin(&header, length), Some(header.encode())))
@@ -438,8 +441,8 @@ impl Log {
         self.mark.repair(disk, self.synced())
     }
 
-    /// Flags all existing segments as possibly corrupt. Their files won't be reused, and the log may leave
-    /// the newest one before it is full.
+    /// Flags all existing segments as possibly corrupt. Their files won't be reused, and the log may switch
+    /// to a new segment before the current one is full.
     pub(crate) fn distrust(&mut self) {
         self.trusted_from = self.next_segment;
     }

@@ -34,8 +34,8 @@ pub(crate) struct Manifest {
     pub(crate) segment: u64,
     /// The index of the log's last entry at the time `segment` was started.
     pub(crate) segment_base: Index,
-    /// Bounds on the log's truncation records, as `(segment, index)`. No truncation is in a later segment
-    /// than `segment`, and none removes the entries up to `index`.
+    /// A summary of the log's truncation records, as `(segment, index)`. All truncations are in `segment` or
+    /// an earlier segment, and they only remove entries after `index`.
     ///
     /// This is recorded before the truncation is written. Recovery can therefore deliver entries up to the
     /// index as soon as it reads them.
@@ -64,8 +64,8 @@ pub(crate) enum Copy {
     Missing,
     /// The file is too short, or its checksums don't match.
     Corrupt {
-        /// Whether the header is valid and has a generation above 1, which proves that a complete copy
-        /// existed earlier.
+        /// Whether this file proves that a complete manifest was written earlier. That is the case if its
+        /// header is valid and has a generation above 1.
         again: bool,
     },
     /// The copy was written in another version's format.
@@ -168,10 +168,11 @@ pub(crate) struct Manifests {
     exist: [bool; 2],
     /// The copy to write first. Invariant: the other copy is valid while this one is being written.
     first: usize,
-    /// Contains the generation if both copies durably hold `current`. The scrub reads this on another thread.
+    /// The generation of `current` once both copies of it are durable, and `None` otherwise. The background
+    /// check for corruption reads this on another thread.
     pub(crate) settled: Settled,
-    /// The number, generation and contents of the copy that recovery used, until we know that the copy is
-    /// durable. The previous process may have exited before syncing it.
+    /// The copy that recovery used, as its number, generation and contents. The previous process may have
+    /// exited before syncing that copy, so we keep it here until we know that it is durable.
     maybe_unsynced: Option<(usize, u64, Manifest)>,
 }
 
@@ -278,7 +279,8 @@ impl Manifests {
                 disk.sync_dir().map_err(failed("sync", "the data directory"))?;
                 self.exist[copy] = true;
             }
-            // If there is no space to write the other copy now, the next attempt must start with it.
+            // This copy is now valid. If writing the other copy fails for lack of space, the next attempt
+            // must write the other copy first.
             self.first = 1 - copy;
         }
         Ok(())

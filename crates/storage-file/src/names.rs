@@ -20,17 +20,18 @@ pub(crate) const MARK: &str = "mark";
 pub(crate) const UNPUBLISHED: &str = "snapshot.tmp";
 /// A new manifest copy or sync mark that is about to replace a corrupt or missing one.
 pub(crate) const REPLACEMENT: &str = "replacement.tmp";
-/// A marker that exists until a restore into the directory is complete. Older versions reject the directory
-/// too, because of this file's extension.
+/// A marker file that exists until a restore into the directory is complete. The `.snap` extension makes
+/// older versions, which don't know about the marker, reject the directory too.
 pub(crate) const UNFINISHED_RESTORE: &str = "unfinished-restore.snap";
-/// A marker that exists while the directory's data is being set aside. Older versions reject the directory
-/// because of this file's extension.
+/// A marker file that exists while a removed member's files are being renamed to set them aside. The `.snap`
+/// extension makes older versions, which don't know about the marker, reject the directory.
 pub(crate) const SETTING_ASIDE: &str = "setting-aside.snap";
 /// The suffix of files that were set aside.
 const SET_ASIDE: &str = ".removed";
-/// An empty file that is created before the version [`mark`](atomix_protocol::mark) is stored in the log or a
-/// snapshot. Versions before 0.1.3 reject the directory because of this file's extension, and show its name
-/// in their error.
+/// An empty file that keeps versions before 0.1.3 from using an upgraded directory. They reject the directory
+/// because of the file's extension, and show the file's name in their error message.
+///
+/// The file is created before the version [`mark`](atomix_protocol::mark) is stored in the log or a snapshot.
 pub(crate) const VERSION_MARK: &str = "keep-this-file-and-start-atomix-0.1.3-or-later.snap";
 
 /// Returns the name of a log segment.
@@ -47,8 +48,8 @@ pub(crate) fn snapshot(last: EntryId) -> String {
     format!("snapshot-{:016x}-{:016x}.snap", last.index.0, last.term.0)
 }
 
-/// Returns the name that a file gets when it is set aside as part of the numbered `set`. The number is
-/// omitted for the first set.
+/// Returns the new name for a file that is being set aside. Files that are set aside together form a numbered
+/// `set`, and the name includes that number for every set but the first.
 pub(crate) fn set_aside(name: &str, set: u64) -> String {
     if set == 1 { format!("{name}{SET_ASIDE}") } else { format!("{name}.{set}{SET_ASIDE}") }
 }

@@ -36,8 +36,8 @@ struct Request {
 }
 
 impl FileReader {
-    /// Reads the requested entries from one of the catalog's runs, starting at `from`. Returns `false` if the
-    /// read must stop, because it reached its size limit or the remaining entries were removed.
+    /// Reads the requested entries from one run of consecutive entries, starting at `from`. Returns `false`
+    /// if the read must stop, because it reached its size limit or the remaining entries were removed.
     fn take_run(&mut self, from: Location, request: &mut Request) -> Result<bool, StorageError> {
         let disk = &mut self.disk;
         let mut read = |segment, offset, buffer: &mut [u8]| {

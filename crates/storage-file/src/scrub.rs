@@ -19,9 +19,11 @@ use crate::snapshot::{self, Published, SnapshotList, data_at};
 use crate::window::{ReadFile, Window};
 use crate::{Disk, names};
 
-/// The most bytes to verify in one call to `Scrub::advance`, not counting the end of a large record.
+/// The maximum number of bytes to verify in one call to `Scrub::advance`. A call can exceed this limit to
+/// finish a large record.
 const READ_BYTES: u64 = 1 << 20;
-/// The minimum read size for log records. With smaller reads, a large record would need too many of them.
+/// The minimum number of bytes to read at a time from a log segment. Otherwise, verifying a large record
+/// could take a very large number of small reads.
 const MIN_WINDOW: u64 = 64 << 10;
 
 /// Tracks the storage's files and the progress of the current pass (D11).
@@ -56,7 +58,8 @@ struct SegmentPosition {
     offset: u64,
     /// The value of `chain` that the next record must have.
     chain: u32,
-    /// How far the unused end of the file was read, as a file offset. Zero until the scrub gets there.
+    /// The file offset up to which the scrub has read the unused space after the last record. Zero until the
+    /// scrub reaches that space.
     unused: u64,
 }
 

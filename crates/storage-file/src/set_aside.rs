@@ -28,11 +28,12 @@ fn create_empty(disk: &mut dyn Disk, name: &str) -> Result<(), StorageError> {
     sync(disk)
 }
 
-/// Deletes all existing sets except the first and the last, and creates the marker. [`finish`] must be called
-/// next.
+/// Starts setting the data aside by creating the marker file. First deletes the files that were set aside
+/// earlier, except for the oldest and newest sets. [`finish`] must be called next.
 pub(crate) fn begin(disk: &mut dyn Disk) -> Result<(), StorageError> {
     let files = list(disk)?;
-    // Ignore empty files, because an interrupted call leaves one behind that doesn't count as a set.
+    // Ignore empty files. An interrupted call can leave one behind, and it must not be mistaken for a set of
+    // data files.
     let sets = || files.iter().filter(|(_, length)| *length > 0).filter_map(|(name, _)| names::set_of(name));
     let first = sets().min().unwrap_or(0);
     let last = sets().max().unwrap_or(0);
@@ -41,12 +42,14 @@ pub(crate) fn begin(disk: &mut dyn Disk) -> Result<(), StorageError> {
             remove(disk, name)?;
         }
     }
-    // This empty file's name tells `finish` the new set's number, even after a crash.
+    // Record the new set's number in the name of an empty file, so that `finish` can find it even after a
+    // crash.
     create_empty(disk, &names::set_aside(MANIFESTS[0], last + 1))?;
     create_empty(disk, SETTING_ASIDE)
 }
 
-/// If the marker exists, renames the files that contain data and deletes the server's other files (U4).
+/// Finishes setting the data aside, if the marker file shows that this was started. Renames the files that
+/// contain data, and deletes the server's other files (U4).
 pub(crate) fn finish(disk: &mut dyn Disk) -> Result<(), StorageError> {
     let files = list(disk)?;
     if !files.iter().any(|(name, _)| name == SETTING_ASIDE) {

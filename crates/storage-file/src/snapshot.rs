@@ -32,7 +32,8 @@ const SYNC_BYTES: u64 = 1 << 20;
 pub(crate) struct BlockChecksums {
     pub(crate) size: u64,
     crcs: Vec<u32>,
-    /// The snapshot's first bytes, which show whether it contains the version [`mark`].
+    /// The snapshot's first bytes. They show whether the snapshot contains the version [`mark`], which locks
+    /// out servers older than 0.1.3.
     head: Vec<u8>,
 }
 
@@ -198,8 +199,8 @@ impl Snapshots {
         let Some((_, checksums)) = list.finished.clone().filter(|(finished, _)| finished == meta) else {
             return Err(StorageError::BadSnapshot(format!("no finished snapshot ends at {last}")));
         };
-        // A follower that couldn't read a received snapshot may get an older one from the next leader. Drop
-        // newer snapshots that are unreadable, so that the older one is accepted.
+        // If a follower can't read a snapshot that it received, the next leader may send it an older one.
+        // Drop any newer snapshots that are unreadable, so that the older one is accepted.
         let SnapshotList { published, unreadable, .. } = &mut *list;
         published.retain(|(id, _)| id.index <= last.index || !unreadable.contains(id));
         unreadable.retain(|id| *id != last);

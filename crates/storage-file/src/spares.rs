@@ -37,8 +37,8 @@ pub(crate) struct Spares {
     /// The number and length of the segment that the disk was asked to prepare. The length is zero if the
     /// request was skipped for lack of space.
     prepared: Option<(u64, u64)>,
-    /// The number and length of the segment from which lengths start to double. Each later segment is twice
-    /// as long as the one before, up to `segment_bytes`.
+    /// The number and length of the segment that new segment lengths are calculated from. Each later segment
+    /// is twice as long as the one before, up to `segment_bytes`.
     doubles_from: (u64, u64),
     /// The number of bytes to keep free for the next snapshot.
     pub(crate) kept_free: u64,
@@ -101,9 +101,9 @@ impl Spares {
         {
             return Ok(reserve);
         }
-        // As a last resort, take up to half of the space that is kept for the snapshot. A command that
-        // deletes data may be queued behind these entries. If it deletes enough, the next snapshot will fit
-        // in the other half.
+        // As a last resort, use up to half of the space that we keep free for the next snapshot. A command
+        // that deletes data may be queued behind these entries, and if it deletes enough, the snapshot will
+        // fit in the other half.
         let short = length.max(self.short_length());
         match Volume::of(disk) {
             Some(volume) if volume.left_after_snapshot(self.kept_free / 2) >= short => {
@@ -129,12 +129,14 @@ impl Spares {
     ///
     /// The segment has `unused` bytes left, and `log_bytes` is the length of the whole log.
     pub(crate) fn snapshot_shortfall(&self, disk: &mut dyn Disk, unused: u64, log_bytes: u64) -> Option<u64> {
-        // Allow for the short segment that comes next, and as much again for small files and rounding.
+        // Besides the snapshot, we need space for the short segment that comes next. Allow the same amount
+        // again for small files and rounding.
         let short = self.short_length();
         let lacking =
             self.kept_free.saturating_add(2 * short).saturating_sub(Volume::of(disk)?.left_after_snapshot(0));
-        // Leave the log some unused space, because other files may take the freed space before the snapshot
-        // does. The log must also be large enough that deleting it frees space for a new reserve.
+        // Leave some unused space in the segment, because other files may take the freed space before the
+        // snapshot is written. Also require the log to be large enough that deleting it after the snapshot
+        // makes space for a new reserve file.
         let is_worth =
             lacking.saturating_add(short) <= unused && log_bytes >= 2 * reserve_bytes(self.segment_bytes);
         (lacking > 0 && is_worth).then_some(lacking)
@@ -203,8 +205,8 @@ impl Spares {
         if self.reserve.is_some() {
             space.headroom = allowance.saturating_add(unused + prepared + spare);
         }
-        // Space is tight unless a second snapshot and two more segments would fit after the next snapshot,
-        // which may not free anything.
+        // Writing the next snapshot may not free any space. We therefore report space as tight unless another
+        // snapshot and two more segments would still fit after it.
         space.is_tight = allowance < self.kept_free.saturating_add(self.segment_bytes.saturating_mul(2));
         Some(space)
     }
@@ -217,8 +219,9 @@ impl Spares {
         Ok(())
     }
 
-    /// Keeps a segment's file as the spare if the file is full-size and there is no spare yet, and deletes it
-    /// otherwise. The caller must sync the directory to make this durable.
+    /// Disposes of a segment that the log no longer needs. If its file is full-size and there is no spare
+    /// yet, the file is kept for reuse. Otherwise, it is deleted. The caller must sync the directory to make
+    /// this durable.
     pub(crate) fn retire(
         &mut self,
         disk: &mut dyn Disk,

@@ -183,8 +183,9 @@ impl OpenFiles {
         self.version_mark.before_batch(disk, batch)?;
         let batch = &*self.log.with_deferred(batch);
         if batch.abstention == Some(None) && self.log.ends_corrupt() {
-            // The repair finished without anything being written to the log. Write a truncation that removes
-            // nothing, so that the next recovery skips the corruption instead of reporting it again.
+            // The repair finished without writing anything to the log, so the log still ends in corruption.
+            // Write a no-op truncation, so that the next recovery skips the corruption instead of reporting
+            // it again.
             let last = self.log.catalog().lock().last();
             self.write(disk, &WriteBatch { truncate_after: Some(last), ..WriteBatch::default() })?;
             self.log.mark(disk)?;
@@ -223,8 +224,9 @@ impl OpenFiles {
         self.snapshots.clear(disk)
     }
 
-    /// Starts a short segment if possible, so that all existing segments can be deleted after the next
-    /// snapshot (D9). Every segment needs a first batch, so this writes a truncation that removes nothing.
+    /// Starts a new, short segment if possible, so that all existing segments can be deleted after the next
+    /// snapshot (D9). A segment can only be started by writing a batch, so this method writes a no-op
+    /// truncation.
     fn end_segment(&mut self, disk: &mut dyn Disk) -> Result<(), StorageError> {
         if self.manifests.current().repair_until.is_some() || !self.log.may_end_early(disk) {
             return Ok(());
@@ -274,7 +276,7 @@ impl OpenFiles {
     fn compact(&mut self, disk: &mut dyn Disk) -> Result<(), StorageError> {
         match self.snapshots.oldest() {
             Some(oldest) => self.log.compact(disk, self.compactable.min(oldest.index)),
-            // Even without a snapshot, a distrusted segment can be removed if it contains no entries.
+            // Even without a snapshot, we can remove a possibly corrupt segment if it contains no entries.
             None if self.log.has_distrusted() => self.log.compact(disk, Index::ZERO),
             None => Ok(()),
         }
@@ -284,8 +286,8 @@ impl OpenFiles {
     fn manifest(&self) -> Manifest {
         let current = self.manifests.current();
         let (segment, segment_base) = self.log.newest_segment();
-        // If the recorded segment was lost, keep its number until a newer segment exists, so that recovery
-        // still notices the loss.
+        // Never lower the segment number in the manifest. If that segment was lost, its number must remain
+        // there until a newer segment exists, so that recovery still notices the loss.
         let (segment, segment_base) = if segment > current.segment {
             (segment, segment_base)
         } else {
@@ -439,7 +441,8 @@ impl Storage for FileStorage {
 
     fn finish_repair(&mut self) -> Result<bool, StorageError> {
         self.reclaim()?;
-        // Retry the small files, because reclaiming may have freed space that `begin_repair` didn't have.
+        // Try again to repair the manifest and the sync mark. `begin_repair` may not have had enough space,
+        // and `reclaim` may just have freed some.
         self.run(|disk, open| Ok(open.repair_small_files(disk)? && !open.log.has_distrusted()))
     }
 

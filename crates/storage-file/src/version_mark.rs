@@ -12,12 +12,14 @@ use crate::Disk;
 use crate::disk::{failed, failed_or_full};
 use crate::names::VERSION_MARK;
 
-/// Creates the file before the version mark is stored, and removes it if the mark is overwritten.
+/// Manages the file that locks out versions before 0.1.3. The file is created before the version mark is
+/// stored, and removed if the mark is overwritten.
 #[derive(Default)]
 pub(crate) struct VersionMark {
     /// Whether the file durably exists.
     exists: bool,
-    /// The index of the first log entry that enables the version mark.
+    /// The index of the first log entry that enables the version mark, which locks out servers older than
+    /// 0.1.3.
     entry: Option<Index>,
     /// Whether a snapshot contains the version mark, which means that the mark is committed.
     is_in_snapshot: bool,
@@ -73,9 +75,9 @@ impl VersionMark {
         batch: &WriteBatch,
         snapshot: Index,
     ) -> Result<(), StorageError> {
-        // A batch with a truncation drops the mark's entry if it cuts the log before that entry, or if the
-        // snapshot covers the entry. In the second case, `is_in_snapshot` determines whether the file is
-        // still needed.
+        // Forget the version mark's log entry if this batch truncates the log to before that entry. Also
+        // forget it after any other truncation if the snapshot covers the entry. In that case,
+        // `is_in_snapshot` determines whether the file is still needed.
         let is_replaced = |entry: &mut Index| {
             batch.truncate_after.is_some_and(|id| id.index < *entry || *entry <= snapshot)
         };
@@ -84,8 +86,8 @@ impl VersionMark {
         if replaced.is_some() && !self.is_needed() { self.remove(disk) } else { Ok(()) }
     }
 
-    /// Creates the file if the snapshot that is about to be published, which starts with `head`, contains the
-    /// version mark.
+    /// Creates the file if the snapshot that is about to be published contains the version mark. `head`
+    /// contains the snapshot's first bytes.
     pub(crate) fn before_snapshot(&mut self, disk: &mut dyn Disk, head: &[u8]) -> Result<(), StorageError> {
         if mark::is_in_snapshot(head) {
             self.create(disk)?;

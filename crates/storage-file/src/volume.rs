@@ -2,7 +2,7 @@
 
 use crate::{Disk, names};
 
-/// The slack that `Volume::allowance` holds back is at most the volume's size divided by this number.
+/// Limits the safety margin that `Volume::allowance` keeps free to the volume's size divided by this number.
 const SLACK_SHARE: u64 = 16;
 
 /// A measurement of the volume's space, in bytes.

@@ -36,7 +36,7 @@ pub(crate) struct Window<'a, 'b> {
 /// A record whose checksums match.
 pub(crate) struct Record {
     pub(crate) header: RecordHeader,
-    /// Value of `chain` in the next record.
+    /// The CRC of this record's header, which the next record must have in its `chain` field.
     pub(crate) chain: u32,
     /// Offset of the next record.
     pub(crate) end: u64,
@@ -73,8 +73,8 @@ impl<'a, 'b> Window<'a, 'b> {
     /// Refills the buffer, starting at `offset`, until it holds at least `length` bytes or the file ends.
     fn load(&mut self, offset: u64, length: usize) -> Result<(), StorageError> {
         // Reuse an old buffer if no payload refers to it, because it doesn't need zeroing and may still be in
-        // the CPU cache. We try the buffer before the current one, because payloads of the batch that is
-        // being read may still refer to the current one.
+        // the CPU cache. Use the previous buffer for this, because the batch that is being read may still
+        // have payloads in the current one.
         let free = mem::replace(&mut self.previous_buffer, mem::take(&mut self.held));
         let mut data = free.try_into_mut().unwrap_or_else(|_| BytesMut::zeroed(self.ahead));
         let mut filled = 0;
@@ -105,8 +105,8 @@ impl<'a, 'b> Window<'a, 'b> {
         self.held.chunks(WINDOW).all(|piece| piece == &ZEROS[..piece.len()])
     }
 
-    /// Returns the buffer positions at which a record of this segment could start. This includes positions
-    /// that are too close to the end of the buffer to check.
+    /// Returns the buffer positions where a record of this segment could start, judging by the segment number
+    /// in its header. Positions that are too close to the end of the buffer to check are included too.
     fn resembling(&self) -> impl Iterator<Item = u64> + '_ {
         let wanted = self.segment.to_le_bytes();
         let here = &self.held;

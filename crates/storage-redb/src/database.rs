@@ -171,7 +171,8 @@ impl Shared {
         })
     }
 
-    /// Returns whether the reserve exists, and creates it if possible.
+    /// Creates the reserve file if it is missing and there is enough space. Returns `false` if there wasn't
+    /// enough space.
     pub(crate) fn has_room(&self) -> Result<bool, StorageError> {
         let room = self.home.keep_reserve()?;
         if room {

@@ -41,8 +41,8 @@ pub(crate) trait DatabaseDirectory: fmt::Debug + Send + Sync {
     /// Saves a durable copy of a corrupt database. No transaction may run during this call.
     fn keep_corrupt(&self) -> Result<(), StorageError>;
 
-    /// Returns whether there is space to write `bytes` bytes. This is checked while the disk is full, because
-    /// a failed write would force the database to be reopened.
+    /// Returns whether there is space to write `bytes` bytes. After the disk has filled up, we check this
+    /// before each write, because a failed write would force us to reopen the database.
     fn has_space(&self, bytes: u64) -> bool;
 
     /// Creates the reserve if it is missing and there is space for twice its size. Returns `false` if there
@@ -168,12 +168,13 @@ fn number_of(name: &str, ending: &str) -> Option<u64> {
     }
 }
 
-/// Creates a directory and its parents, and syncs their names. If the directory vanished in a power failure,
-/// the server would lose its vote.
+/// Creates a directory and its parents, and makes their creation durable. Otherwise, the directory could
+/// vanish in a power failure, and the server would forget how it voted.
 fn create(path: &Path) -> io::Result<()> {
     let missing = path.ancestors().take_while(|folder| !folder.exists()).count();
     DirBuilder::new().recursive(true).mode(0o700).create(path)?;
-    // An existing directory may have been created right before a crash, so sync its name too.
+    // Sync the parent even if the directory already existed, because it may have been created right before a
+    // crash.
     for folder in path.ancestors().take(missing.max(1)) {
         let parent = folder.parent().filter(|parent| !parent.as_os_str().is_empty());
         File::open(parent.unwrap_or(Path::new(".")))?.sync_all()?;

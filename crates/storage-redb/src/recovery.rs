@@ -22,17 +22,18 @@ use crate::tables::{
 #[derive(Debug)]
 pub(crate) struct Found {
     pub(crate) recovered: Recovered,
-    /// Last entry of the log, or the entry after which an empty log continues.
+    /// The ID of the log's last entry. If the log is empty, this is the entry that immediately precedes it.
     pub(crate) last: EntryId,
     pub(crate) list: SnapshotList,
 }
 
-/// Repairs that must be durable before the first entry is returned.
+/// The repairs that recovery must make durable before it passes any log entries to the caller.
 #[derive(Debug, Default)]
 struct Repair {
     /// Corrupt snapshots, by index and term.
     snapshots: Vec<(u64, u64)>,
-    /// The generations whose pieces don't belong to any valid published snapshot.
+    /// Leftover snapshot data that doesn't belong to any valid published snapshot, identified by its
+    /// generation numbers.
     pieces: Vec<u64>,
     /// If set, the log must be emptied and continue immediately after this entry.
     reset: Option<EntryId>,
@@ -113,8 +114,8 @@ fn examine_snapshots(
     let mut list = SnapshotList::default();
     let mut kept = Vec::new();
     let mut lost = None;
-    // Track the generations of the snapshots as well as those of the pieces, because an empty snapshot has a
-    // generation but no pieces.
+    // Find a generation number that isn't in use yet. Check the snapshots as well as their pieces of data,
+    // because an empty snapshot has a generation but no pieces.
     let mut next_generation = 0;
     for item in transaction.open_table(SNAPSHOTS)?.iter()?.rev() {
         let (key, value) = item?;

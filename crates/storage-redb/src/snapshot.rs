@@ -28,7 +28,7 @@ pub(crate) struct SnapshotList {
     pub(crate) published: Vec<SnapshotMeta>,
     /// A complete and durable snapshot that is not published yet.
     finished: Option<StoredSnapshot>,
-    /// Generation of an unpublished snapshot whose pieces may be in the database.
+    /// The generation number of an unpublished snapshot whose data may already be in the database.
     unpublished: Option<u64>,
     /// Each snapshot gets a new generation, so that its pieces never mix with those of an abandoned one.
     pub(crate) next_generation: u64,
@@ -53,8 +53,8 @@ pub(crate) fn publish(
         .filter(|other| other.last != last)
         .cloned()
         .partition(|other| other.last.index <= last.index);
-    // A follower that couldn't read a received snapshot may get an older one from the next leader. Accept the
-    // older snapshot only if all newer ones are corrupt.
+    // If a follower can't read a snapshot that it received, the next leader may send it an older one. Accept
+    // the older snapshot only if all newer ones are corrupt.
     if let Some(newest) = dropped.iter().rfind(|newer| !is_corrupt(shared, newer)) {
         return Err(StorageError::BadSnapshot(format!(
             "the snapshot at {last} is older than the published snapshot at {}",
@@ -106,7 +106,7 @@ pub(crate) fn drop_older(shared: &Shared, list: &Mutex<SnapshotList>) -> Result<
     Ok(())
 }
 
-/// Removes a published snapshot. Also removes its pieces, unless their generation is `stays`.
+/// Removes a published snapshot and its data. The data is kept if its generation number equals `stays`.
 pub(crate) fn remove(
     transaction: &WriteTransaction,
     last: EntryId,

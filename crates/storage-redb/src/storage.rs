@@ -30,7 +30,8 @@ const COMPACTION_BATCH_ENTRIES: u64 = 16_384;
 pub struct RedbStorage {
     pub(crate) shared: Arc<Shared>,
     list: Arc<Mutex<SnapshotList>>,
-    /// Last entry of the log, or the entry after which an empty log continues. `None` before recovery.
+    /// The ID of the log's last entry. If the log is empty, this is the entry that immediately precedes it.
+    /// `None` before recovery.
     last: Option<EntryId>,
     /// The first fatal error. Once this is set, nothing more is written.
     failed: Option<StorageError>,
@@ -145,8 +146,8 @@ fn truncate_after(
     put(transaction, BASE, &id)
 }
 
-/// Returns the entry immediately before the log's first entry. This is never cached, because a transaction
-/// that failed for lack of space may have changed it anyway.
+/// Returns the entry immediately before the log's first entry. We never cache this value, because a
+/// transaction that reports a full disk may still have changed it.
 fn base(transaction: &WriteTransaction) -> Result<EntryId, Problem> {
     let meta = transaction.open_table(META)?;
     let Some(value) = meta.get(BASE)? else { return Ok(EntryId::ZERO) };
@@ -188,8 +189,8 @@ fn write_batch(
     Ok(())
 }
 
-/// Removes a limited number of entries from the start of the log, and returns the log's new base. `through`
-/// must not be after `snapshot`, which is the oldest snapshot's last entry.
+/// Removes a limited number of entries from the start of the log, and returns the entry that now precedes the
+/// log. `snapshot` is the oldest snapshot's last entry, and `through` must not be after it.
 fn compact_some(
     transaction: &WriteTransaction,
     through: Index,
@@ -205,8 +206,9 @@ fn compact_some(
         Ok(Some(base)) => base,
         // The log ends before `until`. Leave it unchanged, because a later truncation will empty it.
         Ok(None) => return Ok(begin),
-        // A corrupt entry can't become the base, because its term is unknown. If the whole snapshot's range
-        // may be compacted, use the snapshot's last entry instead.
+        // The log can't start after a corrupt entry, because we don't know that entry's term. If we are
+        // allowed to remove everything that the snapshot covers, start after the snapshot's last entry
+        // instead.
         Err(Problem::Ours(StorageError::Corrupt(_))) if through == snapshot.index => snapshot,
         Err(Problem::Ours(StorageError::Corrupt(_))) => return Ok(begin),
         Err(problem) => return Err(problem),

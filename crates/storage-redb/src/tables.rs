@@ -25,8 +25,8 @@ pub(crate) const PIECES: TableDefinition<'_, (u64, u64), &[u8]> = TableDefinitio
 /// The version of the tables and their encoding. Invariant: every version stores its number at the start of
 /// the `FORMAT` field.
 pub(crate) const FORMAT_VERSION: u32 = 1;
-/// The version that is stored once the log or a snapshot contains the version
-/// [`mark`](atomix_protocol::mark). The format is unchanged, but releases before 0.1.3 reject this number.
+/// The format version that keeps releases before 0.1.3 from opening the database, even though the format is
+/// unchanged. It is stored once the log or a snapshot contains the version [`mark`](atomix_protocol::mark).
 pub(crate) const MARKED_VERSION: u32 = 2;
 /// Names of the fields in [`META`].
 pub(crate) const FORMAT: &str = "format";

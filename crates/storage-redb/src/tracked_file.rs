@@ -20,7 +20,8 @@ impl Fault {
     }
 
     fn note(&self, what: &str, error: &io::Error) {
-        // A full disk is recoverable unless it made a sync fail, after which the disk's contents are unknown.
+        // We can recover from a full disk, unless it caused a sync to fail. After a failed sync, we no longer
+        // know what is on the disk.
         let is_full = matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
         let text = format!("can't {what} the database: {error}");
         let mut seen = self.0.lock();

@@ -12,8 +12,9 @@ const BYTES: usize = 256;
 const COPIED: &str = "copied ";
 /// The largest difference that we tolerate between a file's `ctime` and the time at which we wrote the file.
 const MAX_CLOCK_SKEW: Duration = Duration::from_millis(100);
-/// How long a restored directory counts as a copy, even if it is reopened. During this time, clients may
-/// still hold locks that the copy has no record of, and a restarted server must allow for them too.
+/// How long we keep reporting a restored directory as a copy, even across restarts. Clients may still hold
+/// locks that the copy has no record of, and a server that restarts during this time must account for those
+/// locks too.
 const COPY_STATUS_DURATION: Duration = Duration::from_secs(3_600);
 /// How many times to try recording the write time. An attempt fails if a busy machine delays it by more than
 /// [`MAX_CLOCK_SKEW`].
@@ -48,8 +49,8 @@ fn compare(file: &File) -> io::Result<bool> {
         before.split_once(COPIED).map_or((before, None), |(before, at)| (before, Some(at)));
     let stayed = match before.strip_prefix(&*place) {
         None => false,
-        // The write time is missing if an older version wrote the file, or if `describe` couldn't make the
-        // file's timestamps match it.
+        // The file has no `written` line. Either an older version wrote the file, or `describe` left the line
+        // out because it couldn't set the file's timestamps to match.
         Some("") => true,
         Some(written) => {
             let time = metadata.modified()?;
@@ -57,7 +58,8 @@ fn compare(file: &File) -> io::Result<bool> {
         }
     };
     let now = nanoseconds(SystemTime::now())?;
-    // A new file is empty. It counts as a copy for this call only, and isn't recorded as one.
+    // An empty file was only just created. We report it as a possible copy this time, but don't record that
+    // in the file for later calls.
     let is_copy = !stayed && !before.is_empty();
     let copied = if is_copy { Some(now) } else { copied.and_then(|at| at.trim_end().parse().ok()) };
     let copied = copied.filter(|at: &u128| now.saturating_sub(*at) < COPY_STATUS_DURATION.as_nanos());
@@ -66,8 +68,8 @@ fn compare(file: &File) -> io::Result<bool> {
     Ok(!stayed || copied.is_some())
 }
 
-/// Durably writes the file's identity (`place`), the time of this write, and the `copied` line. Omits the
-/// time if the file's timestamps can't be made to match it.
+/// Durably writes three lines to the file: its inode and creation time (`place`), the current time, and
+/// `copied`, which may be empty. Omits the current time if the file's timestamps can't be set to match it.
 fn describe(file: &File, place: &str, copied: &str) -> io::Result<()> {
     for _ in 0..MAX_ATTEMPTS {
         let now = SystemTime::now();

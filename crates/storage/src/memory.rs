@@ -19,7 +19,7 @@ use crate::{Recovered, SnapshotWriter, Storage, StorageError, StorageReader, Tak
 #[derive(Clone, Debug, Default)]
 pub struct MemoryStorage {
     image: Arc<Mutex<Image>>,
-    /// The value of `Image::recoveries` when this clone last recovered.
+    /// The value of `Image::recoveries` when this clone of the storage last performed recovery.
     recovery: u64,
 }
 
@@ -28,7 +28,8 @@ struct Image {
     /// How many times any clone has recovered.
     recoveries: u64,
     recovered: Recovered,
-    /// The entry immediately before `entries`. Invariant: `entries` continue from it without gaps.
+    /// The ID of the entry immediately before the first one in `entries`. Invariant: the indexes are
+    /// consecutive from there on.
     base: EntryId,
     entries: Vec<Entry>,
     published: Option<(SnapshotMeta, Bytes)>,

@@ -8,8 +8,8 @@ use bytes::Bytes;
 
 use crate::{Space, StorageError};
 
-/// The term and vote that a server stores to seal its data, after a leader contradicted entries that the
-/// server knows to be committed. A server won't start on sealed data.
+/// A special term and vote that mark a server's data as *sealed*, so that no server will start on it. A
+/// server seals its data when a leader contradicts entries that the server knows to be committed.
 ///
 /// The seal takes the form of a term because every storage backend can store a term, even if its disk is full
 /// or its log is corrupt. No election or restore ever reaches this term. An older version that doesn't know
@@ -231,7 +231,7 @@ pub trait Storage: Send {
     /// server retries later. Any other error means that the device failed.
     fn compact(&mut self, through: Index) -> Result<(), StorageError>;
 
-    /// Returns `true` if there is free space in addition to the storage's reserve.
+    /// Returns `true` if the storage has free space without having to use its reserve.
     ///
     /// The reserve is space that a backend keeps for deletions, votes and other small writes. While this
     /// method returns `false`, the server accepts no new data. The default implementation returns `true`,
@@ -287,8 +287,8 @@ pub trait Storage: Send {
         Ok(())
     }
 
-    /// Tests the device by making it complete a write that doesn't change the stored state. Returns `true` if
-    /// a write was performed.
+    /// Tests the device by performing a write that doesn't change the stored state. Returns `true` if a write
+    /// was performed.
     ///
     /// An idle server calls this method every few seconds, so that it notices a slow or hung disk before it
     /// needs the disk. The default implementation does nothing and returns `false`.

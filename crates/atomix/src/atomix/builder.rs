@@ -112,8 +112,8 @@ impl AtomixBuilder {
 
     /// Returns a client that connects when it is first used.
     pub(crate) fn lazy(mut self, servers: Vec<Address>) -> Result<Atomix, Error> {
-        // Skip the range check for the value that an import uses, which is the largest command that any
-        // server can accept and is slightly above the configurable range.
+        // `atomix import` sets the limit to the size of the largest command that any server can accept. That
+        // size is slightly above the configurable range, so skip the range check for it.
         if self.options.command_bytes != with_headroom(COMMAND_BYTES_MAX) {
             check_command_bytes(self.options.command_bytes)?;
         }

@@ -44,8 +44,8 @@ impl Atomix {
         }
     }
 
-    /// Retries connecting until the client has a session, is rejected or is closed, or until `end_of_wait`
-    /// gives up on the embedded server.
+    /// Keeps trying to connect until the client opens a session, is rejected or is closed. Also gives up if
+    /// `end_of_wait` decides that the client has waited long enough for the embedded server.
     async fn connect_with(&self, server: &OwnServer) -> Result<&Client, Error> {
         let options = &self.inner.options;
         let mut last_reason = None;
@@ -65,8 +65,8 @@ impl Atomix {
                 sleep(POLL_INTERVAL).await;
             }
         };
-        // Only one of several concurrent calls can attempt to connect at a time. Each call therefore watches
-        // the server itself, so that it can give up without waiting for the others.
+        // Concurrent calls take turns attempting to connect. Each call therefore monitors the server's status
+        // independently, so that it can give up while it is still waiting for its turn.
         let status = tokio::select! {
             biased;
             () = self.inner.closing.notified() => return Err(NotDone::SessionEnded.into()),
@@ -91,8 +91,8 @@ impl Atomix {
             let mut connecting =
                 Box::pin(Client::connect_reporting(options, transport.clone(), states.clone()));
             std::future::poll_fn(move |cx| {
-                // The client spawns its tasks on whichever runtime is current while it connects. Under
-                // `join`, that has to be the dedicated client runtime.
+                // While it connects, the client spawns its background tasks on the current runtime. Inside a
+                // blocking `join` call, enter the runtime that is dedicated to those tasks.
                 let _entered = runtime.map(tokio::runtime::Handle::enter);
                 connecting.as_mut().poll(cx)
             })
@@ -101,7 +101,8 @@ impl Atomix {
     }
 }
 
-/// Waits until a replica's client should give up on its first session, and returns the server's last status.
+/// Waits until a replica's client should stop trying to open its first session, and returns the embedded
+/// server's latest status.
 ///
 /// The client gives up once the server has been ready for `timeout`. If the server has stopped or the
 /// application is stopping, `timeout` counts from the start of this call instead. The client doesn't give up

@@ -53,8 +53,8 @@ struct Inner {
     transport: Arc<dyn Transport>,
     routes: GuestRoutes,
     first_connection: FirstConnection,
-    /// Notified when the application closes the client, to cancel calls that are still waiting for a
-    /// replica's server.
+    /// Notified when the application closes the client. This cancels any calls that are still waiting for the
+    /// embedded server to become ready.
     closing: Notify,
     client: OnceCell<Client>,
     states: watch::Sender<ClientState>,

@@ -31,8 +31,9 @@ impl Atomix {
     #[must_use]
     pub fn session_end(&self) -> Option<SessionEnd> {
         let client = self.inner.client.get()?;
-        // Prefer `ClusterReplaced` if it stopped the client. The client may have discovered the other cluster
-        // while it was recovering from a session that ended for a different reason.
+        // If the client stopped because its cluster was replaced, report that in preference to any other
+        // reason. The session may have ended for another reason first, with the client discovering the new
+        // cluster only when it tried to recover.
         let is_final = |end: &SessionEnd| {
             *end == SessionEnd::ClusterReplaced && *self.inner.states.borrow() == ClientState::Ended
         };
@@ -71,8 +72,9 @@ impl Atomix {
             |reason| Error::Unreachable { tried: servers.iter().map(ToString::to_string).collect(), reason };
         let Some(client) = session.client() else { return Ok(session) };
         let is_open = || !client.state().is_final();
-        // Stop waiting early if lost guards have blocked the recovery for too long, but only with
-        // `wait_for_recovery`. Otherwise, the application has the whole connect timeout to drop its guards.
+        // A new session can't open until the application drops its lost guards. With `wait_for_recovery`,
+        // stop waiting as soon as those guards have been held for too long. Without it, the application has
+        // the whole connect timeout to drop them.
         let is_decided = || is_open() || client.lets_calls_wait() && client.is_overdue();
         match timeout(*connect_timeout, client.recovered(is_decided)).await {
             Ok(true) if !client.is_overdue() => Ok(session),

@@ -84,7 +84,8 @@ impl Header {
         self.time
     }
 
-    /// Returns `true` if this backup could be a later point in the same history as `earlier`.
+    /// Returns `true` if this backup could be a newer version of `earlier`: both come from the same cluster,
+    /// and this backup's log index and term are at least as high.
     #[doc(hidden)]
     #[must_use]
     pub fn may_continue(&self, earlier: &Header) -> bool {

@@ -24,8 +24,9 @@ impl LockedFile {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => return Ok(None),
             file => file?,
         };
-        // Until we lock the file, another process may mistake it for a leftover and remove it. Other locking
-        // errors are harmless, because no process removes leftovers on a file system without locks.
+        // Until we lock the file, another process may mistake it for an abandoned file and remove it, so
+        // check for that. Ignore locking errors other than `WouldBlock`. On a file system that doesn't
+        // support locks, no process removes abandoned files.
         let is_taken = matches!(file.try_lock(), Err(TryLockError::WouldBlock)) || !is_at(&file, &path);
         if is_taken {
             return Ok(None);

@@ -156,14 +156,15 @@ impl Atomix {
         let (options, transport) = self.options_and_transport();
         let path = file.to_owned();
         let limit = options.connect_timeout;
-        // Read the existing file before querying the cluster. The new backup then includes every write of
-        // this cluster that the file does, so a file that is still ahead must come from a different history.
+        // Read the existing backup's header before querying the cluster, so that the new backup is at least
+        // as recent. If the existing backup still turns out to be ahead, it must come from a different
+        // history of the cluster.
         let target = Arc::new(blocking(move || Target::new(&path, limit)).await?);
         let through = self.acknowledged().await.map_err(Fault::Cluster)?;
         let mut listed = Vec::new();
         for server in &options.with_present_members().servers {
-            // If an address refers to several servers, as a host name can, each connection reaches the next
-            // one. Try such an address once for each possible voter.
+            // A host name can resolve to several servers, and each new connection goes to the next of them.
+            // Try such an address as many times as a cluster can have voters.
             let times = if transport.is_shared(server.as_str()).await { limits::VOTERS } else { 1 };
             listed.extend(std::iter::repeat_n(server.clone(), times));
         }
@@ -226,7 +227,8 @@ impl Atomix {
         through: Index,
     ) -> Result<(&'a Address, Backup), Fault> {
         let (options, transport) = self.options_and_transport();
-        // A stale address may lead to a different cluster than the one that `through` came from.
+        // An outdated address may now belong to a server of another cluster, so check each snapshot's cluster
+        // ID.
         let cluster = self.session().await.map_err(Fault::Cluster)?.cluster().or(options.cluster);
         let is_ours = |meta: &SnapshotMeta| cluster.is_none_or(|ours| ours == meta.configuration.cluster);
         let mut refused = ClientError::Settings("no server address was given".into());

@@ -160,8 +160,8 @@ impl ClusterBuilder {
         let stored = self.data_dir.as_deref().map(stored_ports).transpose()?.unwrap_or_default();
         let wanted = self.ports(&stored)?;
         let is_paused = atomix_server::is_clock_paused();
-        // With a data directory, reserve real ports even in virtual time. The ports are stored in the
-        // directory, and a later cluster may use them with TCP.
+        // If there is a data directory, reserve real ports even when running in virtual time. The ports are
+        // stored in the directory, and a cluster that reuses the directory later may listen on them over TCP.
         let ports = if is_paused && self.data_dir.is_none() {
             in_memory(wanted)
         } else {

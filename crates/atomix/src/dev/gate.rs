@@ -49,7 +49,8 @@ struct State {
     since: LocalTime,
 }
 
-/// The handle through which `Cluster` injects faults on one server. Each start of a server gets a new gate.
+/// A handle that `Cluster` uses to freeze, isolate or kill one server. A new gate is created each time the
+/// server starts.
 #[derive(Debug)]
 pub(super) struct Gate(ServerSide);
 
@@ -59,8 +60,8 @@ struct ServerSide {
     network: Network,
     host: Arc<dyn Host>,
     state: watch::Sender<State>,
-    /// The listener and each of the server's threads hold a receiver of this channel. The channel therefore
-    /// closes once the address and the storage have been released.
+    /// Detects when the server has released its address and storage. The listener and each of the server's
+    /// threads hold a receiver, so the channel closes once all of them are gone.
     users: watch::Sender<()>,
 }
 
@@ -202,9 +203,11 @@ impl Transport for ServerSide {
         self.network.0.suits_any_runtime()
     }
 
-    /// Returns a transport whose listeners [`Gate::released`] doesn't wait for. Otherwise, killing the server
-    /// could hang, because a message bus that was opened through the server's own client keeps listening for
-    /// as long as the application holds on to the bus.
+    /// Returns the transport for direct connections between clients. [`Gate::released`] doesn't wait for this
+    /// transport's listeners.
+    ///
+    /// A message bus that was opened through the server's own client keeps listening until the application
+    /// drops it. If we waited for that listener, killing the server could hang.
     fn between_clients(&self) -> Option<Arc<dyn Transport>> {
         Some(Arc::new(ServerSide { users: watch::Sender::new(()), ..self.clone() }))
     }
@@ -246,11 +249,13 @@ impl FrameFilter {
     }
 }
 
-/// A thread, a listener or one half of a connection that is controlled by the gate.
+/// Wraps a thread, a listener or one half of a connection, so that the faults injected through a `Gate` apply
+/// to it.
 struct BehindGate<T: ?Sized> {
     inner: Box<T>,
     frame_filter: FrameFilter,
-    /// Keeps `Gate::released` waiting. This field must come after `inner`, so that `inner` is dropped first.
+    /// `Gate::released` waits until this receiver is dropped. The field must come after `inner`, so that
+    /// `inner` is dropped first.
     _user: Option<watch::Receiver<()>>,
 }
 

@@ -111,7 +111,8 @@ impl Cluster {
             opened.and(client.close().await)
         };
         match probe.await {
-            // A denial means that the data directory already has ACL rules, so the cluster isn't new.
+            // If access is denied, the data directory already contains ACL rules. The cluster therefore isn't
+            // new, and there is nothing to wait for.
             Err(Error::Denied(_) | Error::Resource(ResourceError::NotDone(NotDone::Forbidden))) => Ok(()),
             probed => probed,
         }
@@ -231,8 +232,8 @@ impl Cluster {
         let builder =
             Replica::builder(addresses[server].clone()).registry(|_| self.settings.registry.clone());
         let builder = if self.is_paused && addresses.len() == 1 {
-            // A single server has no followers that need its heartbeats. At the default rate, heartbeats
-            // would be most of the work of simulating an hour.
+            // Send heartbeats less often, because a single server has no followers that need them. At the
+            // default rate, a test that skips ahead by an hour would spend most of its time on heartbeats.
             builder.heartbeat(SINGLE_HEARTBEAT).election_timeout(3 * SINGLE_HEARTBEAT, 6 * SINGLE_HEARTBEAT)
         } else {
             builder

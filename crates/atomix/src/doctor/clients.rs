@@ -105,10 +105,10 @@ fn rate_of_client(BusyClient { client, requests_per_second, .. }: &BusyClient) -
     format!("client {client} is sending {requests_per_second} requests per second across all its sessions")
 }
 
-/// Returns a finding if a server is currently rejecting requests because of `limit`, which shows as an
-/// increase in its counter between the two readings.
+/// Returns a finding if a server is currently rejecting requests because of `limit`. The doctor detects this
+/// by reading the server's rejection counter twice and checking whether it increased.
 fn refusals(evidence: &Evidence, limit: Limit) -> Option<Finding> {
-    // Quotas aren't per-client limits, and have their own findings.
+    // Skip quotas. They aren't per-client limits, and the doctor reports them separately.
     if limit.is_quota() {
         return None;
     }
@@ -133,7 +133,8 @@ fn refusals(evidence: &Evidence, limit: Limit) -> Option<Finding> {
     Some(Finding::new(Severity::Warning, Subject::BusyClient, &problem, &remedy))
 }
 
-/// Returns `true` if the participant is waiting for something that is expected to happen soon.
+/// Returns `true` if the participant is waiting for something that normally doesn't take long, such as a
+/// lock.
 ///
 /// This excludes election candidates, standby shard processes and idle workers, for which long waits are
 /// normal. It also excludes entries that only report a failure.
@@ -173,7 +174,7 @@ fn long_wait(evidence: &Evidence, waiter: &Participant) -> Finding {
              that is stuck"
         )
     } else if waiter.kind == "shards" {
-        // Don't blame a holder here, because the holders of other shards aren't the cause of the wait.
+        // Don't blame any of the resource's holders, because owning other shards doesn't block this waiter.
         format!(
             "run `atomix shards status {path}`, and look for a member that is stuck or a name that two \
              processes are using"

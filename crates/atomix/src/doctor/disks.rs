@@ -7,16 +7,17 @@ use super::words::{size, time};
 use super::{Finding, ServerReport, Severity, Subject};
 use crate::Status;
 
-/// The typical sync latency at which the doctor gives advice. This isn't a warning yet, because even a good
-/// disk can take this long during a burst of large writes.
+/// If a disk's syncs typically take this long, the doctor reports it as advice. It isn't a warning, because
+/// even a good disk can be this slow during a burst of large writes.
 const NOTABLE_SYNC: Duration = Duration::from_millis(100);
 /// The typical sync latency at which the doctor warns that a disk is slow. The server uses the same threshold
 /// for the warning in its log.
 const SLOW_SYNC: Duration = Duration::from_millis(200);
-/// A disk is reported as filling up when the space left until the server rejects writes is less than both
-/// `1 / LOW_SHARE` of the volume and `LOW_BYTES`.
+/// Defines low disk space as a fraction of the volume, `1 / LOW_SHARE`. The doctor reports a disk if the
+/// space that the server can still use is below both this fraction and `LOW_BYTES`.
 const LOW_SHARE: u64 = 10;
-/// Caps the free space threshold from `LOW_SHARE`, because a tenth of a large volume lasts a long time.
+/// The doctor doesn't report low disk space while at least this many bytes are usable. On a large volume,
+/// even the last tenth takes a long time to fill.
 const LOW_BYTES: u64 = 2 << 30;
 
 pub(super) fn examine(evidence: &Evidence, findings: &mut Vec<Finding>) {

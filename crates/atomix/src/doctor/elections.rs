@@ -3,8 +3,8 @@
 use super::evidence::Evidence;
 use super::{Finding, Severity, Subject};
 
-/// The number of elections within ten minutes at which the doctor reports a finding. The threshold is high
-/// enough that losing each of three servers once doesn't reach it.
+/// The doctor reports frequent elections if there were at least this many in the last ten minutes. The
+/// threshold is high enough that three servers can each fail once without triggering it.
 const FREQUENT: u64 = 4;
 
 /// A cause of elections.
@@ -66,7 +66,8 @@ pub(super) fn examine(evidence: &Evidence) -> Option<Finding> {
     let highest = |gauge: &str| evidence.members().filter_map(|(server, _)| server.gauge(gauge)).max();
     let recent = highest("recent_elections").filter(|recent| *recent >= FREQUENT)?;
     let times = |cause: &Cause| highest(&format!("recent_elections_{}", cause.name)).unwrap_or(0);
-    // In a tie, `max_by_key` picks the cause that comes later in the list, which is closer to the root cause.
+    // If several causes have the same count, `max_by_key` picks the last one. Causes that come later in
+    // `NOTICED` are more likely to be the root cause.
     let noticed = NOTICED.iter().max_by_key(|cause| times(cause));
     let cause = noticed
         .filter(|cause| times(cause) > 0 && times(cause) >= times(&UNRESPONSIVE_LEADER))

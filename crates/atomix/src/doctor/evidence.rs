@@ -22,9 +22,11 @@ use crate::{Address, Atomix, Error, MemberKind, ResourceSize, SessionId, Status}
 const SAMPLE: Duration = Duration::from_millis(300);
 /// The interval between checks for a leader during an election.
 const ELECTION_PAUSE: Duration = Duration::from_millis(100);
-/// The checks to report as not examined when a server's gauges are unavailable.
+/// The checks that depend on a server's gauges. If the gauges are unavailable, the report lists these checks
+/// as not examined.
 const BY_GAUGES: &str = "disks, elections, certificates";
-/// The checks to report as not examined when a server's `Setup` is unavailable.
+/// The checks that depend on a server's `Setup`. If it is unavailable, the report lists these checks as not
+/// examined.
 const BY_SETUP: &str = "versions, settings";
 
 /// Everything that the doctor collected from the servers.

@@ -28,8 +28,8 @@ pub(super) fn examine(evidence: &Evidence, findings: &mut Vec<Finding>) {
     findings.extend(zones(evidence));
 }
 
-/// Returns the leader's view of a member, or `None` unless the leader chooses that member's role
-/// automatically.
+/// Returns what the leader reports about a member. Returns `None` if there is no such report, or if the
+/// leader doesn't assign this member's role automatically.
 fn outlook<'a>(evidence: &'a Evidence, server: &ServerReport) -> Option<&'a Outlook> {
     let id = server.member.as_ref()?.id;
     let mut outlooks = evidence.leader()?.setup.as_ref()?.outlooks.iter();
@@ -212,8 +212,8 @@ fn is_voter(server: &ServerReport) -> bool {
     server.member.as_ref().is_some_and(|member| member.kind == MemberKind::Voter)
 }
 
-/// Reports a missing voter that the leader won't replace with an instance whose disk is ephemeral. Only the operator
-/// knows whether that voter is coming back.
+/// Reports a missing voter that the leader won't replace, because the replacement would have an ephemeral
+/// disk. Only the operator knows whether the missing voter is coming back.
 fn held_vote(evidence: &Evidence, id: ServerId, silence: &str) -> Finding {
     let mut problem = format!(
         "{silence}; this server remains a voter so that servers with persistent disks stay in the \
@@ -256,8 +256,8 @@ fn notices(evidence: &Evidence, server: &ServerReport, status: &Status, findings
     };
     let leader = evidence.leader().and_then(|leader| leader.status.as_ref().ok());
     let follows_log = member.kind != MemberKind::Reserve && status.role != "failed";
-    // The `calls` module reports a hung resource in more detail. That requires the server's `Setup`, which is
-    // missing if the doctor doesn't have permission to read it.
+    // Leave a hung resource to the `calls` module, which reports it in more detail. That module needs the
+    // server's `Setup`, so we still report the problem here if the doctor couldn't read the `Setup`.
     if status.resource_hangs() && server.setup.is_some() {
         return;
     }

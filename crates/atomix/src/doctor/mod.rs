@@ -95,8 +95,8 @@ impl Atomix {
 }
 
 impl Doctor {
-    /// Creates a doctor for the same cluster as `client`. The doctor's session reports the same process as
-    /// that client does.
+    /// Creates a doctor for the same cluster as `client`. If `client` acts on behalf of another process, the
+    /// doctor identifies itself as that process too.
     pub(crate) fn like(client: &ClientOptions, transport: Arc<dyn Transport>) -> Self {
         let client = client.with_present_members();
         let mut doctor = Doctor::new(transport, client.servers.clone());

@@ -30,7 +30,7 @@ pub struct Report {
     pub busiest_clients: Vec<BusyClient>,
     /// The three resources with the most requests per second.
     pub busiest_resources: Vec<BusyResource>,
-    /// The first waiter at each of the three resources with the longest waits.
+    /// The three longest-waiting clients, with at most one per resource.
     pub longest_waits: Vec<Participant>,
 }
 

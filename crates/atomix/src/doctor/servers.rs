@@ -58,8 +58,8 @@ fn deduplicate(members: Vec<Member>, answers: &[Answer]) -> Vec<ServerReport> {
             Ok(status) => {
                 servers.iter().flat_map(|server| &server.status).any(|other| is_same(status, other))
             }
-            // While a member is unresponsive, we can't tell whether an address that failed is an alias of
-            // that member or belongs to no member, so don't report it separately.
+            // This address failed, and so did a member's. The two could be aliases of the same server, so
+            // don't report this address separately.
             Err(_) if has_silent_member => true,
             Err(_) => servers.iter().any(|server| {
                 let advertised = server.member.as_ref().map(|member| &member.client_address);
@@ -89,8 +89,8 @@ fn answer_of<'a>(member: &Member, answers: &'a [Answer]) -> Option<&'a Answer> {
     let is_own = |answer: &&Answer| answer.1.as_ref().is_ok_and(|own| own.incarnation == member.incarnation);
     let is_at_address = |answer: &&Answer| answer.0 == member.client_address;
     let direct = answers.iter().find(is_at_address)?;
-    // Any other address may belong to a load balancer, so use one only if the member didn't respond at its
-    // own address.
+    // Prefer the response from the member's own address, because any other address may belong to a load
+    // balancer.
     if is_own(&direct) { Some(direct) } else { answers.iter().find(is_own).or(Some(direct)) }
 }
 

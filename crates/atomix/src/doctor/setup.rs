@@ -7,7 +7,8 @@ use super::evidence::Evidence;
 use super::words::time;
 use super::{Finding, ServerReport, Setup, Severity, Subject, Thresholds};
 
-/// An expiring certificate becomes critical in the last `1 / CRITICAL_DIVISOR` of the warning period.
+/// Determines when an expiring certificate is reported as critical: when the time left is down to the warning
+/// period divided by this number.
 const CRITICAL_DIVISOR: u32 = 7;
 /// The age at which the doctor assumes that an upgrade hold was forgotten, and warns about it.
 const STALE_HOLD_AGE: Duration = Duration::from_secs(7 * 86_400);
@@ -16,7 +17,8 @@ pub(super) fn examine(evidence: &Evidence, thresholds: &Thresholds, findings: &m
     findings.extend(versions(evidence));
     findings.extend(hold(evidence));
     for name in keys(evidence, |setup| &setup.settings) {
-        // A reserve member or a server with a different version may not report this setting.
+        // Compare only the servers that report this setting. A reserve member, or a server that runs a
+        // different version, may omit it.
         if let Some(values) =
             differences(evidence, |server| server.setup.as_ref()?.settings.get(name).cloned())
         {
@@ -48,8 +50,8 @@ fn versions(evidence: &Evidence) -> Option<Finding> {
     } else {
         // Applications that use the same version of Atomix can still differ in their custom resources.
         let mut kinds = Vec::from_iter(keys(evidence, |setup| &setup.levels));
-        // Report a difference in a real resource type first. The other entries, whose names are in
-        // parentheses, are harder for an operator to interpret.
+        // Sort real resource types first. The list also has entries in parentheses that aren't resource
+        // types, and a difference in one of those is harder for an operator to interpret.
         kinds.sort_by_key(|kind| kind.starts_with('('));
         kinds.into_iter().find_map(|kind| {
             let level = |server: &ServerReport| {

@@ -10,8 +10,8 @@ use super::words::{argument, count, time};
 use super::{Finding, Severity, Subject};
 use crate::overview::Participant;
 
-/// Returns a finding if `entry` reports idle shards or a crash loop. Such an entry describes the resource,
-/// and not the session that it is listed under.
+/// Returns a finding if `entry` reports idle shards or a crash loop. Although such an entry is listed as a
+/// session's participant, it describes the whole resource.
 fn idle_shards(entry: &Participant) -> Option<Finding> {
     let trouble = entry.detail.strip_prefix(FAILING).filter(|_| entry.kind == "shards")?;
     let path = argument(&entry.path);
@@ -34,8 +34,8 @@ fn idle_shards(entry: &Participant) -> Option<Finding> {
     Some(Finding::new(Severity::Warning, Subject::IdleShards, &problem, &remedy))
 }
 
-/// Adds the findings about shards, and removes the entries behind them from `evidence`. Otherwise, later
-/// checks would blame the sessions that those entries are listed under.
+/// Adds the findings about shards, and removes the participant entries that produced them from `evidence`.
+/// Each entry is listed under a session, which later checks would otherwise blame for the problem.
 pub(super) fn examine(evidence: &mut Evidence, findings: &mut Vec<Finding>) {
     without_members(evidence, findings);
     add_first(evidence.participants.iter().filter_map(idle_shards), findings);

@@ -1,4 +1,4 @@
-//! The transport for guests of a gateway that wasn't configured with TLS files.
+//! The transport that a gateway uses for its callers (its *guests*) if it wasn't configured with TLS files.
 //!
 //! It wraps the gateway's own transport, and ensures that neither the gateway's token nor its certificate is
 //! used on a guest's behalf.
@@ -11,7 +11,8 @@ use atomix_transport::{Connection, Listener, Transport, TransportError};
 pub(super) struct AnonymousTransport(Arc<dyn Transport>);
 
 impl AnonymousTransport {
-    /// Wraps the client-to-client variant of `transport`, because that variant never sends an access token.
+    /// Wraps `transport`. If it has a variant for connections between clients, uses that variant, because it
+    /// never sends the gateway's access token.
     pub(super) fn of(transport: Arc<dyn Transport>) -> Self {
         AnonymousTransport(transport.between_clients().unwrap_or(transport))
     }

@@ -23,7 +23,7 @@ const REMOTE: &str = "gateway";
 )]
 pub(crate) struct LocalAcceptor(mpsc::Sender<Connection>);
 
-/// The transport for a guest whose certificate the gateway verified.
+/// The transport for a gateway's caller who presented a certificate that the gateway verified.
 ///
 /// This transport can only connect to the embedded server, so the guest's client reaches other servers by
 /// asking that server to relay.

@@ -73,15 +73,17 @@ impl Guest {
     }
 }
 
-/// What a client needs, in addition to its own transport, to connect guests to the cluster.
+/// The additional state that a gateway's client needs to connect the gateway's callers (its *guests*) to the
+/// cluster.
 #[derive(Clone, Default)]
 pub(crate) struct GuestRoutes {
     #[cfg(feature = "tls")]
     tls: Option<crate::tls::TlsTransport>,
-    /// The address and acceptor of the embedded server, if there is one and it uses TLS. Only a cluster
-    /// member can vouch for a guest's certificate.
+    /// The embedded server's address, and the acceptor that opens in-memory connections to it. `None` unless
+    /// there is an embedded server that uses TLS. Only a cluster member can vouch for a guest's certificate.
     pub(crate) local_acceptor: Option<(Address, LocalAcceptor)>,
-    /// The cluster name that the gateway requires of the servers, which applies to its guests too.
+    /// The cluster name that the gateway expects the servers to have. The connections of its guests check for
+    /// the same name.
     name: Option<ExpectedName>,
 }
 
@@ -107,8 +109,8 @@ impl GuestRoutes {
         }
     }
 
-    /// Prepares the transport that an embedded server listens on. With TLS, the server then also accepts
-    /// guest connections from the returned acceptor.
+    /// Prepares the transport that an embedded server listens on. With TLS, also returns an acceptor, which
+    /// the gateway uses to open in-memory connections to that server for its guests.
     #[cfg(unix)]
     pub(crate) fn with_acceptor(
         &self,

@@ -1,5 +1,5 @@
-//! A cache of a gateway's callers. All requests with the same token or certificate share one entry, and
-//! therefore share its sessions.
+//! A cache with one entry for each of a gateway's callers. All requests with the same token or certificate
+//! use the same entry, and therefore the same sessions.
 
 use std::collections::HashMap;
 use std::fmt;

@@ -118,8 +118,8 @@ impl Replica {
 
     async fn served(&self) -> Result<(), Error> {
         loop {
-            // Call `atomix` first, because it replaces a client that has ended. A server that was started
-            // from seeds doesn't become ready until such a client is replaced.
+            // Call `atomix` first, because it replaces the replica's client if that client has ended
+            // permanently. Until that happens, a server that was started from seeds won't become ready.
             let atomix = self.atomix();
             self.server.ready().await.map_err(|error| Error::stopped(self.data_dir.as_deref(), error))?;
             tokio::select! {
@@ -407,8 +407,9 @@ fn lazy_client(options: &ClientOptions, transport: Arc<dyn Transport>, routes: G
     let mut options = options.clone();
     if options.read_from.is_none() {
         options.read_from = options.servers.first().cloned();
-        // Send only linearizable reads to the local server. A weaker read could return stale data there or
-        // have to wait for a heartbeat, and the application didn't opt in to that.
+        // Send only linearizable reads to the local server. On that server, a read with weaker consistency
+        // could return stale data or have to wait for a heartbeat, and the application didn't opt in to
+        // either.
         options.reads_only_linearizably_there = true;
     }
     Atomix::lazy(options, transport, routes, FirstConnection::WaitsForServer)

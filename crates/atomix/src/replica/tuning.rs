@@ -190,8 +190,8 @@ impl ReplicaBuilder {
         self
     }
 
-    /// If a setting that is reserved for [`Cluster`](crate::Cluster) has been set, returns the name of that
-    /// setting.
+    /// Returns the name of a setting that this builder has set but that only [`Cluster`](crate::Cluster) is
+    /// allowed to set, if there is one.
     pub(crate) fn setting_of_cluster(&self) -> Option<&'static str> {
         let transport = self.credentials.has_custom_transport().then_some("transport");
         transport.or(self.data_dir.as_ref().map(|_| "data_dir"))

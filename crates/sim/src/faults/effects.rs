@@ -14,7 +14,8 @@ use crate::{Source, World};
 
 /// The maximum clock drift that guards tolerate, as a fraction of real time.
 const CLOCK_DRIFT: f64 = 0.05;
-/// How long a pending crash waits for a disk write to interrupt. After that, the machine crashes anyway.
+/// How long a crash is delayed in the hope of interrupting a disk write. If no write happens in this time,
+/// the machine crashes anyway.
 const WRITE_TIMEOUT: Time = 300 * MILLISECOND;
 /// The interval between checks for whether a session has expired.
 const SESSION_POLL: Time = 50 * MILLISECOND;
@@ -29,8 +30,8 @@ pub(super) struct Injection {
     pub(super) until: Time,
     /// Random bits that determine the fault's details, such as the direction of a partition.
     pub(super) detail: u64,
-    /// For a random fault, the time by which all random faults must be over. `None` if the test injected the
-    /// fault explicitly.
+    /// The deadline for all random faults to end, or `None` if this fault isn't random but was injected
+    /// explicitly by the test.
     pub(super) random_faults_end: Option<Time>,
 }
 
@@ -88,8 +89,8 @@ impl World {
                 let mut state = state();
                 let time = until - state.now;
                 state.pending_pauses.push(match random_faults_end {
-                    // Match calls from any machine. Typically only a lock's holder makes calls, and a
-                    // randomly chosen machine may not be the holder.
+                    // Let a call from any machine trigger the pause. Typically only a lock's holder makes
+                    // calls, and the randomly chosen machine may not be the holder.
                     Some(latest) => PendingPause { machine: None, calls_to_skip: detail % 4, time, latest },
                     None => PendingPause { machine: Some(machine), calls_to_skip: 0, time, latest: NEVER },
                 });
@@ -221,14 +222,15 @@ impl State {
         let clock = &mut self.machines[machine].clock;
         clock.change(now, until, clock.rate);
         let missed = self.machines[machine].missed.clone();
-        // Report the lost time a second after the machine resumes, as if its wall clock had been corrected.
+        // The monotonic clock didn't advance during the pause. Report the missed time one second after the
+        // machine resumes, as if its wall clock had just been corrected.
         self.at(until + SECOND, move |_| {
             missed.send_modify(|missed| *missed += Duration::from_micros(until - now))
         });
     }
 
-    /// Starts a pending pause if one matches this call, and returns the time at which the call leaves the
-    /// caller's machine.
+    /// Pauses the caller if a pending `PauseAtCall` fault matches this call. Returns the time when the
+    /// request leaves the caller's machine.
     ///
     /// The scheduler can't stop a task in the middle of a poll, so it delays the outgoing request instead. To
     /// the machine that receives the call, the two are indistinguishable.
@@ -273,9 +275,9 @@ impl State {
     /// Injects an `Isolate` or `Partition` fault. For a partition, `detail` determines which machines and
     /// which directions are cut.
     fn cut_off(&mut self, Injection { fault, machine, until, detail, random_faults_end }: Injection) {
-        // Break the connections in half of the random faults, as if they had timed out. A partition that only
-        // delays packets eventually delivers every log entry, so it wouldn't test catching up from a
-        // snapshot.
+        // For half of the random faults, also reset the connections, as if they had timed out. If a partition
+        // only delayed packets, every log entry would eventually arrive, and no follower would ever have to
+        // catch up from a snapshot.
         let breaks = random_faults_end.is_some() && detail >> 63 == 1;
         if fault == Fault::Isolate {
             return self.separate(machine, &[ALL], (true, true), until, breaks);

@@ -17,8 +17,8 @@ use crate::world::Kind;
 
 /// The maximum time between the starts of two random faults.
 const GAP: u64 = 5 * SECOND;
-/// The upper bounds for a random fault's duration, of which the seed chooses one per fault. The longest is
-/// more than twice the default session timeout.
+/// The possible upper bounds for a random fault's duration. Each fault uses one of them, chosen at random.
+/// The longest is more than twice the default session timeout.
 const MAX_DURATIONS: [u64; 4] = [100 * MILLISECOND, 2 * SECOND, 12 * SECOND, 12 * SECOND];
 /// How long a random `EndSession` fault waits for a session to expire.
 const EXPIRY: u64 = 12 * SECOND;
@@ -185,8 +185,8 @@ impl World {
             !possible.is_empty(),
             "none of the faults {kinds:?} applies to any machine; start the cluster and the programs first"
         );
-        // Use only a random subset of the fault types, because a run with few types reaches states that a mix
-        // of all types would hide.
+        // Use only a random subset of the fault types. A run with just a few types can reach states that a
+        // run with all of them wouldn't.
         let share = self.faults.random_range(0.15..0.7);
         let some: Vec<Fault> = possible.iter().copied().filter(|_| self.faults.random_bool(share)).collect();
         let kinds = if some.is_empty() { possible } else { some };
@@ -229,13 +229,13 @@ impl World {
         let machine = leader.filter(|leader| prefers_leader && victims.contains(leader)).unwrap_or(victim);
         let longest = *MAX_DURATIONS.choose(random)?;
         let time = random.random_range(longest / 10..longest);
-        // `EndSession` needs a time limit too, because no session can expire if the cut leaves the cluster
-        // without a quorum.
+        // `EndSession` normally lasts until a session expires, but it needs a time limit too. If isolating
+        // the machine leaves the cluster without a quorum, no session can expire.
         let until = end.min(now + if fault == Fault::EndSession { EXPIRY } else { time });
         Some(Injection { fault, machine, until, detail: random.random(), random_faults_end: Some(end) })
     }
 
-    /// Returns the machines on which the seed can inject `fault`.
+    /// Returns the machines that a random fault of this type can target.
     fn victims(&self, fault: Fault) -> Vec<usize> {
         let servers = state().servers.clone();
         let can_hit = |machine: &usize| match (self.slots[*machine].kind, fault) {

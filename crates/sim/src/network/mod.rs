@@ -35,7 +35,8 @@ pub(crate) struct Network {
     /// The `(from, to)` directions that are currently cut. A direction appears once for each fault that cuts
     /// it.
     cuts: Vec<(usize, usize)>,
-    /// Packets that are held back by a fault, each with its original sequence number in the event queue.
+    /// Packets that a fault is holding back. Each is stored with the sequence number that it originally had
+    /// in the event queue.
     held: Vec<(u64, Packet)>,
 }
 

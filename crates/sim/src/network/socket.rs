@@ -12,7 +12,7 @@ use bytes::Bytes;
 use super::{Body, Packet, contains};
 use crate::shared::{Event, ProcessId, SECOND, State, Time, state};
 
-/// The number of unread bytes at which a socket's sender has to wait for the receiver.
+/// The size of the send window. Once this many bytes are unread, the sender has to wait for the receiver.
 pub(super) const WINDOW: usize = 256 << 10;
 /// The network's bandwidth in bytes per microsecond, which equals one gigabit per second.
 const BANDWIDTH: usize = 125;
@@ -87,7 +87,7 @@ impl Socket {
 }
 
 impl State {
-    /// Sends a segment that leaves the machine at the time `leaves`.
+    /// Sends a segment. `leaves` is the time when the segment leaves the sender's machine.
     fn send_at(&mut self, leaves: Time, socket: usize, segment: Segment) {
         let [from, to] = [socket, socket ^ 1].map(|end| self.network.sockets[end].pid.machine);
         let bytes =
@@ -255,8 +255,8 @@ impl End {
         }
         let pieces = take(WINDOW - socket.unread);
         let [from, to] = [self.0, self.0 ^ 1].map(|end| state.network.sockets[end].pid.machine);
-        // Only writes by the end that initiated the connection count as calls. The other end's writes are
-        // responses.
+        // A `PauseAtCall` fault pauses a process only at outgoing requests. Those come from the end that
+        // initiated the connection, which has an even number. Writes by the other end are responses.
         let leaves = if is_effect && self.0.is_multiple_of(2) {
             state.before_call(from, to)
         } else {

@@ -67,8 +67,9 @@ pub(super) fn seeds() -> Result<Option<Range<u64>>, String> {
     variable(SEEDS).filter(|text| !names_addresses(text)).map(parse).transpose()
 }
 
-/// Returns `true` if a value of `ATOMIX_SEEDS` looks like a list of addresses, because servers read their
-/// seed addresses from the same variable. A value such as `1000:2000` counts as a mistyped range instead.
+/// Returns `true` if a value of `ATOMIX_SEEDS` looks like a list of addresses instead of random seeds. We
+/// have to tell the two apart because servers read their seed addresses from the same variable. A value such
+/// as `1000:2000` is treated as a mistyped range, not as an address.
 fn names_addresses(text: &str) -> bool {
     !text.contains("..") && text.split_once(':').is_some_and(|(host, _)| number::<u64>(host).is_none())
 }

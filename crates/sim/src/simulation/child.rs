@@ -151,7 +151,8 @@ impl Runner {
         let (stdout, result) = output.stdout.split_at(at.unwrap_or(output.stdout.len()));
         let printed = [stdout, &output.stderr].map(String::from_utf8_lossy).concat();
         if let Some(Ok((run, _))) = result.get(RESULT.len()..).map(postcard::take_from_bytes) {
-            // Fill in the seed, because a child that panicked while its state was locked couldn't read it.
+            // Fill in the seed ourselves. If the child panicked while the simulator's state was locked, it
+            // couldn't read the seed from that state.
             return Ok(ChildOutput { run: Run { seed: case.seed, ..run }, printed });
         }
         let last = &printed[printed.ceil_char_boundary(printed.len().saturating_sub(PRINTED_BYTES))..];

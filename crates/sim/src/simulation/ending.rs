@@ -26,8 +26,8 @@ use crate::{Failure, Run, Source, World, events};
 pub(super) const START_MARKER: &str = "\0atomix-sim begins\0\n";
 /// The stack size of the thread that runs all tasks, which matches that of a real program's main thread.
 const STACK_BYTES: usize = 8 << 20;
-/// The number of consecutive checks without progress after which a run counts as stalled. We count checks
-/// instead of elapsed time, so that suspending the computer only uses up one of them.
+/// A run is considered stalled after this many consecutive checks find no progress. We count checks instead
+/// of measuring elapsed time, so that a run doesn't fail just because the computer was suspended.
 const POLLS: u32 = 10;
 
 /// The test's thread, which waits for the end of the run.
@@ -118,8 +118,8 @@ impl PanicHook {
 }
 
 impl Drop for PanicHook {
-    /// Reinstalls this hook on top of the program's hook. This method runs when a program installs its own
-    /// panic hook, because that drops the previous one.
+    /// Reinstalls our panic hook after a program replaces it. Installing a new hook drops the previous one,
+    /// which is how this method gets called.
     fn drop(&mut self) {
         if !thread::panicking() {
             PanicHook { prints_panics: self.prints_panics }.install();

@@ -60,9 +60,9 @@ pub(super) fn check(runner: &Runner, seeds: &[u64]) -> Result<Summary, String> {
         if run.failure.is_some() {
             return Ok(Some(run));
         }
-        // Run the seed a second time to check that it is deterministic. This only works if random numbers are
-        // simulated. Otherwise, even a correct program's runs differ, for example when it iterates over a
-        // `HashMap`.
+        // Run the seed a second time to check that it is deterministic. The check only works if this build
+        // simulates the operating system's random numbers. Without that, even a correct program behaves
+        // differently in each run, for example when it iterates over a `HashMap`.
         if os::IS_SIMULATED && number.is_multiple_of(REPEAT_EVERY) {
             report::compare(&run, &runner.run(&case, false)?.run)?;
         }

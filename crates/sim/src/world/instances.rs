@@ -9,8 +9,8 @@ use crate::{Process, Result, Source};
 
 /// How long an instance has to stop before the simulator kills it.
 const GRACE_PERIOD: Time = 30 * SECOND;
-/// The minimum time between an instance losing its data and a random fault that destroys more data. The gap
-/// is needed because a response from the first instance may still be in flight.
+/// After an instance loses its data, random faults don't destroy any more data for this long. The gap is
+/// needed because a response from the lost instance may still be in flight.
 const LOSS_GAP: Time = 2 * SECOND;
 
 /// What happens after a process that was asked to stop has exited.
@@ -141,8 +141,8 @@ impl World {
         locked.say(Some(machine), Source::World, "is asked to stop".into());
         locked.machines[machine].after_stop = Some(after);
         if self.slots[machine].running.is_none() {
-            // The process is already down. Don't start a grace period, because its expiry would kill the
-            // machine's next process.
+            // The process is already down, so don't start a grace period. When the period expired, it would
+            // kill the next process to run on this machine.
             drop(locked);
             return self.follow_stop(machine);
         }

@@ -68,8 +68,8 @@ pub(crate) enum Kind {
     Server,
     /// One of the test's programs, which may embed a server.
     Program,
-    /// An auxiliary program that random faults never target, such as a neighbor or a program from
-    /// `World::complete`.
+    /// An auxiliary program that random faults never target, such as a server of a second cluster or a
+    /// program that `World::complete` runs.
     Visitor,
     Service,
 }
@@ -93,7 +93,8 @@ impl World {
         }
     }
 
-    /// Returns the name of a machine whose program never ran, unless a fault could explain why.
+    /// Returns the name of a machine whose program never got to run, if there is one. Returns `None` if any
+    /// fault was injected, because the fault could be the reason.
     pub(crate) fn idle_program(&self) -> Option<String> {
         let machine = self.slots.iter().position(|slot| slot.kind == Kind::Program && !slot.has_run)?;
         let state = state();
@@ -238,8 +239,8 @@ impl World {
         }
     }
 
-    /// Starts a one-off program on a visitor machine, replacing the program of any existing visitor with the
-    /// same name. Returns the machine's index.
+    /// Starts a one-off program on a *visitor*, which is a machine that random faults never target. If a
+    /// visitor with this name already exists, its program is replaced. Returns the machine's index.
     #[track_caller]
     pub(crate) fn visit(&mut self, name: &str, program: impl AsyncFn(Process) -> Result + 'static) -> usize {
         let known = state().find(name);

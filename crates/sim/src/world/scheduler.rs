@@ -122,8 +122,8 @@ impl World {
             state.machines[machine].restart.take_if(|due| *due <= now).is_some()
         };
         if is_due {
-            // If the process crashed after it was asked to stop, complete that request instead of restarting
-            // it now.
+            // If the process was asked to stop before it crashed, treat the crash as its exit and let the
+            // stop request decide what happens next.
             if state().machines[machine].after_stop.is_some() {
                 return self.follow_stop(machine);
             }
@@ -188,8 +188,8 @@ impl World {
             }
         }
         drop(locked);
-        // Drop the process before marking it as exited, so that its destructors take effect, unlike after a
-        // kill. For example, dropping a client closes its session.
+        // Drop the process before marking it as exited, so that its destructors still have an effect. For
+        // example, dropping a client closes its session. This wouldn't happen if the process had been killed.
         self.drop_process(machine);
         state().end_process(machine, false);
         self.follow_stop(machine);

@@ -60,7 +60,8 @@ impl World {
         self.wall_offsets.get(name).copied().unwrap_or(0)
     }
 
-    /// Returns a name that was given a wall clock offset but doesn't belong to any machine.
+    /// Returns a machine name for which the test set a wall clock offset even though no such machine exists,
+    /// if there is one.
     pub(crate) fn unknown_wall_clock(&self) -> Option<&str> {
         self.wall_offsets.keys().map(String::as_str).find(|name| state().find(name).is_none())
     }

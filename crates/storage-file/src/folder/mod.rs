@@ -31,8 +31,8 @@ use crate::{Disk, names};
 const OPEN_FILES: usize = 64;
 /// How long to wait before retrying an open that failed for lack of file descriptors.
 const SHORTAGE_PAUSE: Duration = Duration::from_millis(50);
-/// The minimum interval at which segment syncs check that the directory and its files are still in place.
-/// Each check costs as much as a few writes.
+/// Syncing a segment also checks that the directory and its files weren't moved or deleted, but at most once
+/// per this interval. Each check costs as much as a few writes.
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// The maximum number of buffers in one vectored write (`IOV_MAX`).
 const PARTS: usize = 1024;
@@ -45,10 +45,10 @@ pub struct FolderDisk {
     zeros: Zeros,
     freeing: Freeing,
     may_be_a_copy: bool,
-    /// When a segment sync last confirmed that the segment and the directory were still in place.
+    /// The time of the last successful check that the segment and the directory weren't moved or deleted.
     last_check: Option<Instant>,
-    /// Whether `list` omits the marker of an unfinished restore. Only the restore itself may ignore that
-    /// marker.
+    /// Whether `list` hides the marker file that indicates an unfinished restore. This is set only for the
+    /// storage that the restore itself writes to.
     hides_marker: bool,
 }
 
@@ -65,8 +65,8 @@ struct Folder {
     /// A cache of open files. All forks share it, so that one fork doesn't keep reading a file that another
     /// fork replaced.
     open: Mutex<BTreeMap<String, Arc<File>>>,
-    /// Whether a copy of the manifest should exist. If this is set and both copies are missing, another
-    /// process deleted them.
+    /// Whether we expect at least one of the two manifest files to exist. If this is set and both are
+    /// missing, another process deleted them.
     has_manifest: AtomicBool,
 }
 
@@ -407,7 +407,8 @@ impl Disk for FolderDisk {
     fn remove(&mut self, name: &str) -> io::Result<()> {
         self.folder.writable()?;
         self.folder.open.lock().remove(name);
-        // A restore that starts over deletes the manifest on purpose, so stop expecting one.
+        // If this removes a manifest file, stop expecting the manifest to exist. A restore deletes it
+        // deliberately when it starts over.
         self.folder.has_manifest.fetch_and(!names::MANIFESTS.contains(&name), Ordering::Relaxed);
         let free_bytes = self.free_and_total_bytes().map_or(0, |(free, _)| free);
         self.freeing.remove(&self.folder.path.join(name), free_bytes)

@@ -53,8 +53,8 @@ pub(super) fn restrict_to_owner(path: &Path, handle: &File) -> io::Result<()> {
     }
 }
 
-/// Creates a directory and its parents, and syncs their names. If the directory vanished in a power failure,
-/// the server would lose its vote.
+/// Creates a directory and its parents, and makes their creation durable. Otherwise, the directory could
+/// vanish in a power failure, and the server would forget how it voted.
 pub(super) fn create(path: &Path) -> io::Result<()> {
     let missing: Vec<&Path> = path.ancestors().take_while(|folder| !folder.exists()).collect();
     DirBuilder::new().recursive(true).mode(0o700).create(path)?;

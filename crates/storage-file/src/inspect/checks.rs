@@ -80,8 +80,8 @@ pub(super) fn torn(survey: &Survey) -> Option<Place> {
     if survey.verdict != Verdict::Truncate {
         return None;
     }
-    // The batch's remains are either after the last valid batch, or in a preallocated segment that has no
-    // header yet.
+    // The partly written batch either follows the last valid batch in the same segment, or is in a
+    // preallocated segment that has no header yet.
     let behind = survey.scanned.tail.filter(|tail| survey.ending.remains > tail.offset);
     let behind = behind.map(|tail| (tail.segment, tail.offset));
     let (segment, offset) = behind.or(survey.ending.remains_in.first().map(|segment| (*segment, 0)))?;

@@ -40,7 +40,8 @@ use atomix_protocol::Index;
 use atomix_storage::StorageError;
 
 use self::records::SegmentContents;
-// A type alias would break `use Standing::Served`.
+// Keep the old name as a re-export. With a type alias, imports such as `use Standing::Served` would no longer
+// compile.
 #[deprecated(note = "use `RecordState`")]
 pub use self::records::RecordState as Standing;
 pub use self::records::{Record, RecordKind, RecordState};
@@ -92,8 +93,9 @@ impl Inspection {
         let mut survey = Survey::without_entries(&mut *disk)?;
         let (mut holds, lowest) = records::summary(&mut *disk, &survey)?;
         if lowest.is_some_and(|lowest| lowest < survey.stable_until) {
-            // The log contains a truncation that the manifest doesn't account for, so the verdict depends on
-            // which entries the scan delivered. Repeat the survey with entries, as a starting server would.
+            // The log contains a truncation that the manifest doesn't record. In that case, recovery's
+            // verdict depends on which entries it had already delivered when it reached the truncation.
+            // Survey the directory again, this time delivering the entries as a starting server would.
             survey = Survey::of(&mut *disk, &mut |_, _| (), &mut |_| ())?;
             (holds, _) = records::summary(&mut *disk, &survey)?;
         }

@@ -109,11 +109,12 @@ pub(super) struct SegmentContents {
     pub(super) end: u64,
     /// The lowest and highest batch numbers.
     pub(super) batches: Option<(u64, u64)>,
-    /// First and last entry, in the order of their offsets.
+    /// The IDs of the first and last entries, by position in the file.
     pub(super) entries: Option<(EntryId, EntryId)>,
 }
 
-/// Returns a summary of each segment, and the lowest index to which any truncation in the log cuts it back.
+/// Returns a summary of each segment, and the lowest index that the log was ever truncated to according to
+/// its truncation records.
 pub(super) fn summary(
     disk: &mut dyn Disk,
     survey: &Survey,
@@ -242,8 +243,9 @@ fn kind(header: &RecordHeader) -> RecordKind {
 
 fn state(survey: &Survey, served: &Catalog, header: &RecordHeader, at: u64, limit: u64) -> RecordState {
     if at < limit {
-        // The same entry may have been written, truncated and written again. The catalog points to the run
-        // that contains its last record, so any record before that position was replaced.
+        // The same entry may have been written, truncated and written again, in which case it has several
+        // records. The catalog's position for the entry comes after all but the newest record, so any record
+        // before that position was replaced.
         let there = served.locate(header.id.index);
         let holds = served.id_at(header.id.index) == Some(header.id)
             && there.is_some_and(|there| there.segment == header.segment && there.offset <= at);

@@ -37,8 +37,9 @@ pub struct Report {
     pub configuration: Option<Configuration>,
     /// The index that the log must reach before the server may vote, as currently stored in the manifest.
     pub abstention: Option<Index>,
-    /// The index that the log will have to reach before the server may vote, as of the server's next start.
-    /// Unlike [`abstention`](Self::abstention), this accounts for corruption that the next start will find.
+    /// The index that the log must reach before the server may vote, once the server has been started again.
+    /// Unlike [`abstention`](Self::abstention), this accounts for corruption that the server will find at
+    /// startup.
     pub abstains_until: Option<Index>,
     /// The condition of the manifest's two copies, `manifest-0` and `manifest-1`.
     pub manifests: [ManifestCopy; 2],
@@ -48,7 +49,7 @@ pub struct Report {
     pub log_last: EntryId,
     /// The position up to which the log is known to have been synced.
     pub mark: Option<Mark>,
-    /// All segment files in order of their numbers, followed by the spare segment and the reserve.
+    /// All segment files in numerical order, followed by the spare segment and the reserve file.
     pub segments: Vec<SegmentFile>,
     /// All published snapshots, oldest first.
     pub snapshots: Vec<SnapshotFile>,
@@ -119,8 +120,7 @@ pub struct SegmentFile {
     pub end: u64,
     /// The role that the file plays in the data directory.
     pub part: Part,
-    /// The number of the previous segment, and the offset in that segment at which the log moves on to this
-    /// one.
+    /// The previous segment's number, and the offset where that segment's part of the log ends.
     ///
     /// This is `None` if the log starts in this segment, or if the segment's header is corrupt.
     pub follows: Option<(u64, u64)>,

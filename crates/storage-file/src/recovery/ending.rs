@@ -22,7 +22,7 @@ use crate::window::{Read, Window};
 pub(crate) struct LogEnd {
     pub(crate) evidence: Evidence,
     pub(crate) behind: Behind,
-    /// The offset at which the invalid batch's remains end in the log's last segment.
+    /// The offset in the log's last segment where the leftover records of the invalid batch end.
     pub(crate) remains: u64,
     /// The highest index that the log is known to have contained, or `REACH_UNKNOWN` if the newest segment is
     /// lost.
@@ -33,8 +33,8 @@ pub(crate) struct LogEnd {
     pub(crate) headerless: Vec<u64>,
     /// Later segments that contain records of the invalid batch.
     pub(crate) remains_in: Vec<u64>,
-    /// Tells an operator which batch is invalid, and why it can't just be torn. Empty if the log ends cleanly
-    /// or with a torn batch.
+    /// A message for the operator that says which batch is invalid, and why an interrupted write can't
+    /// explain it. Empty if the log ends cleanly or with a partly written batch.
     pub(crate) explanation: String,
 }
 
@@ -66,7 +66,7 @@ pub(crate) fn ending(
         search.reach = search.reach.max(header.base.index);
         search.batches = search.batches.max(header.first_batch);
     }
-    // A log without segments has no batch that could be invalid.
+    // Choose the wording of the explanation. If the log has no segments, there is no batch to call corrupt.
     let fails = if scanned.tail.is_some() {
         format!("batch {failing} is corrupt")
     } else {
@@ -104,8 +104,9 @@ pub(crate) fn ending(
         evidence,
         behind,
         remains: search.remains,
-        // We can't tell where a lost segment ended, because the sync mark is written without a sync and may
-        // be out of date. The log must then catch up with the leader's whole log.
+        // If a segment is lost, we can't tell which entries it contained. The sync mark doesn't help, because
+        // it isn't synced itself and may be out of date. The server must then catch up with the leader's
+        // whole log.
         reach: if lost { REACH_UNKNOWN } else { search.reach.max(marked_index).max(manifest.segment_base) },
         batches: search.batches.max(marked_batch).max(failing - 1),
         headerless,
@@ -123,7 +124,7 @@ struct Search {
     at: u64,
     /// Segment, offset and batch number of a record that belongs to a later batch than the invalid one.
     later: Option<(u64, u64, u64)>,
-    /// The offset at which the invalid batch's remains end in the `tail` segment.
+    /// The offset in the `tail` segment where the leftover records of the invalid batch end.
     remains: u64,
     /// The other segments that contain remains of the invalid batch.
     remains_in: Vec<u64>,

@@ -111,7 +111,7 @@ pub(super) fn headerless<'a>(
     segments.iter().filter(lost).map(|segment| segment.number)
 }
 
-/// Describes corruption in a part of the log that only older snapshots need.
+/// Describes corruption in a part of the log that a snapshot already covers, so that no data is lost.
 pub(super) fn of_covered(tail: Tail) -> Finding {
     let what = format!("batch {} is corrupt", tail.next_batch);
     let follows = "a snapshot covers this batch, so nothing is lost; the corrupt data will be removed at \
@@ -182,7 +182,8 @@ fn of_missing(survey: &Survey) -> Vec<Finding> {
         ),
     };
     let file = scanned.tail.map(|tail| {
-        // For a gap, point to the log's first segment. Otherwise, point to the segment in which the log ends.
+        // Choose the file to name in the finding. If entries are missing before the log, name its first
+        // segment. Otherwise, name the segment in which the log ends.
         let begin = survey.log_segments.first().filter(|_| survey.facts.fit == Fit::Gap);
         names::segment(begin.map_or(tail.segment, |segment| segment.number))
     });

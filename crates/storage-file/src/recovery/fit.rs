@@ -10,8 +10,8 @@ use crate::catalog::Catalog;
 pub(crate) fn fit(catalog: &Catalog, usable: Option<EntryId>, newest: Option<EntryId>) -> Fit {
     let start = usable.unwrap_or(EntryId::ZERO);
     let holds = |id: EntryId| catalog.id_at(id.index) == Some(id);
-    // Check whether a newer snapshot is corrupt or missing, and the log doesn't contain its last entry
-    // either.
+    // Check whether we have lost entries that only a newer snapshot contained. That is the case if the
+    // snapshot is corrupt or missing, and the log doesn't contain the snapshot's last entry.
     let lacks_newest = newest.is_some_and(|newest| newest.index > start.index && !holds(newest));
     if lacks_newest {
         if holds(start) { Fit::Short } else { Fit::Gap }

@@ -15,8 +15,8 @@ pub(crate) struct Segment {
     /// The number in the file's name.
     pub(crate) number: u64,
     pub(crate) length: u64,
-    /// The decoded header. A header with a different segment number counts as invalid, because it means that
-    /// the file was reused and has no new header yet, or that a write was misdirected.
+    /// The decoded header. A header whose segment number doesn't match the file name is treated as invalid.
+    /// Either the file was reused and has no new header yet, or a write went to the wrong place.
     pub(crate) head: Decoded<SegmentHeader>,
 }
 

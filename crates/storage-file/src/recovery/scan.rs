@@ -61,10 +61,12 @@ pub(crate) struct Scan {
 pub(crate) struct EntrySink<'a> {
     /// The snapshot's last entry. Only the entries after it are delivered.
     pub(crate) start: EntryId,
-    /// The newest segment whose base is at or before `start`. Older segments deliver no entries, because any
-    /// that they have after `start` were truncated before this segment was started.
+    /// The number of the first segment that can deliver entries, which is the newest one that begins at or
+    /// before `start`. If an older segment has entries after `start`, they were truncated before this segment
+    /// was created.
     pub(crate) first: u64,
-    /// No truncation removes entries up to this index, so they can be delivered immediately.
+    /// Entries up to this index can be delivered immediately, because no truncation later in the log removes
+    /// them.
     pub(crate) stable_until: Index,
     pub(crate) entry: &'a mut dyn FnMut(Entry),
 }
@@ -188,8 +190,8 @@ impl Scan {
         Ok(true)
     }
 
-    /// Returns the checksum seed for searching a segment for records. If the segment has no valid header,
-    /// assumes that it directly followed the last valid batch.
+    /// Returns the initial CRC value to use when searching a segment for records. If the segment has no valid
+    /// header to provide it, assumes that the segment directly follows the last valid batch.
     pub(crate) fn seed(&self, segment: &Segment, identity: Option<Identity>) -> u32 {
         match (segment.header(), self.tail) {
             (Some(header), _) => header.seed,

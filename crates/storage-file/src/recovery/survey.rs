@@ -36,8 +36,8 @@ pub(crate) struct Survey {
     /// Name of the matching row in the decision table.
     pub(crate) row: &'static str,
     pub(crate) verdict: Verdict,
-    /// According to the manifest, no truncation in the log removes entries up to this index. Zero if all
-    /// entries must be held back until the scan is complete.
+    /// The highest index that can be delivered during the scan, because the manifest shows that no truncation
+    /// removes it. Zero if all entries must be held back until the scan is complete.
     pub(crate) stable_until: Index,
     /// The problems that were found, with their locations and consequences.
     pub(crate) findings: Vec<Finding>,
@@ -92,9 +92,10 @@ impl Survey {
         findings.extend(finding::headerless(&segments, &log_segments, &manifest).map(finding::of_headerless));
         let newest = newest_of(&snapshots, &manifest);
         let format = format_of(&copies, &segments, &snapshots);
-        // Deliver entries during the scan only if nothing found so far could invalidate them. Otherwise, hold
-        // them back until the whole log is read. That includes the case of an unfinished log repair, in which
-        // the snapshot may be older than the one from which the log was restarted.
+        // Deliver entries during the scan only if nothing that we've found so far could invalidate them.
+        // Otherwise, hold them back until the whole log is read. We also hold them back during an unfinished
+        // log repair, because the log may have been restarted from a newer snapshot than the one that we
+        // have.
         let certain = usable == newest
             && format == Format::Ours
             && copies.newest().is_some()
@@ -108,7 +109,8 @@ impl Survey {
         let first = log_segments.iter().rev().find(begins).map_or(0, |segment| segment.number);
         let mut wanted = match entry {
             Some(entry) => EntrySink { start, first, stable_until, entry },
-            // No entry comes after `MAX_ENTRY_ID`, so none is delivered or held back.
+            // The caller doesn't want any entries. No entry comes after `MAX_ENTRY_ID`, so starting there
+            // means that none is delivered or held in memory.
             None => EntrySink { start: MAX_ENTRY_ID, first, stable_until, entry: &mut none },
         };
         let scanned = scan_needed(&mut log_segments, start, &mut wanted, &mut findings, &mut read)?;
@@ -185,7 +187,8 @@ impl Survey {
     }
 
     /// Returns the index that the log must reach before the server may vote. This is the highest index that
-    /// the server may have acknowledged, or the one from an unfinished earlier repair if that is higher.
+    /// the server may have acknowledged. If an earlier repair is unfinished and has a higher target, returns
+    /// that target instead.
     pub(crate) fn repair_until(&self) -> Option<Index> {
         let missing = (self.verdict == Verdict::Abstain).then(|| {
             let snapshot = self.newest_snapshot().map_or(Index::ZERO, |last| last.index);
@@ -194,8 +197,9 @@ impl Survey {
         self.manifest().repair_until.into_iter().chain(missing).max()
     }
 
-    /// Returns descriptions of the corruption for the server's status. Findings that affect the verdict omit
-    /// their consequences, because the status reports the repair's progress separately.
+    /// Returns descriptions of the corruption, to be shown in the server's status. For problems that affect
+    /// how the server starts, the description omits the consequences, because the status reports the repair's
+    /// progress separately.
     pub(crate) fn corruption(&self) -> Vec<String> {
         let (harmless, log) = self.findings.split_at(self.advisory_findings);
         harmless.iter().map(ToString::to_string).chain(log.iter().map(Finding::found)).collect()
@@ -252,8 +256,8 @@ fn foreign(survey: &Survey) -> String {
     format!("{name} {}", finding::FOREIGN)
 }
 
-/// Scans the log, skipping any corruption that the snapshot ending at `start` makes irrelevant. The skipped
-/// segments are removed from `log_segments`.
+/// Scans the log, skipping corrupt segments if the snapshot that ends at `start` makes them unnecessary. The
+/// skipped segments are removed from `log_segments`.
 fn scan_needed(
     log_segments: &mut Vec<Segment>,
     start: EntryId,
@@ -263,8 +267,9 @@ fn scan_needed(
 ) -> Result<Scan, StorageError> {
     loop {
         let scanned = scan(log_segments, wanted, read)?;
-        // If the scan stopped early, look for a later segment whose base the snapshot covers. All entries
-        // after the snapshot are in the newest such segment or its successors, so we can rescan from there.
+        // If the scan stopped early, look for a later segment that begins at or before the end of the
+        // snapshot. The newest such segment and its successors contain all entries after the snapshot, so we
+        // can rescan from there.
         let covers = |segment: &Segment| {
             let base = segment.header().map(|header| header.base.index);
             start.index > Index::ZERO && base.is_some_and(|base| base <= start.index)

@@ -17,8 +17,8 @@ pub(crate) enum Format {
 /// State of the manifest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ManifestState {
-    /// No copy was ever complete. Either there is none, or there is only a first copy that a crash may have
-    /// left unfinished.
+    /// The manifest was never completely written. Either no copy exists, or only the first copy does and a
+    /// crash may have left it unfinished.
     NeverComplete,
     /// At least one copy is valid.
     Whole,
@@ -27,7 +27,7 @@ pub(crate) enum ManifestState {
     Lost,
 }
 
-/// Evidence from outside the log that it continued after its last valid batch.
+/// Evidence from the sync mark or the manifest that the log once extended beyond its last valid batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Evidence {
     Nothing,
@@ -50,8 +50,9 @@ pub(crate) enum Behind {
 /// How the log relates to the snapshots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fit {
-    /// The log contains the last entry of the newest valid snapshot, or starts immediately after it. If a
-    /// newer snapshot is corrupt or missing, the log contains its last entry too.
+    /// The log continues from the newest valid snapshot: it either contains that snapshot's last entry or
+    /// starts immediately after it. If a newer snapshot is corrupt or missing, the log contains the newer
+    /// snapshot's last entry too.
     Joined,
     /// The log conflicts with the snapshot or ends before it, because the server crashed between publishing a
     /// leader's snapshot and truncating the log. The log is emptied, and continues after the snapshot.

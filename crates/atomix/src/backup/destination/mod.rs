@@ -75,7 +75,7 @@ impl Saved {
 pub(super) struct Target {
     /// The absolute path of the file, after following symbolic links.
     path: PathBuf,
-    /// The header of the backup that the file contained when this run started, if any.
+    /// The header of the backup that was already in the file when we started, if there was one.
     before: Option<Header>,
     /// How long to wait for another run to release the lock file.
     limit: Duration,
@@ -164,8 +164,9 @@ impl Target {
     /// Durably preserves the existing backup under another name, and returns its new path.
     fn set_aside(&self, theirs: &Header, ours: &Header) -> io::Result<PathBuf> {
         let aside = self.path.with_added_extension(if ours.may_continue(theirs) {
-            // A cluster may replace all of its members in every deployment. Use a fixed name, so that the
-            // backups from earlier deployments overwrite each other instead of filling the disk.
+            // The existing backup has no members in common with ours, which can happen after every
+            // deployment. Use a fixed name, so that such backups overwrite each other instead of filling the
+            // disk.
             "other-members".into()
         } else {
             // Including the checksum keeps the name from colliding with that of a different backup.

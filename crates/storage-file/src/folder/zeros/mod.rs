@@ -28,8 +28,9 @@ const ZEROS: &[u8] = &[0; 256 << 10];
 const PAUSE: Duration = Duration::from_millis(50);
 /// The number of bytes between syncs when the background thread fills a file without pausing.
 const ZEROS_PER_SYNC: u64 = 4 << 20;
-/// If a file wasn't prepared in advance, `allocate` fills it with zeros only if it is at most this long. By
-/// default, a server's first segment has this length.
+/// The maximum length of a file that `allocate` fills with zeros while the caller waits. For a longer file
+/// that wasn't prepared in advance, it only reserves the space if it can. By default, a server's first
+/// segment has this length.
 const MAX_INLINE_BYTES: u64 = 8 << 20;
 
 /// Creates zero-filled files, and manages the one that is being prepared in the background.
@@ -44,7 +45,8 @@ pub(super) struct Zeros {
 struct Prepared {
     name: String,
     length: u64,
-    /// The thread holds this lock while it changes the file, but not while it syncs or pauses.
+    /// The background thread's progress. The thread holds this lock while it changes the file, but not while
+    /// it syncs or pauses.
     stage: Arc<Mutex<Stage>>,
     thread: JoinHandle<io::Result<()>>,
 }
@@ -97,7 +99,8 @@ impl Zeros {
         }
         let stage = Arc::new(Mutex::new(Stage::Announced));
         let (folder, file, shared) = (folder.clone(), name.to_owned(), stage.clone());
-        // Don't pause for the first segment, because there are no log syncs to delay yet.
+        // Pausing between writes keeps this thread from delaying the log's syncs. That isn't necessary for
+        // the first segment, because the log has nothing to sync yet.
         let pause = (name != names::segment(1)).then_some(PAUSE);
         let run = move || fill_in_background(&folder, &file, length, pause, &shared);
         // If the thread can't be spawned, `allocate` creates the file when it is needed.
@@ -124,10 +127,11 @@ impl Zeros {
         }
         drop(stage);
         prepared.thread.thread().unpark();
-        // Wait for the thread unless the file is usable as it is. A file of the wrong length will be
-        // replaced, and its space is freed only once the thread closes it.
+        // Unless the file can be used right away, wait for the thread to finish. That includes a file of the
+        // wrong length: it will be replaced, but its space isn't freed until the thread closes it.
         let is_usable = if is_right && before == Stage::Reserved && !prepared.thread.is_finished() {
-            // The thread may be in the middle of a sync, so leave it to a later call to collect its result.
+            // Don't wait for the thread, which may be in the middle of a sync. A later call will collect its
+            // result.
             prepared.name = format!("{name} (in use)");
             self.prepared = Some(prepared);
             true
