@@ -21,8 +21,8 @@ use crate::listener::HANDSHAKES_PER_HOST;
 
 /// The maximum number of concurrent outgoing handshakes per queue.
 ///
-/// An address has separate queues for handshakes with and without a server certificate. Together, they stay
-/// within the listener's limit for one host.
+/// An address can have two queues, depending on whether this end presents a server certificate. Together,
+/// they stay within the listener's limit for one host.
 pub(crate) const DIALS: usize = HANDSHAKES_PER_HOST / 2;
 /// How long a dial waits before it first checks whether other dials are succeeding. This is shorter than a
 /// session's shortest connection timeout.

@@ -72,9 +72,9 @@ impl Atomix {
             |reason| Error::Unreachable { tried: servers.iter().map(ToString::to_string).collect(), reason };
         let Some(client) = session.client() else { return Ok(session) };
         let is_open = || !client.state().is_final();
-        // A new session can't open until the application drops its lost guards. With `wait_for_recovery`,
-        // stop waiting as soon as those guards have been held for too long. Without it, the application has
-        // the whole connect timeout to drop them.
+        // By default, a new session can't open until the application drops its lost guards. With
+        // `wait_for_recovery`, stop waiting as soon as those guards have been held for too long. Without it,
+        // the application has the whole connect timeout to drop them.
         let is_decided = || is_open() || client.lets_calls_wait() && client.is_overdue();
         match timeout(*connect_timeout, client.recovered(is_decided)).await {
             Ok(true) if !client.is_overdue() => Ok(session),

@@ -21,9 +21,9 @@ pub(super) fn examine(evidence: &Evidence, findings: &mut Vec<Finding>) {
         let own = server.setup.iter().flat_map(|setup| &setup.slow_calls);
         calls.extend(own.filter(|call| call.age < Some(FINDING_LIFETIME)).map(|call| (status, call)));
     }
-    // Every server runs the same commands, so several may report the same slow one. Sort the most useful
-    // report first and drop the duplicates. Prefer a report that identifies the client, because only the
-    // leader knows who sent a command that is still running.
+    // Several servers may report the same slow command, because they all apply the same log. Sort the most
+    // useful report first and drop the duplicates. Prefer a report that identifies the client. While a
+    // command is still running, only the leader knows who sent it.
     calls.sort_by_key(|(status, call)| {
         (!hangs(status, call), call.age.is_some(), call.client.is_empty(), Reverse(call.duration))
     });

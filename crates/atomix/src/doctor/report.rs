@@ -30,7 +30,7 @@ pub struct Report {
     pub busiest_clients: Vec<BusyClient>,
     /// The three resources with the most requests per second.
     pub busiest_resources: Vec<BusyResource>,
-    /// The three longest-waiting clients, with at most one per resource.
+    /// The longest-waiting participant at each of the three resources with the longest waits.
     pub longest_waits: Vec<Participant>,
 }
 

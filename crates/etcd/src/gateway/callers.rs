@@ -55,7 +55,7 @@ impl Callers {
         local: Local,
     ) -> Self {
         // Don't report the server's process as the owner of these sessions, because etcd clients cause some
-        // of their traffic, namely health probes and the read after each burst of writes.
+        // of their traffic, such as health probes and the read after each burst of writes.
         let builder = builder.on_behalf_of(&Introduction::default());
         Callers {
             own: Caller::new(builder, servers, local.clone(), false),

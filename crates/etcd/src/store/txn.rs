@@ -13,8 +13,9 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 /// The lease ID of a key that has no lease.
 pub(crate) const NO_LEASE: i64 = 0;
 
-/// Returns the cost of operating on a key of `bytes` bytes, for use in limits and budgets. A short key costs
-/// 1, and longer keys cost more because they take longer to compare.
+/// Returns the cost of an operation on one key, for use in limits and budgets. `bytes` is the amount of key
+/// and value data involved. The cost starts at 1 and grows with `bytes`, because more data takes longer to
+/// compare.
 pub(super) fn weight(bytes: usize) -> usize {
     1 + bytes / 1_024
 }

@@ -124,8 +124,8 @@ impl Client {
             let is_kept = kept.is_some();
             let handle = match kept.take() {
                 Some(handle) => handle,
-                // If opening the resource fails, the caller's write was never sent, so report the error as
-                // *not done*.
+                // If opening the resource fails, this request's write hasn't taken effect, so report the
+                // error as *not done*.
                 None => {
                     self.keep(path, open().await.map_err(|problem| self.explain(path, problem.of_read()))?)
                 }

@@ -14,8 +14,8 @@ pub(super) struct Rejection {
 }
 
 impl Rejection {
-    /// Rejects a release because the session still holds the grant. The response includes the current grant
-    /// number.
+    /// Rejects a release, or a request to stop waiting, because the session holds the grant. The response
+    /// includes the current grant number.
     pub(super) fn still_held(grant: u64, detail: impl Display) -> Self {
         Rejection { problem: Problem::new(Code::Refused, detail), fields: json!({"grant": grant}) }
     }

@@ -276,8 +276,8 @@ impl State {
     /// which directions are cut.
     fn cut_off(&mut self, Injection { fault, machine, until, detail, random_faults_end }: Injection) {
         // For half of the random faults, also reset the connections, as if they had timed out. If a partition
-        // only delayed packets, every log entry would eventually arrive, and no follower would ever have to
-        // catch up from a snapshot.
+        // only delayed packets, every log entry would eventually arrive, so the partition wouldn't test
+        // catching up from a snapshot.
         let breaks = random_faults_end.is_some() && detail >> 63 == 1;
         if fault == Fault::Isolate {
             return self.separate(machine, &[ALL], (true, true), until, breaks);

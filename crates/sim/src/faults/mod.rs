@@ -186,7 +186,7 @@ impl World {
             "none of the faults {kinds:?} applies to any machine; start the cluster and the programs first"
         );
         // Use only a random subset of the fault types. A run with just a few types can reach states that a
-        // run with all of them wouldn't.
+        // run with all of them is unlikely to reach.
         let share = self.faults.random_range(0.15..0.7);
         let some: Vec<Fault> = possible.iter().copied().filter(|_| self.faults.random_bool(share)).collect();
         let kinds = if some.is_empty() { possible } else { some };

@@ -31,8 +31,9 @@ use crate::{Disk, names};
 const OPEN_FILES: usize = 64;
 /// How long to wait before retrying an open that failed for lack of file descriptors.
 const SHORTAGE_PAUSE: Duration = Duration::from_millis(50);
-/// Syncing a segment also checks that the directory and its files weren't moved or deleted, but at most once
-/// per this interval. Each check costs as much as a few writes.
+/// Syncing a segment also checks that the segment and the directory are still in place. The full check runs
+/// at most once per this interval, because it costs as much as a few writes. A deleted segment is still
+/// detected immediately.
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// The maximum number of buffers in one vectored write (`IOV_MAX`).
 const PARTS: usize = 1024;

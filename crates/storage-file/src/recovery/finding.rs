@@ -182,7 +182,7 @@ fn of_missing(survey: &Survey) -> Vec<Finding> {
         ),
     };
     let file = scanned.tail.map(|tail| {
-        // Choose the file to name in the finding. If entries are missing before the log, name its first
+        // Choose the file to name in the finding. If there is a gap after the snapshot, name the log's first
         // segment. Otherwise, name the segment in which the log ends.
         let begin = survey.log_segments.first().filter(|_| survey.facts.fit == Fit::Gap);
         names::segment(begin.map_or(tail.segment, |segment| segment.number))

@@ -61,9 +61,9 @@ pub(crate) struct Scan {
 pub(crate) struct EntrySink<'a> {
     /// The snapshot's last entry. Only the entries after it are delivered.
     pub(crate) start: EntryId,
-    /// The number of the first segment that can deliver entries, which is the newest one that begins at or
-    /// before `start`. If an older segment has entries after `start`, they were truncated before this segment
-    /// was created.
+    /// The number of the first segment that can deliver entries. This is the newest segment whose base (the
+    /// entry just before the segment) is at or before `start`. If an older segment has entries after `start`,
+    /// they were truncated before this segment was created.
     pub(crate) first: u64,
     /// Entries up to this index can be delivered immediately, because no truncation later in the log removes
     /// them.

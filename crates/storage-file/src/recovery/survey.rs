@@ -267,9 +267,9 @@ fn scan_needed(
 ) -> Result<Scan, StorageError> {
     loop {
         let scanned = scan(log_segments, wanted, read)?;
-        // If the scan stopped early, look for a later segment that begins at or before the end of the
-        // snapshot. The newest such segment and its successors contain all entries after the snapshot, so we
-        // can rescan from there.
+        // If the scan stopped early, look for a later segment whose base (the entry just before the segment)
+        // is covered by the snapshot. The newest such segment and its successors contain all entries after
+        // the snapshot, so we can rescan from there.
         let covers = |segment: &Segment| {
             let base = segment.header().map(|header| header.base.index);
             start.index > Index::ZERO && base.is_some_and(|base| base <= start.index)

@@ -144,7 +144,8 @@ impl<'a> Run<'a> {
         let mut handles = Handles::default();
         let places = Vec::from_iter(self.plan.places());
         for place in places {
-            // If opening a resource fails, the transaction was never sent, so report the error as *not done*.
+            // If opening a resource fails, this request's transaction hasn't taken effect, so report the
+            // error as *not done*.
             let failed = |error| blame(place, client.explain(&place.path, Problem::from(error).of_read()));
             if !handles.open_kept(client, place).await.map_err(failed)? {
                 return Ok(Outcome::Unmet(place));

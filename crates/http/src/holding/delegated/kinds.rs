@@ -26,8 +26,8 @@ const READER: Reader = Reader(1);
 pub(super) struct Request {
     pub(super) ask: Ask,
     pub(super) resource_kind: &'static str,
-    /// Decodes the resource's reply if the request was neither granted nor queued. Returns `Ok` if the
-    /// request failed only because other clients hold what it asked for.
+    /// Decodes the resource's reply if the request was neither granted nor queued. Returns `Ok` if the only
+    /// reason is that nothing is available yet, as with a held lock or an empty queue.
     pub(super) refusal: fn(&Bytes) -> Result<()>,
 }
 

@@ -77,8 +77,8 @@ pub(in crate::holding) struct SessionRequest {
 struct Contact<'a> {
     session_request: &'a SessionRequest,
     client: Arc<Client>,
-    /// The session of the gateway's own client (see `Caller::holding_client`), through which the commands for
-    /// the delegated session are sent.
+    /// The session of the client from `Caller::holding_client`, through which the commands for the delegated
+    /// session are sent.
     session: Arc<dyn Session>,
     /// The time when the gateway started handling the request. The caller must have sent the request before
     /// this time.
