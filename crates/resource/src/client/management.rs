@@ -82,8 +82,9 @@ pub enum Resumed {
     Resumed,
     /// There is no stopped resource at the path.
     NotStopped,
-    /// The resource remains stopped, because at least one server hasn't been upgraded to a newer code
-    /// revision since the resource stopped. See [`Resource::REVISION`](crate::Resource::REVISION).
+    /// The resource remains stopped, because the cluster hasn't enabled a newer code revision since the
+    /// resource stopped. A revision can't be enabled until all servers have it. See
+    /// [`Resource::REVISION`](crate::Resource::REVISION).
     SameCode,
     /// The resource stopped again. Its code panicked while catching up on the timers and ended sessions that
     /// it had missed.

@@ -17,8 +17,8 @@ use serde::de::{
     SeqAccess, VariantAccess, Visitor,
 };
 
-/// The number of times to deserialize each type. Repeating this explores all enum variants, because an enum
-/// produces its next variant each time it is deserialized.
+/// The number of times to deserialize each type. An enum produces its next variant each time it is
+/// deserialized, so repeated passes explore different variants.
 const PASSES: usize = 256;
 
 /// Identifies a type by its name and the names of its fields or variants. The name alone isn't enough,

@@ -59,8 +59,8 @@ impl State {
     pub(crate) fn record_token(&mut self, cx: &EntryContext<'_>, resource: ResourceId) {
         // Tokens are normally recorded only after the fencing announcement, which asks each lock for its
         // current tokens. A custom lock that doesn't report its tokens can't provide them then, so record
-        // those from the start. This can't make servers diverge, because an application that was built before
-        // this feature has no such lock.
+        // those as soon as the feature is enabled. This can't make servers diverge, because an application
+        // that was built before this feature has no such lock.
         let forgets_tokens = || {
             let slot = self.resources.get(&resource).filter(|slot| is_user_defined(slot.kind));
             slot.is_some_and(|slot| guarded(|| slot.machine.held_tokens()).is_ok_and(|held| held.is_none()))
@@ -118,8 +118,8 @@ impl State {
 }
 
 impl Registry {
-    /// Applies an operation. If the operation is fenced and a client has sent the fencing announcement, first
-    /// checks the token with the lock that issued it.
+    /// Applies an operation. If the operation is wrapped or marked, and a client has sent the fencing
+    /// announcement, first checks its token with the lock that issued it.
     pub(crate) fn apply_operation(
         &mut self,
         cx: &mut EntryContext<'_>,

@@ -306,7 +306,7 @@ impl Context<'_> {
     }
 
     /// Returns the size of the events published so far, in bytes. [`Deadlines`](crate::parts::Deadlines) uses
-    /// it to decide when to stop expiring keys.
+    /// it to limit how many keys expire in one log entry.
     ///
     /// Once the [`EVENT_ROOM`] feature is enabled, this includes the events that other resources published in
     /// the same log entry, because a client receives all of an entry's events in one frame.

@@ -56,8 +56,7 @@ pub enum Standing {
     Waiting,
     /// The request was granted, and still holds what it asked for.
     Held(Held),
-    /// The request's lock or permit was revoked. No other request can acquire it until the holder releases
-    /// it.
+    /// The request's lock or permit was revoked. No other request can acquire it until it is released.
     Revoked,
     /// The request is neither waiting nor holding anything.
     Gone,

@@ -254,8 +254,8 @@ pub struct Promise {
     pub number: u64,
     /// The name under which the grant was requested.
     pub name: Name,
-    /// How long the caller is guaranteed to keep the grant, in milliseconds of cluster time. The period
-    /// starts at the log entry that produced this response.
+    /// How long the grant is guaranteed not to go to another request, in milliseconds of cluster time. The
+    /// period starts at the log entry that produced this response.
     pub valid_ms: u64,
     /// The ID of the resource that issued the grant.
     pub resource: ResourceId,

@@ -19,7 +19,8 @@ use crate::map::error::WatchEnd;
 use crate::map::table::op::{MapEvent, Scope};
 use crate::map::table::spans::Spans;
 
-/// An event and its log index. The event is an `Err` if it couldn't be decoded.
+/// An event and its log index. An `Err` takes the event's place if it couldn't be decoded, or if the servers
+/// dropped events because the watch lagged.
 pub(super) type IndexedEvent = (Index, Result<MapEvent, WatchEnd>);
 
 /// The registry of an open map's streams in one session. It is shared by the map's clones and their streams.

@@ -163,7 +163,7 @@ where
 #[derive(Default)]
 struct Writes {
     outstanding: VecDeque<PendingWrite>,
-    /// The number of writes that succeeded or whose outcome is unknown.
+    /// The number of writes that took effect, or whose outcome is unknown.
     effective: usize,
     /// The error that stopped the copy, if any.
     failure: Option<MapError>,

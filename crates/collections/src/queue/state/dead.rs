@@ -19,8 +19,8 @@ impl Queue {
         }
         let Some(mut task) = self.dead.remove(&id) else { return false };
         task.item.attempts = 0;
-        // The due time can be in the future. This happens if the attempt timed out, and the worker then
-        // reported a permanent failure while the task was waiting for its backoff.
+        // The due time can be in the future, for example if the attempt timed out and the worker then
+        // reported a permanent failure during the task's backoff.
         task.details.due = task.details.due.min(cx.time());
         self.add_waiting(id, task);
         self.lead_group(id);

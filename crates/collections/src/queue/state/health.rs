@@ -14,8 +14,8 @@ use serde::{Deserialize, Serialize};
 /// Once other workers complete this many tasks that a worker failed, its next failure marks it as unhealthy.
 /// Flaky tasks could reach a lower threshold by chance.
 const UNHEALTHY_THRESHOLD: u32 = 3;
-/// When a task that one worker failed is completed by another, the first worker's penalty grows by the task's
-/// run time multiplied by this factor.
+/// When a task that one worker failed is completed by another, the first worker's penalty grows by the
+/// successful attempt's run time multiplied by this factor.
 const PENALTY_FACTOR: u32 = 4;
 /// The maximum penalty, which is the total time that a failing worker may have to pause. Each pause uses up
 /// half of the penalty, so a worker that has recovered waits for at most half of this time.

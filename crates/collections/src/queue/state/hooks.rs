@@ -38,8 +38,8 @@ impl Queue {
         self.len() > 0 || keeps_settings || keeps_records || !self.outcomes.is_empty()
     }
 
-    /// Returns whether a command would leave the queue configured or paused. Such a queue is kept even when
-    /// it is unused.
+    /// Returns whether a command would leave the queue paused, configured or with non-default settings. Such
+    /// a queue is kept even when it is unused.
     fn gets_settings(&self, command: u16, body: &Bytes) -> bool {
         let is_own = |settings: QueueSettings| settings != QueueSettings::default();
         match command {

@@ -4,8 +4,8 @@
 pub(in crate::bus) const MESSAGE_BYTES: usize = 2 << 20;
 /// The default limit on the total size of a client's unfinished requests.
 pub(in crate::bus) const UNFINISHED_BYTES: usize = 256 << 20;
-/// A client stops sending to a consumer once the requests that may still be in that consumer's queue add up
-/// to this many bytes.
+/// A client stops sending to a consumer once this many bytes of its own requests may still be in that
+/// consumer's queue.
 pub(in crate::bus) const SENT_BYTES: usize = 4 << 20;
 /// The base limit on the size of the requests that are queued for one name in one client.
 pub(in crate::bus) const QUEUE_BYTES: usize = 64 << 20;

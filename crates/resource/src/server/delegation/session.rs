@@ -12,8 +12,8 @@ use crate::state::delegation::Absence;
 use crate::wire::delegation::{Call, Name, Origin, wake_address};
 use crate::wire::receipts::{Hash, hash};
 
-/// How long a request is kept when no gateway is polling for it, whether it is still queued or was already
-/// granted. If a gateway crashes, other clients may be blocked for this long.
+/// The maximum time for which a request is kept when no gateway is polling for it, whether it is still queued
+/// or was already granted. If a gateway crashes, other clients may be blocked for this long.
 pub(super) const LINGER: Duration = Duration::from_secs(2);
 /// The extra time that sessions and waiting requests get after a leader change. This is the default session
 /// timeout, within which a gateway either reconnects or loses its own session.

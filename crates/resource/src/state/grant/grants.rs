@@ -92,11 +92,11 @@ pub struct Grants<C: Capacity, E = GrantEvent<()>> {
     /// The log index of the last call to `revoke`. Any grant in `held` whose token is at most this index was
     /// revoked, but hasn't been released yet.
     revoked: Index,
-    /// The waiting requests. Invariant: unless `rest` is set, the first request that could be granted wants
-    /// more capacity than is free.
+    /// The waiting requests. Invariant: unless `rest` is set, the request that is next in line wants more
+    /// capacity than is free.
     queue: WaitQueue<C::Wants>,
-    /// Set when `serve` reaches its limit before it has granted every request that fits. The timer is due
-    /// immediately, so that the next log entry continues the work.
+    /// Set when `serve` reaches its limit on grants per log entry. The timer is due immediately, so that the
+    /// next log entry can grant any remaining requests that fit.
     rest: Option<TimerId>,
     /// Set by a forced deletion. No more requests are granted, and the resource is deleted when the last
     /// grant is released.

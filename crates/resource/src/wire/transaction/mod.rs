@@ -36,7 +36,7 @@ pub(crate) const CHANGED_BYTES: usize = 512 << 10;
 
 /// The first byte of an encoded [`Decision`].
 const DECISION: u8 = 61;
-/// The maximum length of a response that an [`Expectation`] stores in full, in bytes. For a longer response,
+/// The maximum length of a response that `Expectation::same` stores in full, in bytes. For a longer response,
 /// it stores only the hash.
 const SHORT_REPLY: usize = 48;
 

@@ -214,7 +214,7 @@ impl Schedule {
     }
 
     /// Converts a span that ends at a tick (a scheduled time) to local time. Returns `None` if the schedule
-    /// has no time zone.
+    /// has no time zone, or if `Cron::local` can't convert the span.
     #[cfg_attr(not(feature = "cron"), expect(unused_variables, reason = "only cron has time zones"))]
     fn local(&self, span: Span) -> Option<Span> {
         match &self.times {

@@ -23,7 +23,7 @@ pub(super) fn open(
 }
 
 /// Proposes the `wanted` settings to the queue. Returns an error if the queue keeps settings that conflict
-/// with them.
+/// with them, unless those were set with `configure`.
 async fn agree(handle: &Handle<Queue>, wanted: Option<QueueSettings>) -> Result<(), ResourceError> {
     let own = wanted.filter(|wanted| *wanted != QueueSettings::default());
     let found = declare(handle, own).await?;

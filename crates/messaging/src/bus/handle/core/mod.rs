@@ -358,8 +358,9 @@ impl Core {
                 for number in lost {
                     self.end(number, Err(BusError::Disconnected));
                 }
-                // A consumer that rejected a request is penalized until it answers our probe with `Ready`.
-                // That answer can't arrive once the connection is gone, so end the penalty now.
+                // A `Ready` frame in response to our probe would normally cut short the penalty for a
+                // rejected request. That frame can't arrive once the connection is gone, so end the penalty
+                // now.
                 self.update_all(place, |share| share.progressed(now));
             }
             Some(Link::Caller(Caller { is_current, .. })) => {

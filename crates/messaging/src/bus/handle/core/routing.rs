@@ -208,8 +208,9 @@ impl Core {
         }
     }
 
-    /// Probes the consumers of `name` that are stalled or have a full queue. Returns whether any requests
-    /// were requeued immediately, which happens if they were still waiting for a handshake.
+    /// Probes the consumers of `name` that are stalled, or that have reached `SENT_BYTES` of our requests.
+    /// Returns whether any requests were requeued immediately, which happens if they were still waiting for a
+    /// handshake.
     fn probe(&mut self, now: Duration, name: &Arc<str>) -> bool {
         let Some(service) = self.names.get_mut(name) else { return false };
         let mut returned = Vec::new();

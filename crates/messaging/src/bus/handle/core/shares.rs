@@ -58,9 +58,9 @@ pub(super) struct Share {
     unanswered: BTreeMap<u64, usize>,
     /// The sum of the sizes in `unanswered`.
     bytes: usize,
-    /// The limit on unanswered requests. Once it is reached, new requests wait or go to other consumers. The
-    /// window is 1 until the consumer responds, and drops back to 1 if a request is rejected, is dropped or
-    /// times out.
+    /// The soft limit on unanswered requests. Once it is reached, new requests normally wait or go to other
+    /// consumers. The window is 1 until the consumer responds, and drops back to 1 if a request is rejected,
+    /// is dropped or times out.
     window: usize,
     /// The time when the next response becomes overdue. Abandoning a request doesn't reset this time.
     due: Option<Duration>,

@@ -202,7 +202,7 @@ impl Agent<'_, '_> {
             (Stage::Promised(promised), _) => {
                 // Give the grant a new number. The caller may be asking for it again for its next job, and a
                 // delayed release from the previous job must not end it. A grant for a task keeps its number,
-                // because the task's key is never reused.
+                // because the request's idempotency key is never reused.
                 if name.key.is_none() {
                     self.session.last_number += 1;
                     promised.number = self.session.last_number;
