@@ -390,8 +390,8 @@ pub enum NotLogged {
     Forbidden,
     /// The command can't be decoded.
     Malformed,
-    /// The command opens a resource whose type isn't enabled yet, or needs a feature that most servers don't
-    /// support. The client may retry later.
+    /// The command opens a resource whose type isn't enabled yet, or the connected voters that support the
+    /// command don't form a majority. The client may retry later.
     Level,
     /// The leader's disk is full except for its reserved space, or too many other voters have full disks. The
     /// client may retry later.

@@ -147,8 +147,8 @@ features! {
     /// An application instance that keeps failing holds at most one share of the shards, even if it joins
     /// under several names.
     OneShare: "(0.1.5 one share)", V0_1_5, Registry;
-    /// Fencing tokens above 2^53 are always odd. A JSON parser that rounds such a token produces an even
-    /// number, so the result can't be mistaken for another token.
+    /// A task's fencing token is always odd if it is above 2^53. A JSON parser that rounds such a token
+    /// produces an even number, so the result can't be mistaken for another task's token.
     OddTokens: "(0.1.5 odd tokens)", V0_1_5, Registry;
     /// A task's last attempt waits for a busy worker only if the worker that would otherwise get it keeps
     /// failing. The wait also has a time limit.

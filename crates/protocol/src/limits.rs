@@ -58,8 +58,8 @@ pub const REPLY_BYTES: usize = FRAME_BYTES - crate::oversize::HEADER_BYTES;
 /// The maximum nesting depth of options, lists, maps and enum variants in postcard data that a client sends
 /// or reads.
 pub const NESTING: usize = 20_000;
-/// The maximum number of zero-sized items, such as `()`, that the lists and maps in a postcard value may
-/// contain. The limit applies to data that a client sends or reads.
+/// Limits how many items in the lists and maps of a postcard value may encode to zero bytes, as `()` does.
+/// The limit applies to data that a client sends or reads.
 pub const EMPTY_ITEMS: u64 = 1 << 22;
 /// The maximum length of a key, in bytes.
 pub const KEY_BYTES: usize = 64 << 10;

@@ -1,4 +1,4 @@
-//! The tags that identify each type of command and query. The tag is the first byte of the encoded request.
+//! The tags that identify each type of command and query. The tag is the first byte of the request's body.
 //!
 //! These numbers are part of the wire format, and must never be reused. The responses to some queries start
 //! with the same tag as the query.

@@ -10,7 +10,7 @@ use clap::{Arg, Args, Command};
 
 use super::{Cluster, output};
 
-/// The commands that run or check a server. Unlike other commands, these reject a global option that they
+/// The commands that run or check a server. Unlike other commands, these reject a connection option that they
 /// don't support, because silently ignoring an option such as `--tls-ca` would be dangerous.
 const SERVERS: [&str; 3] = ["serve", "dev", "config"];
 

@@ -47,9 +47,9 @@ pub(super) struct Killer {
 }
 
 impl Killer {
-    /// Kills the command's process group and prepares to scan for the remaining processes. The supervisor
-    /// belongs to that group, so it avoids killing itself by temporarily joining `refuge`, another group in
-    /// the same session.
+    /// Kills the command's process group and prepares to scan for the remaining processes. If the caller is
+    /// the supervisor, it belongs to that group. `refuge` is another group in the same session, which the
+    /// supervisor can join temporarily to avoid killing itself.
     pub(super) fn begin(descendants: &Descendants, refuge: Option<Pid>) -> Self {
         kill_group(descendants.supervisor, refuge);
         let oldest = descendants.supervisor.as_raw_pid();

@@ -139,8 +139,8 @@ impl LockoutGuard {
 }
 
 /// Checks whether all clients with the `manage` permission at `/` are locked out, and if so returns the name
-/// of one of them. A client is locked out if it has no token and isn't `anonymous`. We needn't check that
-/// such a client exists, because the cluster does that.
+/// of one of them. A client is locked out if it has no token and isn't `anonymous`. Returns `None` if no
+/// client has that permission, because the cluster itself rejects such a set of rules.
 fn locked_out(Listing { rules, tokens }: &Listing) -> Option<&str> {
     let manages = |rule: &&Rule| rule.right == Right::Manage && rule.prefix == "/";
     let managers = || rules.iter().filter(manages).map(|rule| &*rule.client);

@@ -38,9 +38,9 @@ pub(crate) struct TurnBudget {
     client_frames: usize,
     /// When this turn took its first client event.
     clients_since: Option<LocalTime>,
-    /// The connection whose frames `next` just returned, unless it already has priority. Those frames may
-    /// have completed a handshake, so the following call to `next` first checks whether the connection
-    /// belongs to a cluster member or a relay.
+    /// The connection whose frames `next` just returned, unless it took them from `try_next_preferred`. Those
+    /// frames may have completed a handshake, so the following call to `next` first checks whether the
+    /// connection belongs to a cluster member or a relay.
     candidate: Option<u64>,
     /// Whether the turn reached a limit, in which case more events may be waiting.
     pub(crate) is_full: bool,

@@ -69,9 +69,9 @@ pub(super) async fn run(
     Ok(())
 }
 
-/// Writes a new backup under the `UNVERIFIED` name. If the disk is full, removes all but `keep` of the old
-/// backups and tries once more. The new backup doesn't count toward `keep` at that point, because the retry
-/// may fail too.
+/// Writes a new backup under the `UNVERIFIED` name. If the disk is full, calls `remove_older`, and tries once
+/// more if that removed any backups. The new backup doesn't count toward `keep` at that point, because the
+/// retry may fail too.
 async fn save(atomix: &Atomix, directory: &Path, keep: NonZeroUsize) -> Result<(Saved, ClusterId)> {
     let unverified = directory.join(UNVERIFIED);
     let mut saved = atomix.save_unreported(&unverified).await;

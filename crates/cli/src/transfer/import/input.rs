@@ -137,9 +137,9 @@ impl Input {
         })
     }
 
-    /// Looks for two records with the same key or name, and returns their line numbers. A rerun task doesn't
-    /// count as a duplicate if it follows a regular task with the same key. Uses 16 bytes of memory per
-    /// record.
+    /// Looks for two records that set the same data (see `Record::identity`), and returns their line numbers.
+    /// A rerun task doesn't count as a duplicate if it follows a regular task with the same key. Uses 16
+    /// bytes of memory per record.
     fn repetition(&self, resource: &Resource) -> Result<Option<[u32; 2]>> {
         let mut hashes = Vec::with_capacity(resource.records as usize);
         for record in self.records(resource) {

@@ -81,7 +81,8 @@ pub(super) struct Membership {
     pub(super) has_doubtful_join: bool,
     /// Whether the cluster may list this client as a member.
     pub(super) may_be_listed: bool,
-    /// The calls to `serve` that are still running. The client remains a member as long as there are any.
+    /// The calls to `serve` that are still running. While there are any, dropping the group's handles doesn't
+    /// make the client leave.
     pub(super) servers: Vec<Weak<GroupInner>>,
     /// The most recently assigned `Data::number`.
     numbered: u64,

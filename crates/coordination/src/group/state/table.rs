@@ -154,8 +154,8 @@ pub(in crate::group) enum TaskStage {
     /// The caller's session ended before the task was delivered. The task is delivered only when the member
     /// has no `Waiting` tasks, and may be evicted to make space for new ones.
     Orphaned,
-    /// The member finished the task, but the caller has too many unacknowledged events to receive the output.
-    /// Until the caller catches up, the output is stored in place of the task's body.
+    /// The member finished the task, but the caller has too many bytes of unacknowledged events to receive
+    /// the output. Until the caller catches up, the output is stored in place of the task's body.
     Held,
 }
 

@@ -20,8 +20,8 @@ pub(super) struct Signals {
     /// at most this value. We store a token rather than a flag, because the request to stop can arrive before
     /// the response to the claim.
     pub(super) recalled: Index,
-    /// `None` while the guard is valid. Afterward, `Some(Some(reason))` if the shard was lost, and
-    /// `Some(None)` otherwise.
+    /// Set when the `Tenure` invalidates its guards, to `Some(Some(reason))` if the shard was lost and to
+    /// `Some(None)` otherwise. The shard can already be lost while this is still `None`.
     pub(super) end: Option<Option<Loss>>,
 }
 

@@ -93,8 +93,8 @@ impl Shards {
         cx.enforce_revocation(claim.session, through);
     }
 
-    /// Returns whether a session missed the deadline for releasing a shard. In that case, it still holds a
-    /// shard that we asked it to release and also revoked.
+    /// Returns whether a session still holds a shard that we asked it to release and that was also revoked.
+    /// This normally means that it missed the deadline, although an operator can revoke a shard too.
     pub(super) fn has_missed_deadline(&self, session: SessionId) -> bool {
         let mut grants = of_session(&self.claims, session).filter_map(|(_, shard)| self.grants.get(shard));
         grants.any(|grant| grant.is_recalled && grant.is_revoked && self.terms_of(grant.process).is_some())

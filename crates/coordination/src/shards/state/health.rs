@@ -63,8 +63,7 @@ pub(super) struct Case {
     /// The time when the shard last failed on its home member or moved back to that member, whichever is
     /// later.
     last: ClusterTime,
-    /// How long the shard ran on its home member before its most recent failure there, counting from the
-    /// previous value of `last`.
+    /// The time from the previous value of `last` to the shard's most recent failure on its home member.
     interval: Duration,
     /// Whether the shard failed on its home member since the last call to `review_health`.
     is_fresh: bool,

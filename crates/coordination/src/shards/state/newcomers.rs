@@ -46,7 +46,7 @@ struct Life {
     joined: ClusterTime,
     /// The time when the process became active.
     since: ClusterTime,
-    /// If the process exits before this time, it counts as having exited early.
+    /// The process counts as having exited early if we notice its exit before this time.
     young_until: ClusterTime,
     /// The timeout of the process's session.
     timeout: Duration,

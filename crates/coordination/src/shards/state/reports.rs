@@ -150,8 +150,9 @@ impl Shards {
             match self.supervision.health.cases.get(shard) {
                 Some(case) if matches!(case.stage, Stage::Lent(_)) => _ = lent.insert(slot.member, case),
                 // A member counts as suspended if all of its shards are lent out. Ignore a faulty shard whose
-                // handler returns errors, because it can't have made the member's other shards fail. A faulty
-                // shard that crashes the whole process could have, so that one does count.
+                // handler returns errors, because it doesn't explain why the member's other shards failed. A
+                // faulty shard that crashes the whole process could explain that, so its member isn't
+                // reported as suspended.
                 Some(case) if case.stage == Stage::Faulty && case.error.is_some() => {}
                 _ => _ = in_use.insert(slot.member),
             }

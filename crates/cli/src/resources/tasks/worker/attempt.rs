@@ -45,8 +45,8 @@ pub(super) struct Attempts<'a> {
 
 /// The outcome of an attempt.
 pub(super) enum End {
-    /// The command exited, and the run counts as an attempt. If the command failed, `error` describes the
-    /// failure and what happens to the task next.
+    /// The command exited. The run counts as an attempt unless `--postpone-on` postponed the task. If the
+    /// command failed, `error` describes the failure and what happens to the task next.
     Exited {
         code: u8,
         error: Option<String>,
