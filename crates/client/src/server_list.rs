@@ -15,8 +15,8 @@ use crate::{ClientError, DifferentClusters};
 
 /// The base time to wait for the remaining servers to report their cluster ID after the session opens.
 const MIN_WAIT: Duration = Duration::from_millis(50);
-/// The maximum extra wait on a slow network. The client adds the time that it has spent connecting to
-/// `MIN_WAIT`, but never adds more than this.
+/// The maximum extra wait on a slow network. The client extends `MIN_WAIT` by the time that connecting has
+/// taken so far, but by no more than this.
 const MAX_EXTRA_WAIT: Duration = Duration::from_millis(200);
 
 /// Parses server addresses using the transport's address format. See [`Transport::addresses`] for details.

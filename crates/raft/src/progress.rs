@@ -10,10 +10,11 @@ use crate::chunks::SnapshotSender;
 use crate::log::Log;
 use crate::pipeline::Pipeline;
 
-/// How long the leader keeps the entries that a follower needs after installing a snapshot, measured in the
-/// number of new snapshots that the leader takes.
+/// After a follower installs a snapshot, the leader keeps the entries that the follower still needs. This
+/// constant limits how long it does so, measured in the number of new snapshots that the leader takes.
 ///
-/// Otherwise, a high write rate could force the follower to install one snapshot after another forever.
+/// Without those entries, a high write rate could force the follower to install one snapshot after another
+/// forever.
 const CATCH_UP_SNAPSHOTS: u8 = 4;
 
 /// How entries are sent to a follower.

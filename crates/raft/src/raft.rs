@@ -54,7 +54,8 @@ impl Raft {
     ) -> Self {
         let mut server = Server::new(config, server, recovered, older, seed, now);
         let reported = (Role::Follower, server.hard_state.term, None);
-        // A server that is the only voter doesn't start its election timer, so that it campaigns immediately.
+        // A server that is the only voter leaves its election timer expired, so that it campaigns
+        // immediately.
         if !quorum::holds(server.log.configuration(), |voter| voter == server.id) {
             server.restart_election(now);
         }

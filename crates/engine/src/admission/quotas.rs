@@ -23,8 +23,8 @@ const MEMORY_PER_BYTE: u64 = 128;
 /// The maximum memory for the items of one batch, transaction or shard layout. This is bounded because the
 /// number of items is limited.
 const MEMORY_PER_COMMAND: u64 = 2 << 20;
-/// A lower per-byte bound for large commands, which applies in addition to `MEMORY_PER_COMMAND`. It covers
-/// data such as short task headers.
+/// A tighter upper bound on the memory per byte of a large command, which applies on top of
+/// `MEMORY_PER_COMMAND`. It covers data such as short task headers.
 const MEMORY_PER_FURTHER_BYTE: u64 = 32;
 /// The memory that an applied command is assumed to use per byte of its size, until its resource is measured.
 const MEMORY_PER_UNMEASURED_BYTE: u64 = 8;

@@ -206,9 +206,8 @@ fn view<'a>(node: &'a Node, presences: &Presences) -> Option<View<'a>> {
         };
         let is_managed = match node.roster.profiles.get(&member.id) {
             Some(profile) => profile.is_some(),
-            // This member hasn't connected, so it isn't known whether its role is automatic or fixed. Treat
-            // the role as automatic unless the member is up and reachable, so that a dead member is
-            // eventually removed.
+            // This member hasn't reported whether its role is automatic or fixed. Treat the role as automatic
+            // unless the member is up and reachable, so that a dead member is eventually removed.
             None => !presence.is_up() || !node.peers.reaches(member.id),
         };
         let health = if crashes::is_looping(node, member.id) {

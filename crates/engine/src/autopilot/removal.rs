@@ -108,7 +108,8 @@ pub(crate) fn with_referral(node: &Node, hello: &Hello, detail: String) -> Strin
 }
 
 /// If the rejection from `address` includes the leader's address, dials that address as if it were a seed. A
-/// rejection from that leader doesn't count as additional evidence of this server's removal.
+/// rejection from there counts as evidence of this server's removal only if the address is also a configured
+/// seed or a member's address.
 pub(crate) fn follow_referral(node: &mut Node, address: &Address, refusal: &Refusal) {
     let leader = refusal.detail.rsplit_once(REFERRAL).map(|(_, leader)| Address::new(leader));
     let leader = leader.filter(|leader| node.options.autopilot.is_some() && !leader.is_too_long());
@@ -172,6 +173,7 @@ pub(crate) fn weigh_refusal(node: &mut Node, address: &Address) -> bool {
     let patience = if are_seeds_unanimous { 1 } else { WEAK_EVIDENCE_WAIT_FACTOR };
     let has_lasted = refused_for >= replace_after.saturating_mul(patience);
     // The members that don't respond may be down only briefly, or they may all have been replaced. At first,
-    // require both kinds of evidence. Once the rejections have continued for a while, either one is enough.
+    // require both a witness at a member's address and enough witnesses overall. Once the rejections have
+    // continued for a while, either condition is enough.
     if has_lasted { has_own_witness || has_enough_witnesses } else { has_own_witness && has_enough_witnesses }
 }

@@ -125,7 +125,8 @@ impl Engine {
     }
 
     /// If the ACL rules changed, closes the connections that the new rules don't allow, and lowers the
-    /// session timeouts of clients that now have only read permissions (A2, A5).
+    /// session timeouts of clients that may now only read a resource whose writers can wait for them (A2,
+    /// A5).
     pub(super) fn follow_rules(&mut self) {
         if !self.node.is_lent() && self.connections.take_new_rules(&self.node) {
             self.check_clients();

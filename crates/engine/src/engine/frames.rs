@@ -110,9 +110,9 @@ impl Engine {
                     self.digests.next.get_or_insert(node.now + DIGEST_INTERVAL);
                 }
             }
-            // A leader older than 0.1.4 sends this frame to have this server replace a copy of a resource
-            // that differs from the majority's. Ignore it, because this copy may still be the only correct
-            // one.
+            // A leader older than 0.1.4 sends this frame to replace this server's state with a snapshot,
+            // because the state differs from the majority's. Ignore the frame, because this server's state
+            // may still be the only correct one.
             (LinkStage::Peer(_), Frame::Replace) if accepted => {}
             // Any process can open a connection, so act on a rejection only if this server dialed the sender
             // or has a member record for it.

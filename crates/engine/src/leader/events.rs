@@ -245,8 +245,9 @@ impl Leader {
         }
     }
 
-    /// Handles a session that the cluster has abandoned. That happens if an operator expelled it, if its
-    /// outbox overflowed, or if its client has only read permissions and acknowledged an event too late (A5).
+    /// Handles a session that the cluster has abandoned, for example because an operator expelled it, its
+    /// outbox overflowed, or it was too slow to acknowledge an event from a resource that its client may only
+    /// read (A5).
     ///
     /// The session's contacts no longer count, so it will expire. Writers stop waiting for its
     /// acknowledgments.

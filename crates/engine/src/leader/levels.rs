@@ -14,7 +14,7 @@ use atomix_session::KindLevel;
 use crate::node::{Node, holds};
 
 /// Describes which feature versions (*levels*) the members support beyond those that the cluster has enabled.
-/// Only members that hold a copy of the state are considered.
+/// Only members that hold a copy of the state, or may be sent one at any time, are considered.
 #[derive(Debug, Default)]
 pub(super) struct Comparison {
     /// The new levels that every member supports, in the order in which the leader must log them.
@@ -47,8 +47,9 @@ pub(super) fn compare(node: &Node) -> Comparison {
             && members.iter().any(|m| m.id > member.id && m.peer_address == *address && is_there(m))
     };
     let announced = |member: &Member| node.levels.others.get(&member.id);
-    // A member that stopped gracefully may never return, so upgrades don't wait for it. They do wait for one
-    // that is or may become a voter, because it must be able to restart with its current binary.
+    // A member that stopped gracefully may never return, so upgrades don't wait for it. They do wait if it is
+    // a voter, or if a pending membership change means that it might have a vote, because it must then be
+    // able to restart with its current binary.
     let has_stopped = |member: &Member| {
         let may_vote = member.kind == MemberKind::Voter || raft.is_change_pending();
         !may_vote && node.intent_of(member.id) != Intent::Stay && member.id != own

@@ -64,8 +64,8 @@ pub(super) fn max_timeout(node: &Node, id: LinkId) -> Duration {
     }
 }
 
-/// Tells the client of an abandoned session that the session has already expired. This is done only if the
-/// cluster has ACL rules and the session's timeout is longer than the timeout for read-only clients.
+/// Tells the client of an abandoned session that the session has expired, ahead of the real expiry. This is
+/// done only if the cluster has ACL rules and the session's timeout is longer than the reader timeout.
 ///
 /// Returns whether the client was told and its connection closed. The session keeps its locks until it really
 /// expires.
@@ -104,8 +104,7 @@ impl Leader {
     }
 
     /// Forces a client to attach again if `command` opens a resource that it may only read, and whose writers
-    /// may have to wait for it. The client must first learn the shorter timeout that applies to read-only
-    /// clients.
+    /// may have to wait for it. The client must first learn the shorter timeout that applies to such readers.
     ///
     /// Returns `true` if the connection was closed for this reason. The client then resends the command.
     pub(super) fn lower_timeout_for(

@@ -17,9 +17,9 @@ use crate::output::Notice;
 /// How long an address check runs before the leader tells the operator what it is waiting for. A successful
 /// check finishes sooner than this.
 const EXPLAIN_AFTER: Duration = Duration::from_secs(4);
-/// How long the leader waits for a voter's report before it records a new address without that voter's
-/// confirmation. A voter that depends on the old address needs this time to reconnect to the restarted member
-/// and tell the leader.
+/// The minimum time that the leader waits before it records a new address that a voter is able to check but
+/// hasn't confirmed. A voter that depends on the old address needs this time to reconnect to the restarted
+/// member and tell the leader.
 const OVERRULE_AFTER: Duration = Duration::from_secs(2);
 /// How many consecutive attempts to reach the old address must fail before the leader considers it gone, if
 /// the leader still has a connection through it. An open connection survives the deletion of a DNS name, but

@@ -94,8 +94,8 @@ impl LeaderContext<'_> {
         }
         for id in holders.into_iter().filter(|id| *id != self.server.id) {
             let progress = self.leader.progress.entry(id).or_insert_with(|| Progress::new(last, self.now));
-            // This server may have been demoted to a reserve member by an earlier change. It needs the log
-            // again now, so cancel its removal.
+            // An earlier change may have demoted server `id` to a reserve member. It needs the log again now,
+            // so cancel its removal.
             progress.removal = None;
         }
     }

@@ -26,8 +26,8 @@ use transfer::Transfer;
 
 /// A disk counts as hung once a write has been pending for this many maximum election timeouts.
 const HUNG: u32 = 8;
-/// A disk counts as hung, rather than just slow, only if its pending write has also taken this many times as
-/// long as its previous write. Used by `Leader::is_working`.
+/// `Leader::is_working` treats a disk as hung, rather than just slow, only if its pending write has also
+/// taken this many times as long as its previous write.
 const HUNG_WRITES: u32 = 4;
 
 /// A leader's volatile state (Figure 3.1).

@@ -30,8 +30,8 @@ use crate::server::timers::{TimerId, Timers};
 /// The overhead that is counted for each event in addition to its body, in bytes.
 const EVENT_CHARGE: u64 = 32;
 
-/// The maximum total size of the events that one log entry sends to one session. Beyond this size,
-/// [`Context::empty_oversized_events`] replaces events with empty ones.
+/// [`Context::empty_oversized_events`] replaces an event with an empty one if that event would take the total
+/// size of one session's events in a log entry above this limit.
 ///
 /// The rest of the frame is reserved for those empty events. Every server must make the same decision, so
 /// this value must never change.

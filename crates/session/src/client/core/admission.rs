@@ -70,7 +70,7 @@ impl Core {
     }
 
     /// Returns whether a new query would stay within the in-flight limits even if all earlier queries were in
-    /// flight too. Such a query doesn't count against the limit on the size of queued calls.
+    /// flight too. Such a query is accepted even if the limit on the size of queued calls is reached.
     pub(super) fn is_query_within_window(&self) -> bool {
         self.queries.len() < self.options.window
             && self.has_capacity_for_bytes(self.queries.bytes_in_flight() + self.queries.queued_bytes())

@@ -55,12 +55,12 @@ pub struct Liveness {
     unconfirmed: BTreeSet<(Round, SessionId)>,
     /// Whether any session has contacted this leader yet.
     has_returns: bool,
-    /// No session's timeout starts before this time, which is measured on the clock that excludes stalls. It
-    /// is initially the time of the election, and moves forward as sessions reconnect while the leader has a
-    /// backlog.
+    /// The earliest start of the timeout for a session whose client may still be trying to reconnect, on the
+    /// clock that excludes stalls. It is initially the time of the election, and moves forward as sessions
+    /// reconnect while the leader has a backlog.
     extended_at: LocalTime,
     /// How long the leader has had a backlog of client connections or frames. Reset each time that a session
-    /// contacts this leader for the first time after the election.
+    /// from before the election first contacts this leader.
     backlog: Duration,
     storm: Storm,
 }

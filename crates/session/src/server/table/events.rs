@@ -54,8 +54,8 @@ impl Table {
         self.state.sessions.get(&session)?.outbox.first_atomic(after)
     }
 
-    /// Returns the sessions that will expire even if their clients keep contacting the leader, judging by the
-    /// log alone. The sessions are sorted by ID.
+    /// Returns the sessions whose lifetimes aren't currently extended by keep-alives, judging by the log
+    /// alone. The sessions are sorted by ID.
     ///
     /// Each of these sessions either was abandoned or hasn't acknowledged an event that requires an immediate
     /// acknowledgment. A new leader starts with this list.

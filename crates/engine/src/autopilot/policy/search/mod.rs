@@ -63,8 +63,8 @@ fn u9_usual_settings_with_more_members() {
     });
 }
 
-/// Tests a random sample of clusters that are too large to enumerate. Only in such clusters do members
-/// compete to become standbys.
+/// Tests a random sample of clusters that are too large to enumerate, in which many members can compete to
+/// become standbys.
 #[test]
 fn u2_random_larger_clusters() {
     let traits = clusters::traits(ALL_DISKS, ALL_CONDITIONS);

@@ -78,7 +78,8 @@ impl Core {
     }
 
     /// Starts waiting for a new leader to announce itself on a spare connection. Called after the main
-    /// connection `link` was lost, and only waits if that connection led directly to a leader.
+    /// connection `link` was lost, and only waits if that connection led directly to a leader or used to be a
+    /// spare.
     pub(in crate::client::core) fn await_announcement(&mut self, now: LocalTime, link: &Link) {
         self.spares.pause();
         // Don't wait if the connection timed out, because the client has then already waited long enough.
