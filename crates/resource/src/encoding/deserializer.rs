@@ -91,7 +91,7 @@ impl<'d, F: Read> Decoder<'d, F> {
     fn wrap(&mut self) -> Result<()> {
         if self.wrappers == WRAPPERS {
             return Err(EncodingError::new(
-                "the type is recursive, and the input has no `None` to stop the recursion",
+                "the type contains itself, and the bytes hold no `None` to end it",
             ));
         }
         self.wrappers += 1;
@@ -275,7 +275,7 @@ impl<'d, F: Read> Deserializer<'d> for &mut Decoder<'d, F> {
             Token::Integer(value) => visitor.visit_f32(self.float_of(value, 24)? as f32),
             // Rounding an `f64` to an `f32` is fine, but a value that is out of range would become infinite.
             Token::F64(value) if value.is_finite() && (value as f32).is_infinite() => {
-                Err(EncodingError::new(format!("the number {value:e} is out of range for an f32")))
+                Err(EncodingError::new(format!("the number {value:e} is beyond the range of an f32")))
             }
             token => self.visit(token, visitor),
         }
@@ -410,7 +410,7 @@ fn exact(value: Integer, bits: u32) -> Result<f64> {
     if digits > bits {
         let sign = if float < 0.0 { "-" } else { "" };
         return Err(EncodingError::new(format!(
-            "the integer {sign}{magnitude} can't be converted to a float without losing precision"
+            "a float can't hold all digits of the integer {sign}{magnitude}"
         )));
     }
     Ok(float)

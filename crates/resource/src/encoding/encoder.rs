@@ -73,10 +73,7 @@ impl Encoder {
         if again != bytes
             && (again.len() > bytes.len() || has_more(&decode_value(&again)?, &decode_value(&bytes)?))
         {
-            return Err(EncodingError::new(
-                "the value changes when it is encoded and then decoded; check that its `Serialize` and \
-                 `Deserialize` implementations match",
-            ));
+            return Err(EncodingError::new("something else would be read back than was written"));
         }
         Ok(bytes)
     }
@@ -108,10 +105,7 @@ impl Encoder {
         }
         let read: T = decode_key(&bytes).map_err(EncodingError::on_reading_back)?;
         if Self::UNLIMITED.key(&read)? != bytes {
-            return Err(EncodingError::new(
-                "the key's encoding changes when it is decoded and re-encoded; use a key type that always \
-                 serializes the same way",
-            ));
+            return Err(EncodingError::new("the same key would be written differently the next time"));
         }
         Ok(bytes)
     }

@@ -13,6 +13,8 @@ use crate::wire::MAX_REASON_CHARS;
 ///
 /// The error displays as a description of the problem, such as "missing field `age`". Long descriptions are
 /// [shortened](crate::text::brief).
+// Never reword the errors that `Opaque` and the public encoding functions return. A custom resource can put
+// their text in its state, a reply or a panic message, so old and new servers would diverge.
 #[derive(Clone, PartialEq, Eq, Error)]
 #[error("{}", crate::error::cause::quoted_if_ambiguous("", .reason.to_string()))]
 pub struct EncodingError {

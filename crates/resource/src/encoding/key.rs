@@ -103,7 +103,7 @@ impl Write for Key {
 
 fn float(out: &mut Vec<u8>, value: f64) -> Result<(), EncodingError> {
     if value.is_nan() {
-        return Err(EncodingError::new("a key can't contain NaN, because NaN is not equal to itself"));
+        return Err(EncodingError::new("NaN can't be in a key: it is not equal to itself"));
     }
     // Adding 0.0 turns -0.0 into 0.0, so that both are the same key.
     let bits = (value + 0.0).to_bits();
@@ -118,7 +118,7 @@ impl Read for Key {
         Ok(match code {
             code::NULL => Token::Null(0),
             code::NULL_INSIDE_SOME => match input.byte()? {
-                0 => return Err(EncodingError::new("a nested `None` has a depth of zero")),
+                0 => return Err(EncodingError::new("`None` inside no `Some`")),
                 somes => Token::Null(somes),
             },
             code::FALSE => Token::Bool(false),
@@ -152,7 +152,7 @@ fn unescaped<'d>(input: &mut Input<'d>) -> Result<Cow<'d, [u8]>, EncodingError> 
     let mut text = Cow::Borrowed(&[][..]);
     loop {
         let length = input.0.iter().position(|byte| *byte == END);
-        let length = length.ok_or_else(|| EncodingError::new("a string is missing its terminator"))?;
+        let length = length.ok_or_else(|| EncodingError::new("text has no end"))?;
         let part = input.take(length)?;
         if text.is_empty() {
             text = Cow::Borrowed(part);

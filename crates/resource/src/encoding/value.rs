@@ -233,8 +233,7 @@ fn text_of<'d>(input: &mut Input<'d>, length: usize) -> Result<Token<'d>, Encodi
 }
 
 fn length(input: &mut Input<'_>, bytes: usize) -> Result<usize, EncodingError> {
-    usize::try_from(input.number(bytes)?)
-        .map_err(|_| EncodingError::new("a length is too large for this platform"))
+    usize::try_from(input.number(bytes)?).map_err(|_| EncodingError::new("a length is beyond all memory"))
 }
 
 fn array<const N: usize>(input: &mut Input<'_>) -> Result<[u8; N], EncodingError> {

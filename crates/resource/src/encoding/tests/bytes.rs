@@ -80,7 +80,7 @@ fn bytes_that_were_never_written_are_refused() {
         assert_eq!(decode_value::<Any>(bytes).unwrap_err().to_string(), reason, "{bytes:02x?}");
     }
     for (bytes, reason) in [
-        (&[0x50, b'a'][..], "a string is missing its terminator"),
+        (&[0x50, b'a'][..], "text has no end"),
         (&[0x60, 0x21, 5], "the bytes end too early"),
         (&[0x10], "the bytes end too early"),
         (&[0xff], "unknown code 0xff"),

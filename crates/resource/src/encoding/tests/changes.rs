@@ -83,11 +83,8 @@ fn numbers() {
     refuses::<u8>(300, "invalid value: integer `300`, expected u8");
     refuses::<i64>(u64::MAX, "invalid value: integer `18446744073709551615`, expected i64");
     refuses::<u32>(5.5, "invalid type: floating point `5.5`, expected u32");
-    refuses::<f32>(1e300, "the number 1e300 is out of range for an f32");
-    refuses::<f64>(
-        (1u64 << 53) + 1,
-        "the integer 9007199254740993 can't be converted to a float without losing precision",
-    );
+    refuses::<f32>(1e300, "the number 1e300 is beyond the range of an f32");
+    refuses::<f64>((1u64 << 53) + 1, "a float can't hold all digits of the integer 9007199254740993");
     refuses::<String>(5, "invalid type: integer `5`, expected a string");
 }
 

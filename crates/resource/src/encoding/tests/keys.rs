@@ -34,7 +34,7 @@ fn equal_keys_have_equal_bytes() {
 
 #[test]
 fn nan_is_refused() {
-    let refusal = "a key can't contain NaN, because NaN is not equal to itself";
+    let refusal = "NaN can't be in a key: it is not equal to itself";
     assert_eq!(encode_key(&vec![1.0, f64::NAN]).unwrap_err().to_string(), refusal);
     assert_eq!(encode_key(&f32::NAN).unwrap_err().to_string(), refusal);
 }
@@ -58,8 +58,7 @@ impl Serialize for Unsteady {
 
 #[test]
 fn a_key_that_would_not_be_found_again_is_refused() {
-    let refusal = "the key's encoding changes when it is decoded and re-encoded; use a key type that always \
-        serializes the same way";
+    let refusal = "the same key would be written differently the next time";
     assert_eq!(encode_readable_key::<Unsteady, _>(&Unsteady).unwrap_err().to_string(), refusal);
 }
 

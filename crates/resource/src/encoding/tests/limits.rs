@@ -86,7 +86,7 @@ fn a_claimed_number_of_empty_items_is_not_counted_through() {
 
 #[test]
 fn a_type_that_wraps_itself_refuses_a_number() {
-    assert!(decode_value::<Chain>(&[7]).is_err_and(|error| error.to_string().contains("is recursive")));
+    assert!(decode_value::<Chain>(&[7]).is_err_and(|error| error.to_string().contains("contains itself")));
     assert!(decode_value::<Chain>(&[0xd4, 1, 255]).is_ok());
 }
 

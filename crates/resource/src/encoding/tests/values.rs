@@ -183,8 +183,7 @@ fn what_could_not_be_read_back_is_refused() {
         refusal(Big::Number { n: 5 }),
         "it could not be read back: data did not match any variant of untagged enum Big"
     );
-    let changes = "the value changes when it is encoded and then decoded; check that its `Serialize` and \
-        `Deserialize` implementations match";
+    let changes = "something else would be read back than was written";
     assert_eq!(refusal(TwoRests { one: entry("a"), other: entry("b") }), changes);
     assert_eq!(refusal(OtherDefault { name: String::new() }), changes);
     let also_skips = AlsoSkips { name: String::new(), cache: "0123456789abcdef0123456789".into() };
