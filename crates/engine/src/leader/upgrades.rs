@@ -135,7 +135,7 @@ impl Leader {
                     // Enable the levels that all members support. Keep the hold in place for the newer
                     // release that only some members are running.
                     self.raise(node, &comparison)?;
-                    "begun, but the upgrade is still on hold because some members aren't running the new \
+                    "begun: the upgrade is still on hold because some members aren't running the new \
                      release or aren't responding"
                 };
                 audit::report(node, link, "upgrade-finish", comparison.pending.join(", "), result.into());

@@ -159,7 +159,7 @@ impl fmt::Display for Part {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Part::Log => "log",
-            Part::BehindDamage => "after corruption",
+            Part::BehindDamage => "behind corruption",
             Part::GivenUp => "given up",
             Part::Headless => "headless",
             Part::Prepared => "prepared",
