@@ -437,7 +437,7 @@ mod tests {
         let all = [("pre-candidate", None, false), ("follower", Some(7), true), ("follower", Some(9), true)];
         let text = as_text(&servers(all));
         let words = "2 of 3 voters can't vote until they are repaired (127.0.0.1:2, 127.0.0.1:3)";
-        assert!(text.contains(words) && text.contains("needs 2 votes"), "{text}");
+        assert!(text.contains(words) && text.contains("requires 2 votes"), "{text}");
         let mut elected = all;
         elected[0].0 = "leader";
         let mut forming = answers();

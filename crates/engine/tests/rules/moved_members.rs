@@ -80,7 +80,7 @@ fn until_recorded(world: &mut World) {
     world.until("the new addresses", |world| {
         for server in world.running() {
             let notice = world.status(server).notice;
-            assert!(!notice.contains("lost data directory"), "server {server}: {notice}");
+            assert!(!notice.contains("has another voter"), "server {server}: {notice}");
         }
         let members = world.leader().map(|leader| world.status(leader).members).unwrap_or_default();
         world.running().into_iter().all(|server| {

@@ -167,7 +167,7 @@ async fn one_token_gets_half_of_the_sessions() {
     session(&greedy, LONG).await;
     let refused = greedy.post("/v1/sessions", "").await;
     assert_eq!(refused.problem(), (429, "limit"));
-    assert!(refused.json["detail"].as_str().unwrap().contains("2 of this server's 4"), "{refused:?}");
+    assert!(refused.json["detail"].as_str().unwrap().contains("limit of 2 sessions per"), "{refused:?}");
     session(&other, LONG).await;
     first.delete(CURRENT).await.ok();
     until(async || (greedy.post("/v1/sessions", "").await.status == 201).then_some(())).await;

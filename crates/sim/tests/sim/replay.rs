@@ -75,7 +75,7 @@ fn runs_that_differ_are_reported() {
             Ok(())
         });
     });
-    assert_has(&text, &["two runs of seed 0 differ", "alice     is process"]);
+    assert_has(&text, &["two runs of seed 0 behaved differently", "alice     is process"]);
 }
 
 #[test]

@@ -385,7 +385,7 @@ impl Model {
         }
         // The client of a hung query gets an error (W2).
         if self.hung.contains(&session)
-            && String::from_utf8_lossy(&outcome.body).contains("has not returned within")
+            && String::from_utf8_lossy(&outcome.body).contains("did not return within")
         {
             return Ok(());
         }
