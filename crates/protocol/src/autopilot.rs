@@ -104,8 +104,9 @@ pub struct Outlook {
 /// A message between servers with automatic roles.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Message {
-    /// The sender's profile, which is the first frame after the handshake on each connection that the sender
-    /// opens to a member. A server that is shutting down resends it at every heartbeat.
+    /// The sender's profile. A member sends it right after the handshake on each connection that it opens to
+    /// another member, and a joining server sends it before each join request. A server that is shutting down
+    /// resends it at every heartbeat.
     Profile(Profile),
     /// The leader tells a server that is shutting down that it may exit now, because waiting longer wouldn't
     /// help the cluster.

@@ -359,10 +359,13 @@ pub struct Attached {
 pub struct ReplyHeader {
     /// The sequence number of the command.
     pub sequence: Sequence,
-    /// The log index at which the command took effect.
+    /// The log index at which the command was applied or skipped. Zero for `ReplyOutcome::ReplyGone`.
     pub index: Index,
-    /// The index of the session's last event at or before `index`. The client must deliver that event before
-    /// it delivers the response.
+    /// The index of the event that the client must deliver before it delivers the response.
+    ///
+    /// This is normally the session's last event at or before `index`. For `ReplyOutcome::ReplyGone`, it is
+    /// the session's latest event. If the cluster abandoned the session, it is the highest possible index, so
+    /// the response is never delivered.
     pub event_index: Index,
     /// Whether the command was applied.
     pub outcome: ReplyOutcome,
@@ -384,7 +387,8 @@ pub enum ReplyOutcome {
 pub enum NotLogged {
     /// The server has reached a limit. The client may retry later.
     Busy,
-    /// The command is larger than [`COMMAND_BYTES`](crate::limits::COMMAND_BYTES).
+    /// The command exceeds the server's configured size limit. The setting defaults to
+    /// [`COMMAND_BYTES`](crate::limits::COMMAND_BYTES).
     TooLarge,
     /// The client doesn't have permission to run the command.
     Forbidden,
@@ -409,8 +413,10 @@ pub struct AnswerHeader {
     pub ticket: u64,
     /// The log index of the state that the query read.
     pub index: Index,
-    /// The index of the session's last event at or before `index`. The client must deliver that event before
-    /// it delivers the response.
+    /// The index of the event that the client must deliver before it delivers the response.
+    ///
+    /// This is normally the session's last event at or before `index`. If the cluster abandoned the session,
+    /// it is the highest possible index, so the response is never delivered.
     pub event_index: Index,
 }
 
@@ -450,7 +456,8 @@ pub struct EventHeader {
 /// Why a session ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum EndReason {
-    /// The leader didn't hear from the client within the session timeout.
+    /// The leader didn't hear from the client within the session timeout, or the cluster abandoned the
+    /// session and stopped counting its keep-alives.
     Expired,
     /// The client closed the session.
     Closed,

@@ -1,8 +1,9 @@
 //! The log entries of the session layer.
 //!
-//! Each [`SessionEntry`] is encoded only once. Clients encode commands and skips, and the leader encodes all
-//! other entries. A command's bytes pass unchanged from the client's frame into the log, and from there to
-//! every server that applies them.
+//! Clients encode commands and skips, and the leader encodes every other [`SessionEntry`]. A command's bytes
+//! normally pass unchanged from the client's frame into the log, and from there to every server that applies
+//! them. The exception is a command that the leader replaces with a restricted form, so that it can't exceed
+//! the client's permissions (A1).
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -26,7 +27,7 @@ pub enum SessionEntry {
     Skip(CommandHeader),
     /// Closes a session at its client's request.
     Close(Close),
-    /// Ends a session because the leader didn't hear from its client within the session timeout.
+    /// Ends a session whose timeout passed, because its client was unresponsive or the cluster abandoned it.
     Expire(Expire),
     /// Advances cluster time, so that timers can fire and the cleanup after ended sessions can continue.
     Time,
@@ -84,7 +85,8 @@ pub struct Close {
     pub session: SessionId,
 }
 
-/// A log entry that ends a session whose timeout passed without contact from its client.
+/// A log entry that ends a session whose timeout passed. Either the leader didn't hear from the client, or
+/// the cluster abandoned the session and stopped counting its keep-alives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Expire {
     /// The ID of the session.

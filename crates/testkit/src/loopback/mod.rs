@@ -77,7 +77,8 @@ const TERM: Term = Term(1);
 /// The maximum number of consecutive entries that `advance_to` applies without time advancing. Reaching this
 /// limit means that a timer keeps rescheduling itself.
 const MAX_ENTRIES_AT_ONE_TIME: u32 = 10_000;
-/// The maximum age of the cluster time that a query sees, which is the same as in a real cluster.
+/// The maximum age of the cluster time that a query sees. A real cluster aims for the same limit, but can
+/// exceed it, for example if its disks are full or slow.
 const MAX_QUERY_TIME_AGE: Duration = Duration::from_secs(1);
 /// When a session has more unacknowledged events than this, the loopback logs an acknowledgment for them.
 const MAX_UNACKNOWLEDGED: u64 = 64;

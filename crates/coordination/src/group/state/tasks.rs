@@ -106,7 +106,8 @@ impl Group {
     /// Delivers a member's waiting tasks until it reaches its limit of tasks in progress.
     ///
     /// If the member is dead or isn't serving at all, its tasks keep waiting. If it is serving but has no
-    /// handler for a task, that task is rejected.
+    /// handler for a task, that task is rejected. While any of its handlers is stuck, only the tasks for its
+    /// other handlers are considered, and the rest keep waiting.
     pub(super) fn deliver_waiting(&mut self, cx: &mut Context<'_>, id: &str) {
         let alive = self.members.get(id).filter(|member| member.status == Status::Alive);
         let Some(client) = alive.map(|member| member.client) else { return };

@@ -256,7 +256,7 @@ impl Shards {
     /// Chooses a healthy member for each failing shard that is due to be tested elsewhere.
     ///
     /// A shard that crashed its process may crash the substitute too. Only one such test therefore runs at a
-    /// time, with a few shards on a single substitute.
+    /// time, on a single substitute, and `CRASH_TEST_MOVES` limits how many shards it includes.
     fn start_test_moves(&self, now: ClusterTime, cases: &mut [(ShardId, Case)]) {
         let mut substitutes = self.substitutes(now, cases);
         let is_risky = |case: &Case| case.error.is_none() && matches!(case.stage, Stage::OnTrial(_));

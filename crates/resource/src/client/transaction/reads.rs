@@ -7,7 +7,9 @@
 //! to request them again.
 //!
 //! After a few requests, or after such a conflict, the client asks the server to keep a snapshot of the state
-//! that it read. Later requests then contain only the new reads, for as long as the snapshot exists (M17).
+//! that it read. Later requests then contain only the new reads (M17). The client repeats all reads again if
+//! the snapshot is lost, if a new read is for a custom resource, or if the cached replies are too large or
+//! may be stale.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -48,7 +50,8 @@ pub(super) struct Known {
     is_wanted: bool,
     /// Whether the current attempt returned the reply to the application.
     is_seen: bool,
-    /// The moment when a reply to this read first became available in the current attempt.
+    /// The moment when the current attempt first polled this read and found a usable cached reply. Only set
+    /// in a transaction that runs a closure.
     first_ready_at: Option<Moment>,
 }
 
@@ -65,7 +68,8 @@ pub(super) struct Reads {
     /// The reads to include in the next request that reads from the snapshot. Any of them that already have a
     /// reply by then are skipped.
     new: Vec<Key>,
-    /// The total size of the cached replies in bytes.
+    /// The total size of the cached replies in bytes. Discarded replies still count until a request that
+    /// repeats all reads gets its response.
     bytes: usize,
     /// The number of requests in this attempt, not counting those that read from an existing snapshot.
     requests: u32,

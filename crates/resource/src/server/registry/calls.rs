@@ -34,8 +34,8 @@ struct Returned<T> {
 }
 
 impl State {
-    /// Applies a command to a resource. Unlike [`State::change`], this records the call in the resource's
-    /// journal.
+    /// Applies a command to a resource. Unlike [`State::change`], this records the call if the resource has a
+    /// journal, which only custom resources do.
     pub(crate) fn apply_command(
         &mut self,
         entry: &mut EntryContext<'_>,
