@@ -64,8 +64,10 @@ impl Leader {
         node.now < *stale_since.get_or_insert(node.now) + MAX_AGE && !disk::refuses_for_full_disk(node)
     }
 
-    /// Returns the deadline for logging a time entry for clients that are reading. Returns `None` if the
-    /// disks are full, because these entries must not use the reserved space.
+    /// Returns when the leader must log its next time entry so that reads see a recent cluster time.
+    ///
+    /// Returns `None` if the leader expects reads to have stopped by then. Also returns `None` if the disks
+    /// are full, because these entries must not use the reserved space.
     pub(super) fn next_entry_for_readers(&self, node: &Node) -> Option<LocalTime> {
         let until = Some(self.housekeeping.readers.until).filter(|until| node.now < *until)?;
         let due = node.now + REFRESH_AGE.saturating_sub(age(node));

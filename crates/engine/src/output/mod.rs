@@ -71,11 +71,11 @@ pub enum Output {
     Publish(SnapshotMeta),
     /// Compact the log up to this index, on the storage thread.
     Compact(Index),
-    /// Run a task that manages disk space, on the storage thread. There is nothing to report.
+    /// Run a disk space management task on the storage thread. The engine doesn't expect a response.
     Space(SpaceTask),
     /// Verify the next part of the stored data outside the storage thread, and report `Scrubbed`.
     Scrub(ScrubStep),
-    /// Start repairing corrupt files, on the storage thread. There is nothing to report.
+    /// Start repairing corrupt files on the storage thread. The engine doesn't expect a response.
     BeginRepair,
     /// Delete the files that the repair's snapshot replaced, on the storage thread, and report
     /// `RepairFinished`.

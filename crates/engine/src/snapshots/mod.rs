@@ -380,10 +380,12 @@ fn has_panic_in_log(node: &mut Node) -> bool {
         .is_some_and(|raft| raft.snapshot_index() < panicked && panicked <= raft.applied_index())
 }
 
-/// Stops replicating the entry at which a resource panicked, once a snapshot covers that entry (M5).
+/// If a log entry made a resource panic, discards the log up to and including that entry as soon as a
+/// snapshot covers it (M5).
 ///
-/// A follower that was down may return with fixed code, and would apply the entry differently, so it gets the
-/// snapshot instead. Servers that already have the entry keep their own state.
+/// A follower that was down may come back with fixed code, and would then apply the entry differently.
+/// Discarding the entry ensures that the follower gets the snapshot instead. Servers that already have the
+/// entry keep their own state.
 fn release_panic(node: &mut Node) {
     let panicked = node.machine.traced().map(|traced| traced.last_panic()).unwrap_or_default();
     if panicked > Index::ZERO

@@ -23,21 +23,21 @@ mod code {
     pub(super) const NULL: u8 = 0xc0;
     pub(super) const FALSE: u8 = 0xc2;
     pub(super) const TRUE: u8 = 0xc3;
-    /// The first of three codes, for a length field of 1, 2 or 4 bytes.
+    /// A byte string. Codes `0xc4` to `0xc6` are followed by a 1-, 2- or 4-byte length, respectively.
     pub(super) const BYTES: u8 = 0xc4;
     pub(super) const F32: u8 = 0xca;
     pub(super) const F64: u8 = 0xcb;
-    /// The first of four codes, for an integer of 1, 2, 4 or 8 bytes.
+    /// An unsigned integer. Codes `0xcc` to `0xcf` are followed by 1, 2, 4 or 8 bytes, respectively.
     pub(super) const UNSIGNED: u8 = 0xcc;
-    /// The first of four codes, for an integer of 1, 2, 4 or 8 bytes.
+    /// A signed integer. Codes `0xd0` to `0xd3` are followed by 1, 2, 4 or 8 bytes, respectively.
     pub(super) const SIGNED: u8 = 0xd0;
     pub(super) const EXTENSION_1: u8 = 0xd4;
     pub(super) const EXTENSION_16: u8 = 0xd8;
-    /// The first of three codes, for a length field of 1, 2 or 4 bytes.
+    /// A string. Codes `0xd9` to `0xdb` are followed by a 1-, 2- or 4-byte length, respectively.
     pub(super) const TEXT: u8 = 0xd9;
-    /// The first of two codes, for a length field of 2 or 4 bytes.
+    /// A list. Code `0xdc` is followed by a 2-byte length, and `0xdd` by a 4-byte length.
     pub(super) const LIST: u8 = 0xdc;
-    /// The first of two codes, for a length field of 2 or 4 bytes.
+    /// A map. Code `0xde` is followed by a 2-byte length, and `0xdf` by a 4-byte length.
     pub(super) const MAP: u8 = 0xde;
 }
 

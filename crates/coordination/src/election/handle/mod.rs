@@ -44,9 +44,11 @@ let mut elections = election.on_election().await?;
 let leadership = elections.next().await?; // Waits until this client is elected.
 assert!(election.is_leader(leadership.epoch()).await?);
 "#)]
-    /// If the calling task is still holding a lost `Leadership` guard from this election, this call may
-    /// release it. That happens if the guard already reported the loss to the task, and no other task has
-    /// used the guard.
+    /// A task can register again after it loses the leadership, without dropping its old `Leadership` guard
+    /// first. The call gives up the old leadership if both of the following are true:
+    ///
+    /// - The task learned from the guard that the leadership was lost, for example through `run` or `lost`.
+    /// - No other task has used the guard.
     ///
     /// # Errors
     /// - [`LockError::QueueFull`] if too many candidates are already waiting.

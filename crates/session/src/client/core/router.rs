@@ -70,8 +70,8 @@ pub(super) struct Router {
     /// The former leader, if its connection closed or a server reported a new leader. Its machine may be
     /// gone, so the client doesn't extend the timeout when it connects to this address.
     lost_leader: Option<Address>,
-    /// The leader that the client disconnected from because it stopped responding or stepped down. Cleared
-    /// when a server reports a different leader.
+    /// When a leader stops responding or steps down, the client disconnects and records that leader's address
+    /// here. Cleared when a server reports a different leader.
     left_leader: Option<Address>,
     /// The addresses whose most recent response in the current search came from a different cluster.
     foreign: BTreeSet<Address>,
