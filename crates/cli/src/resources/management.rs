@@ -106,7 +106,7 @@ pub(crate) async fn resume(At { path, cluster }: &At) -> Result {
     let problem = match session::with(cluster, async |atomix| Ok(atomix.resume(path).await?)).await? {
         Resumed::Resumed => return Ok(()),
         Resumed::SameCode => {
-            "can't be resumed yet, because some servers aren't running a newer revision of the \
+            "can't be resumed, because some servers aren't running a newer revision of the \
              resource's code yet: upgrade them, and finish the upgrade if it is on hold"
         }
         Resumed::StoppedAgain => {
