@@ -1,8 +1,9 @@
 //! The log entries of the session layer.
 //!
-//! Each [`SessionEntry`] is encoded only once. Clients encode commands and skips, and the leader encodes all
-//! other entries. A command's bytes pass unchanged from the client's frame into the log, and from there to
-//! every server that applies them.
+//! Clients encode commands and skips, and the leader encodes every other [`SessionEntry`]. A command's bytes
+//! normally pass unchanged from the client's frame into the log, and from there to every server that applies
+//! them. The exception is a command that the leader replaces with a restricted form, so that it can't exceed
+//! the client's permissions (A1).
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -26,7 +27,7 @@ pub enum SessionEntry {
     Skip(CommandHeader),
     /// Closes a session at its client's request.
     Close(Close),
-    /// Ends a session because the leader didn't hear from its client within the session timeout.
+    /// Ends a session whose timeout passed, because its client was unresponsive or the cluster abandoned it.
     Expire(Expire),
     /// Advances cluster time, so that timers can fire and the cleanup after ended sessions can continue.
     Time,
@@ -35,8 +36,8 @@ pub enum SessionEntry {
     Acknowledge(Vec<Acknowledged>),
     /// Raises the enabled version of a resource type or feature (M3).
     RaiseLevel(RaiseLevel),
-    /// Abandons a session that has too many unacknowledged events, or whose read-only client is too slow to
-    /// acknowledge one (E3, A5).
+    /// Stops sending events to a session that isn't keeping up (E3, A5). Either the session has too many
+    /// unacknowledged events, or its client is read-only and took too long to acknowledge an event.
     ///
     /// The session's events are discarded and it receives no new ones. It then expires as if its client were
     /// unresponsive.
@@ -84,13 +85,14 @@ pub struct Close {
     pub session: SessionId,
 }
 
-/// A log entry that ends a session whose timeout passed without contact from its client.
+/// A log entry that ends a session whose timeout passed. Either the leader didn't hear from the client, or
+/// the cluster abandoned the session and stopped counting its keep-alives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Expire {
     /// The ID of the session.
     pub session: SessionId,
-    /// The term in which the leader made this decision. The entry must not be proposed in any other term, and
-    /// has no effect there (R8).
+    /// The term in which the leader decided to create this entry. The entry must not be proposed in any other
+    /// term, and has no effect there (R8).
     pub decided_in: Term,
 }
 
@@ -99,7 +101,7 @@ pub struct Expire {
 pub struct Overflow {
     /// The ID of the session.
     pub session: SessionId,
-    /// The term in which the leader made this decision. The entry has no effect in any other term.
+    /// The term in which the leader decided to create this entry. The entry has no effect in any other term.
     pub decided_in: Term,
 }
 
@@ -122,7 +124,7 @@ pub struct RaiseLevel {
     /// The version that is enabled from this entry on. For a resource type, this is the highest operation
     /// number that may be used.
     pub level: u16,
-    /// The term in which the leader made this decision. The entry has no effect in any other term.
+    /// The term in which the leader decided to create this entry. The entry has no effect in any other term.
     pub decided_in: Term,
 }
 

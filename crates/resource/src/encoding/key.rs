@@ -18,8 +18,10 @@ use super::token::{END, Group, Input, Integer, Read, Token, Write, text};
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Key;
 
-/// The first byte of each token. For an integer, this byte also gives the sign and the length: it is
-/// [`ZERO`](code::ZERO) plus `n` for a positive integer of `n` bytes, and minus `n` for a negative one.
+/// The type codes, one of which starts each token.
+///
+/// An integer's code also gives its sign and length. A positive integer of `n` bytes has the code
+/// [`ZERO`](code::ZERO) plus `n`, and a negative one has `ZERO` minus `n`.
 mod code {
     pub(super) const NULL: u8 = 0x01;
     pub(super) const NULL_INSIDE_SOME: u8 = 0x02;
@@ -101,7 +103,7 @@ impl Write for Key {
 
 fn float(out: &mut Vec<u8>, value: f64) -> Result<(), EncodingError> {
     if value.is_nan() {
-        return Err(EncodingError::new("a key can't contain NaN, because NaN is not equal to itself"));
+        return Err(EncodingError::new("NaN can't be in a key: it is not equal to itself"));
     }
     // Adding 0.0 turns -0.0 into 0.0, so that both are the same key.
     let bits = (value + 0.0).to_bits();
@@ -116,7 +118,7 @@ impl Read for Key {
         Ok(match code {
             code::NULL => Token::Null(0),
             code::NULL_INSIDE_SOME => match input.byte()? {
-                0 => return Err(EncodingError::new("a nested `None` has a depth of zero")),
+                0 => return Err(EncodingError::new("`None` inside no `Some`")),
                 somes => Token::Null(somes),
             },
             code::FALSE => Token::Bool(false),
@@ -150,7 +152,7 @@ fn unescaped<'d>(input: &mut Input<'d>) -> Result<Cow<'d, [u8]>, EncodingError> 
     let mut text = Cow::Borrowed(&[][..]);
     loop {
         let length = input.0.iter().position(|byte| *byte == END);
-        let length = length.ok_or_else(|| EncodingError::new("a string is missing its terminator"))?;
+        let length = length.ok_or_else(|| EncodingError::new("text has no end"))?;
         let part = input.take(length)?;
         if text.is_empty() {
             text = Cow::Borrowed(part);
