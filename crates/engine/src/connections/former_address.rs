@@ -89,8 +89,9 @@ fn dial(node: &mut Node, id: LinkId) {
 
 pub(super) fn on_dialed(node: &mut Node, id: LinkId) {
     node.links.set_deadline(id, Some(node.now + node.options.handshake_timeout));
-    // Omit the cluster ID and the server ID, so that a different member at this address can't mistake this
-    // process for the original, and so that the certificate doesn't have to name the former address.
+    // Omit the cluster ID and the server ID. Another member may be using our former address by now, and it
+    // could mistake us for the original server if we sent them. Sending them would also require our
+    // certificate to be valid for the former address.
     let hello = Hello { cluster: None, server: None, ..identity::hello(node, Role::Peer) };
     node.send(id, &Frame::Hello(hello));
 }

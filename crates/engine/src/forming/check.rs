@@ -63,8 +63,10 @@ impl Forming {
         }
     }
 
-    /// Marks the cluster as confirmed if this server is working with other members under a leader. Merely
-    /// being the leader proves nothing for a server that can elect itself.
+    /// Records that this server's data directory is in the right cluster, once the server knows of a leader.
+    ///
+    /// A server that can elect itself has a leader even in the wrong cluster, so it must also have received a
+    /// response from another member of its own cluster.
     pub(crate) fn confirm_cluster(&mut self, node: &Node) {
         let is_led = node.raft.as_ref().is_some_and(|raft| raft.leader().is_some());
         if is_led && (!node.is_majority_alone() || node.peers.have_met_own()) {

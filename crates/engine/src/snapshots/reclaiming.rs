@@ -28,8 +28,11 @@ const SHRUNK_SHARE: u64 = 4;
 /// For the state to count as shrunk, its size must also have dropped by more than `snapshot_log_bytes`
 /// divided by this number.
 const SHRUNK_LOG_SHARE: u64 = 16;
-/// When the disk is full or nearly full, lower thresholds apply for taking a snapshot to free space. They are
-/// computed by dividing `snapshot_log_bytes`, or the state's peak size, by this number.
+/// Determines how much space a snapshot must free to be worth taking when the disk is running out of space.
+///
+/// On a nearly full disk, the log must be larger than `snapshot_log_bytes` divided by this number. On a full
+/// disk, the state counts as shrunk once it has lost that many bytes, or the same fraction of its peak size
+/// if that is less.
 const TIGHT_SHARE: u64 = 64;
 /// Storage keeps a margin free on top of the next snapshot's estimated size, so that it doesn't need a new
 /// estimate after every command. The margin is that size divided by this number, plus a small fixed amount.

@@ -46,8 +46,8 @@ pub(crate) struct Log {
     older: OlderEntries,
     /// The cluster time of the entry just before the first one in memory.
     time_before: ClusterTime,
-    /// The last index that may be dropped from memory. The entries through it are durable, committed and
-    /// applied.
+    /// The index of the last entry that may be dropped from memory. That entry and all earlier ones are
+    /// durable, committed and applied.
     released: Index,
     /// The configurations in the entries, preceded by a committed one.
     configurations: Configurations,

@@ -179,7 +179,7 @@ pub struct Update<'a> {
 }
 
 impl Update<'_> {
-    /// Reads the key for the next attempt. If the key is contended, this method first waits for a
+    /// Reads the key at the start of an attempt. If the key is contended, this method first waits for a
     /// reservation.
     ///
     /// `get` is the query that reads the key. `probe` must return the same response as `get`, along with
@@ -220,7 +220,8 @@ impl Update<'_> {
         self.read_after_pause(handle, get).await
     }
 
-    /// Reads the key for the next attempt, for a resource that doesn't support reservations.
+    /// Reads the key at the start of an attempt. Use this method instead of [`Update::read`] if the resource
+    /// doesn't support reservations.
     ///
     /// If the previous attempt's write failed, this method pauses before it reads.
     ///

@@ -35,13 +35,15 @@ pub enum Any {
     Unsigned(u128),
     /// A negative integer.
     Negative(i128),
-    /// A 32-bit float. Keys never contain this variant, because they store all floats with 64 bits.
+    /// A 32-bit float. This variant never appears in a key, because the key encoding stores all floats with
+    /// 64 bits.
     F32(f32),
     /// A 64-bit float.
     F64(f64),
     /// A string, a `char`, or the name of an enum variant without data.
     Text(String),
-    /// A byte string. Keys store bytes as a list instead.
+    /// A byte string. This variant never appears in a key, because the key encoding stores bytes as a list of
+    /// integers.
     Bytes(Bytes),
     /// A list, tuple or set.
     List(Vec<Any>),

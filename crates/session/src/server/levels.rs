@@ -8,23 +8,22 @@ use std::sync::Arc;
 use atomix_protocol::feature::Feature;
 use serde::{Deserialize, Serialize};
 
-/// The feature name with which a server announces that it can keep a list of recent Raft leaderships.
+/// The name of the feature that keeps a list of recent Raft leaderships.
 ///
-/// Features are announced in the same way as resource types. The servers start keeping the list once all
-/// members support it.
+/// A server announces the features that it supports in the same way as its resource types. The servers start
+/// keeping the list once all members support this feature.
 pub const LEADERSHIPS: &str = Feature::Leaderships.name();
 
-/// The feature name with which a server announces support for larger event buffers. See
+/// The name of the feature that allows larger event buffers. See
 /// [`ROOM_EVENTS`](atomix_protocol::limits::ROOM_EVENTS).
 pub const EVENT_ROOM: &str = Feature::EventRoom.name();
 
-/// The feature name with which a server announces that it can keep client descriptions and the times of log
-/// entries.
+/// The name of the feature that stores client descriptions and the times of log entries.
 ///
-/// The servers start keeping this information once all members support it.
+/// The servers start storing this information once all members support the feature.
 pub const CLIENTS: &str = Feature::Clients.name();
 
-/// The feature name with which a server announces that it can apply transactions.
+/// The name of the feature that enables transactions.
 pub const TRANSACTIONS: &str = Feature::Transactions.name();
 
 /// The version of each resource type that the cluster has enabled, as committed in the log.

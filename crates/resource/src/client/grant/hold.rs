@@ -282,9 +282,10 @@ impl WeakHold {
         }
     }
 
-    /// Releases the grant if it was lost for any reason, and stops the hold from blocking session recovery.
+    /// Releases the grant if it is no longer valid, whatever the reason. Does nothing if it is still valid.
     ///
-    /// For a lost grant, this has the same effect as dropping the hold.
+    /// The release has the same effect as dropping the [`Hold`], so the client can open a new session even
+    /// though the application still has the `Hold`.
     pub fn give_up_if_lost(&self) {
         let Some(grant) = self.lost() else { return };
         grant.give_back();

@@ -149,8 +149,8 @@ impl Delegations {
         self.ending.take()
     }
 
-    /// Stops serving an expelled session. The session ends once its caller can no longer rely on any of its
-    /// grants (L19).
+    /// Makes an expelled session reject all requests except `Close`. The session ends once its caller can no
+    /// longer rely on any of its grants (L19).
     pub(crate) fn cut_off(&mut self, cx: &mut EntryContext<'_>, session: SessionId) {
         self.change(session, |delegate| {
             delegate.is_cut_off = true;
@@ -159,8 +159,10 @@ impl Delegations {
         self.set_timer(cx);
     }
 
-    /// Stops serving all sessions, because a new cluster is being restored from this state. The state may be
-    /// older than what their callers have already seen.
+    /// Makes every delegated session reject all requests except `Close`.
+    ///
+    /// Called when a new cluster is restored from this state. The restored state may be missing changes that
+    /// callers have already seen, so their sessions can't safely continue.
     pub(crate) fn cut_off_all(&mut self) {
         self.change_all(|delegate| delegate.is_cut_off = true);
     }

@@ -101,7 +101,8 @@ impl Totals {
         }
     }
 
-    /// Records the length of a command that was applied to a resource that needs measuring.
+    /// Adds a command's length to the resource's total of unmeasured changes. Does nothing unless the
+    /// resource is waiting to be measured.
     pub(crate) fn note_command(&mut self, resource: ResourceId, bytes: usize) {
         if let Some(of_resource) = self.changed.resources.get_mut(&resource) {
             *of_resource += bytes as u64;

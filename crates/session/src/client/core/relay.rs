@@ -111,7 +111,8 @@ impl Core {
         }
     }
 
-    /// Records the route of the main connection after a leader confirmed a keep-alive on it.
+    /// Records which server the main connection goes to, and whether that server is acting as a relay. Called
+    /// when a leader confirms a keep-alive, which proves that this route works.
     pub(super) fn record_route(&mut self) {
         let Some(link) = &self.link else { return };
         self.router.found_at(&link.to, link.relays > 0);
