@@ -13,7 +13,8 @@ use crate::copy;
 use crate::task::root;
 
 const LOOKUP: &str = "lookup (index . 1) (index . 2) (first .).Release.Namespace (last .)";
-const SIMULATED_LOOKUP: &str = r#"dig "live" (index . 2) (last .) dict ((first .).Values.global | default dict)"#;
+const SIMULATED_LOOKUP: &str =
+    r#"dig "live" (index . 2) (last .) dict ((first .).Values.global | default dict)"#;
 
 /// Collects all objects by kind on one line of JSON, so that the tests need no YAML parser.
 const AS_JSON: &str = r#"
@@ -104,9 +105,11 @@ fn new_servers_get_separate_nodes_and_existing_ones_keep_their_placement() {
 
     let mut released = new.clone();
     released["Service"]["metadata"]["annotations"] = json!({});
-    for (mut installed, expected) in
-        [(new, (true, "ScheduleAnyway")), (trial, (false, "ScheduleAnyway")), (released, (false, "DoNotSchedule"))]
-    {
+    for (mut installed, expected) in [
+        (new, (true, "ScheduleAnyway")),
+        (trial, (false, "ScheduleAnyway")),
+        (released, (false, "DoNotSchedule")),
+    ] {
         for _ in 0..2 {
             installed = render(&upgrade(&installed, "RRR", json!({})));
             assert_eq!(placement(&installed), expected);
@@ -118,11 +121,13 @@ fn new_servers_get_separate_nodes_and_existing_ones_keep_their_placement() {
 #[test]
 #[ignore = "needs helm"]
 fn an_upgrade_never_stops_a_server_while_another_is_down() {
-    let check = |installed: &Value, pods: &str, values: Value, is_allowed: bool| {
-        match try_render(&upgrade(installed, pods, values.clone())) {
-            Ok(_) => assert!(is_allowed, "{pods} accepts {values}"),
-            Err(error) => assert!(!is_allowed && error.contains("would stop"), "{pods}, {values}: {error}"),
-        }
+    let check = |installed: &Value, pods: &str, values: Value, is_allowed: bool| match try_render(&upgrade(
+        installed,
+        pods,
+        values.clone(),
+    )) {
+        Ok(_) => assert!(is_allowed, "{pods} accepts {values}"),
+        Err(error) => assert!(!is_allowed && error.contains("would stop"), "{pods}, {values}: {error}"),
     };
     let installed = render(&json!({}));
     for pods in ["dRR", "RdR", "sRR", "-RR"] {
@@ -180,7 +185,10 @@ fn customizations_reach_the_pods_but_not_the_immutable_fields() {
     }
     let job = &objects["CronJob"]["spec"]["jobTemplate"]["spec"]["template"];
     for (pod, name) in [(&spec["template"], "atomix"), (job, "atomix-backup")] {
-        assert_eq!(pod["metadata"]["labels"], json!({"app.kubernetes.io/name": name, "team": "a", "tier": "1"}));
+        assert_eq!(
+            pod["metadata"]["labels"],
+            json!({"app.kubernetes.io/name": name, "team": "a", "tier": "1"})
+        );
         assert_eq!(pod["spec"]["serviceAccountName"], objects["ServiceAccount"]["metadata"]["name"]);
         // Without the deprecated field, Kubernetes would keep the account in the pods after a rollback.
         assert_eq!(pod["spec"]["serviceAccount"], pod["spec"]["serviceAccountName"]);

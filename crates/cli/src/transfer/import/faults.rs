@@ -20,7 +20,9 @@ pub(super) fn explain(text: &str, error: &Error) -> String {
         }
         Err(error) if text.starts_with('{') => return of_syntax(&error),
         _ => {
-            return format!("this is not a JSON object; each line must contain one object, such as {EXAMPLE}");
+            return format!(
+                "this is not a JSON object; each line must contain one object, such as {EXAMPLE}"
+            );
         }
     };
     let Some(Value::String(kind)) = fields.get("type") else {
