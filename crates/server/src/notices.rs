@@ -280,7 +280,7 @@ fn log_roles(server: u64, term: u64, notice: &Notice) {
         }
         // A failure to leave is reported as `ServerError::StillMember` when the server stops.
         Notice::Leaving { .. } => {}
-        other => log_disk(server, term, other),
+        other => log_corruption(server, term, other),
     }
 }
 
@@ -387,8 +387,8 @@ fn sides_of(split: &Split) -> String {
     Vec::from_iter(sides).join(" | ")
 }
 
-/// Logs a notice about the disk.
-fn log_disk(server: u64, term: u64, notice: &Notice) {
+/// Logs a notice about corrupt or missing data.
+fn log_corruption(server: u64, term: u64, notice: &Notice) {
     match notice {
         Notice::Corrupt { damage, repair_until: Some(until) } => {
             let damage = damage.join("; ");
@@ -445,6 +445,13 @@ fn log_disk(server: u64, term: u64, notice: &Notice) {
                  roles)"
             );
         }
+        other => log_disk(server, term, other),
+    }
+}
+
+/// Logs a notice about the disk's space or health.
+fn log_disk(server: u64, term: u64, notice: &Notice) {
+    match notice {
         Notice::Full(true) => {
             warn!(
                 server,
