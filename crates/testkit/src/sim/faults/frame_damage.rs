@@ -5,10 +5,12 @@
 //! a broken connection, which is a separate fault. If the corruption produces another valid frame, only that
 //! checksum could detect it.
 
+use atomix_protocol::address_report::AddressReport;
 use atomix_protocol::codec::Frame;
 use atomix_protocol::comparison::{ChecksumReport, ChecksumRequest};
 use atomix_protocol::election::Resignation;
 use atomix_protocol::introduction::{Introduction, QueryCount};
+use atomix_protocol::nameplate::Nameplate;
 use atomix_protocol::read_index::{ReadIndexReply, ReadIndexRequest};
 use atomix_protocol::relay::RelayFrame;
 use bytes::{BufMut, Bytes, BytesMut};
@@ -101,8 +103,10 @@ fn damaged(random: &mut Random, bytes: &Bytes) -> Option<Bytes> {
         }
     }
     let damaged = damaged.freeze();
-    let is_valid =
-        Frame::decode(&damaged).is_ok() || RelayFrame::decode(&damaged).is_some() || is_later_frame(&damaged);
+    let is_valid = Frame::decode(&damaged).is_ok()
+        || RelayFrame::decode(&damaged).is_some()
+        || Nameplate::decode(&damaged).is_some()
+        || is_later_frame(&damaged);
     (!is_valid).then_some(damaged)
 }
 
@@ -115,6 +119,7 @@ pub(crate) fn is_later_frame(frame: &Bytes) -> bool {
         || ChecksumReport::decode(frame).is_some()
         || ReadIndexRequest::decode(frame).is_some()
         || ReadIndexReply::decode(frame).is_some()
+        || AddressReport::decode(frame).is_some()
 }
 
 #[cfg(test)]
