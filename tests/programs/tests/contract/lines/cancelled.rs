@@ -71,25 +71,23 @@ async fn leaks_nothing(stage: &Stage, trial: &Trial, steps: usize) -> Verdict {
 
 /// Cancels the call at each of its steps, in each sweep. Returns the growth of the gauges.
 async fn growth_in(stage: &Stage, trial: &Trial, steps: usize, sweeps: u64) -> Verdict<[u64; 3]> {
-    let client = || [stage.process.heap_bytes() as u64, Handle::current().metrics().num_alive_tasks() as u64];
-    come_to_rest(trial).await?;
-    let server_before = stage.server_bytes().await;
-    trial.settle().await;
-    let [heap_before, tasks_before] = client();
+    let before = measure_at_rest(stage, trial).await?;
     for _ in 0..sweeps {
         // A call without an await point runs to its end.
         for steps in 1..=steps.max(1) {
             cancel(trial, steps).await?;
         }
     }
+    let after = measure_at_rest(stage, trial).await?;
+    Ok(std::array::from_fn(|gauge| after[gauge].saturating_sub(before[gauge])))
+}
+
+/// Reads the gauges once all work that is still in progress has finished.
+async fn measure_at_rest(stage: &Stage, trial: &Trial) -> Verdict<[u64; 3]> {
     come_to_rest(trial).await?;
-    let [heap, tasks] = client();
     let server = stage.server_bytes().await;
-    Ok([
-        heap.saturating_sub(heap_before),
-        tasks.saturating_sub(tasks_before),
-        server.saturating_sub(server_before),
-    ])
+    trial.settle().await;
+    Ok([stage.process.heap_bytes() as u64, Handle::current().metrics().num_alive_tasks() as u64, server])
 }
 
 async fn come_to_rest(trial: &Trial) -> Verdict {
