@@ -398,7 +398,14 @@ async fn without_a_majority_nothing_is_changed() {
     let alone = cluster.addresses()[leader].clone();
     // Also what is a member as far as anybody knows: that may be long over.
     for arguments in [&["remove", "1"][..], &["transfer"], &["plan", "--remove", "1"], &["add", &alone]] {
-        let ended = run(&[&["member"], arguments, &["--timeout", "500ms", "--cluster", &all]].concat()).await;
+        let line = [&["member"], arguments, &["--timeout", "500ms", "--cluster", &all]].concat();
+        let mut ended = run(&line).await;
+        // If the timeout happens to expire while a request is in flight, the outcome really is unknown.
+        for _ in 0..3 {
+            if ended.code == Some(4) {
+                ended = run(&line).await;
+            }
+        }
         ended.check(3, &[&cluster.addresses()[leader]]);
     }
     let list = member(&cluster, &["list"]).await;
