@@ -45,7 +45,8 @@
 //! [`Producer::send`] returned:
 //!
 //! - If you drop the future without ever polling it, the request becomes *one-way*. It keeps its position in
-//!   the queue and is handled like any other request, even if the sending client then goes away.
+//!   the queue and is handled like any other request, even after its timeout or if the sending client then
+//!   goes away. However, it is lost if the bus closes before a connection to a consumer has been established.
 //! - If you drop the future after polling it, the request is *abandoned*. The same happens if the request
 //!   times out or the sending client goes away. An abandoned request may still be handled, but only when no
 //!   other request is waiting.

@@ -275,7 +275,11 @@ impl Core {
             request.stage = RequestStage::Sent { place, link: None, at: now };
             let name = request.name.clone();
             let message = request.message.clone();
-            return self.outputs.push(Output::Handle { asker: Asker::Own(number), name, message });
+            self.outputs.push(Output::Handle { asker: Asker::Own(number), name, message });
+            if request.is_one_way {
+                self.detach(number);
+            }
+            return;
         };
         if let Some(Link::Greeting { waiting, .. }) = self.connections.links.get_mut(&link) {
             request.stage = RequestStage::Dialling { place, link };
