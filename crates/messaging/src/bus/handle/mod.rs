@@ -15,6 +15,8 @@ mod inner;
 pub(super) mod limits;
 mod message;
 pub(super) mod producer;
+#[cfg(test)]
+mod second_occurrence;
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,7 +1,10 @@
 //! Tests of bus clients over an in-process network, and of the wire format of the bus's operations.
 
+mod deadlines;
 mod legacy;
 mod places;
+mod second_occurrence;
+mod sender;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
