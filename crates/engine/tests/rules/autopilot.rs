@@ -329,20 +329,6 @@ fn u2_standbys_replace_voters_with_full_disks() {
 }
 
 #[test]
-fn u2_a_standby_replaces_a_voter_in_a_crash_loop() {
-    let mut world = World::service(4);
-    let victim = follower(&world);
-    for _ in 0..4 {
-        world.crash(victim);
-        world.run(SECOND);
-        world.start(victim);
-        world.run(SECOND);
-    }
-    assert!(reasons(&world).contains(&Reason::CrashLoop));
-    assert_eq!(world.with_role(Learner), [victim]);
-}
-
-#[test]
 fn u3_servers_that_have_stopped_delay_no_upgrade() {
     let mut world = World::service(3);
     for oldest in 0..3 {

@@ -5,6 +5,7 @@
 
 mod access;
 mod autopilot;
+mod autopilot_resets;
 mod bad_links;
 mod bootstrap;
 mod certificates;

@@ -13,7 +13,7 @@ const SECOND: Duration = Duration::from_secs(1);
 const ORIGINALS: [usize; 3] = [0, 1, 2];
 
 /// Returns a world in which the originals are down and their copy runs, and the copy's leader.
-fn copied(is_deployed: bool) -> (World, usize) {
+pub(crate) fn copied(is_deployed: bool) -> (World, usize) {
     let mut world = World::service(3);
     ORIGINALS.into_iter().for_each(|server| world.crash(server));
     for original in ORIGINALS {
