@@ -133,26 +133,6 @@ fn s2_a_query_goes_behind_the_commands_that_it_must_see() {
 }
 
 #[test]
-fn s4_a_command_that_waits_past_its_deadline_is_not_done_and_skipped() {
-    let mut rig = waiting(9);
-    for _ in 0..16 {
-        rig.write(None).unwrap();
-    }
-    let deadline = Some(rig.now + Duration::from_millis(1));
-    let late = rig.write(deadline).unwrap();
-    let release = rig.core.submit_reserved(rig.now, Bytes::new(), deadline).unwrap();
-    rig.drain();
-    rig.pass();
-    let outputs = rig.drain();
-    assert!(outputs.contains(&Output::Completed(late, Err(SessionError::NotDone(NotDone::TimedOut)))));
-    let is_unknown = |output: &Output| matches!(output, Output::Completed(of, Err(SessionError::Unknown(_))) if *of == release);
-    assert!(outputs.iter().any(is_unknown), "{outputs:?}");
-    rig.reply(1, 101, 0);
-    assert_eq!(rig.sent(), [-17, 18]);
-    assert_eq!(rig.core.window.queued_bytes(), 0);
-}
-
-#[test]
 fn s2_a_command_waits_for_a_busy_server_as_long_as_its_caller_does() {
     for reason in [NotLogged::Busy, NotLogged::Limit(Limit::BytesInFlight)] {
         let mut rig = waiting(1);

@@ -1,15 +1,18 @@
 //! Tests that feed handcrafted frames to the core, including sequences that no correct server would send.
 
 mod admission;
+mod deadlines;
 mod failures;
+mod leader;
 mod order;
 mod relays;
+mod second_occurrence;
 mod spares;
 mod time_limits;
 
 use atomix_protocol::client::{
-    AnswerHeader, Attach, Attached, ClientRequest, ClientResponse, EndReason, EventHeader, NotLogged, Opened,
-    ReplyHeader, ReplyOutcome,
+    AnswerHeader, Attach, Attached, ClientRequest, ClientResponse, EndReason, EventHeader, NotAnswered,
+    NotLogged, Opened, ReplyHeader, ReplyOutcome,
 };
 use atomix_protocol::codec::Frame;
 use atomix_protocol::envelope::{Envelope, Operation};

@@ -13,7 +13,7 @@ const TERM: u64 = 5;
 
 impl Rig {
     /// Creates a session in a crowd, whose leader has named one more voter.
-    fn invited(sessions: u32) -> Self {
+    pub(super) fn invited(sessions: u32) -> Self {
         let mut rig = Rig::connected();
         let voters = vec![(ServerId(1), "leader".into()), (ServerId(2), "successor".into())];
         let addresses = voters.iter().map(|(_, address)| Address::clone(address)).collect();
@@ -40,7 +40,7 @@ impl Rig {
         None
     }
 
-    fn greet_as_successor(&mut self, link: LinkId) {
+    pub(super) fn greet_as_successor(&mut self, link: LinkId) {
         let client = Hello::of_client(Some(ClusterId(1)), BootNonce(2));
         let hello = Hello { role: Role::Server, server: Some(ServerId(2)), ..client };
         self.core.step(self.now, Input::Dialed(link));
