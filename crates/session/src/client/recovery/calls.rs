@@ -134,9 +134,15 @@ impl Calls {
 
     /// Submits the waiting calls in their original order. Called once the client has reopened its resources.
     pub(super) fn resume(&self, client: &Arc<RecoveringSession>) {
+        let now = client.now();
         let mut table = locked(&self.table);
         table.is_reopening = false;
-        table.decide(client, |call| CallStage::Submitted((call.submit)()));
+        table.decide(client, |call| {
+            // Don't rely on the call's timer. If nobody polled the call's future, we only now learn that the
+            // call has to wait, so its timer has just started.
+            let is_late = call.deadline.is_some_and(|deadline| deadline <= now);
+            if is_late { not_done(NotDone::Recovering) } else { CallStage::Submitted((call.submit)()) }
+        });
     }
 
     /// Fails the waiting calls. Called when no new session is expected soon.

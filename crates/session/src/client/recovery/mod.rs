@@ -5,6 +5,8 @@
 
 mod calls;
 mod guards;
+#[cfg(test)]
+mod tests;
 
 use std::fmt;
 use std::future::poll_fn;
