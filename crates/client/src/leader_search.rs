@@ -9,7 +9,7 @@ use std::time::Duration;
 use atomix_protocol::handshake::Hello;
 use atomix_protocol::{Address, ClusterId};
 use atomix_transport::Transport;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{self, sleep, timeout};
 
 use crate::ClientError;
 use crate::error::no_leader_reason;
@@ -72,7 +72,7 @@ pub(crate) async fn search<R: Request>(
         reason: String::new(),
         redirect: None,
     };
-    let found = timeout_at(Instant::now() + timeout, search.run(addresses)).await;
+    let found = time::timeout(timeout, search.run(addresses)).await;
     match found {
         Ok(outcome) => outcome,
         Err(_) if let Some(unknown) = search.if_lost.take() => Ok(unknown),

@@ -11,7 +11,7 @@ use atomix_protocol::status::Status;
 use atomix_protocol::{Address, limits};
 use atomix_transport::Transport;
 use tokio::sync::oneshot;
-use tokio::time::{self, Instant, timeout_at};
+use tokio::time::{self, Instant};
 
 use crate::rpc::{Failure, RpcConnection, is_name};
 use crate::{ClientError, name_request};
@@ -44,13 +44,13 @@ pub(crate) async fn connect_to_best(
     address: &Address,
     timeout: Duration,
 ) -> Result<(RpcConnection, Status), ClientError> {
-    let until = Instant::now() + timeout;
+    let started = Instant::now();
     let mut best = within(address, timeout, ask_status(transport, address)).await?;
     let mut seen = vec![best.1.incarnation];
     let rank = |status: &Status| (status.is_serving(), status.leader.is_some(), !status.members.is_empty());
     while !best.1.is_serving() && is_name(address) && seen.len() < limits::MEMBERS {
-        let until = until.min(Instant::now() + BETTER_ANSWER_TIMEOUT);
-        let Ok(Ok(next)) = timeout_at(until, ask_status(transport, address)).await else { break };
+        let wait = timeout.saturating_sub(started.elapsed()).min(BETTER_ANSWER_TIMEOUT);
+        let Ok(Ok(next)) = time::timeout(wait, ask_status(transport, address)).await else { break };
         // Each connection goes to the next server behind the host name. Once we see a server for the second
         // time, we have seen them all.
         if seen.contains(&next.1.incarnation) {

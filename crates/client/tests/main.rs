@@ -3,6 +3,8 @@
 mod cancel;
 mod client;
 mod clusters;
+mod deadlines;
 mod events;
 mod manage;
+mod second_occurrence;
 mod support;

@@ -1,11 +1,13 @@
 //! A scripted server that implements just enough of the protocol for the client's driver. Tests can ask it
 //! which sessions are still open.
 
+pub(crate) mod paused;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use atomix_client::ClientOptions;
+use atomix_client::{ClientOptions, Denial, Limit};
 use atomix_protocol::client::{
     AnswerHeader, Attached, ClientRequest, ClientResponse, EndReason, EventHeader, Opened, ReplyHeader,
     ReplyOutcome,
@@ -23,13 +25,21 @@ use tokio::sync::{mpsc, watch};
 /// The first session that a server opens. Later ones have the following numbers.
 pub(crate) const SESSION: SessionId = SessionId(7);
 
-/// How a server treats commands and queries.
+/// How a server treats its clients.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Script {
     /// Replies to each with its own body. Every command gets an index of its own.
     Echo,
     /// Responds neither to commands and queries nor to a request to close.
     Silent,
+    /// Responds to nothing, not even to a handshake.
+    Frozen,
+    /// Closes each connection as soon as the client sends something.
+    HangsUp,
+    /// Denies requests to open a session, because there are too many sessions.
+    AtSessionLimit,
+    /// Opens sessions, but doesn't tell the client.
+    LosesOpened,
 }
 
 /// A server that serves until its runtime ends.
@@ -38,7 +48,16 @@ pub(crate) struct Server {
     pub(crate) sessions: watch::Receiver<BTreeSet<SessionId>>,
     /// The last acknowledgement in a frame of its own.
     pub(crate) acknowledged: watch::Receiver<Index>,
-    publications: mpsc::UnboundedSender<Publication>,
+    instructions: mpsc::UnboundedSender<Instruction>,
+}
+
+/// Something that a test tells the server to do.
+enum Instruction {
+    Publish(Publication),
+    Follow(Script),
+    MoveTo(ClusterId),
+    ExpireSessions,
+    Disconnect,
 }
 
 struct Publication {
@@ -64,20 +83,40 @@ impl Server {
         links.serve(listener);
         let (sessions, open) = watch::channel(BTreeSet::new());
         let (acknowledge, acknowledged) = watch::channel(Index::ZERO);
-        let (publications, published) = mpsc::unbounded_channel();
+        let (instructions, instructed) = mpsc::unbounded_channel();
         let state = State {
             cluster,
             script,
             links,
             bound: BTreeMap::new(),
+            attempts: BTreeMap::new(),
             sessions,
             acknowledge,
-            last_session: SESSION.0 - 1,
             applied: SESSION.0,
             last_event: Index::ZERO,
         };
-        tokio::spawn(state.run(published));
-        Server { sessions: open, acknowledged, publications }
+        tokio::spawn(state.run(instructed));
+        Server { sessions: open, acknowledged, instructions }
+    }
+
+    /// Switches to a different script.
+    pub(crate) fn follow(&self, script: Script) {
+        self.instruct(Instruction::Follow(script));
+    }
+
+    /// Makes the server report this cluster in its handshakes from now on.
+    pub(crate) fn move_to(&self, cluster: ClusterId) {
+        self.instruct(Instruction::MoveTo(cluster));
+    }
+
+    /// Expires the session of each connected client.
+    pub(crate) fn expire_sessions(&self) {
+        self.instruct(Instruction::ExpireSessions);
+    }
+
+    /// Closes each connection that has a session, without ending the session.
+    pub(crate) fn disconnect(&self) {
+        self.instruct(Instruction::Disconnect);
     }
 
     /// Publishes an event to instances, at an index of its own.
@@ -93,7 +132,11 @@ impl Server {
     fn send(&self, instances: &[u64], body: &str, atomic: bool) {
         let body = Bytes::copy_from_slice(body.as_bytes());
         let publication = Publication { instances: instances.to_vec(), body, atomic };
-        self.publications.send(publication).unwrap_or_else(|_| panic!("the server is gone"));
+        self.instruct(Instruction::Publish(publication));
+    }
+
+    fn instruct(&self, instruction: Instruction) {
+        self.instructions.send(instruction).unwrap_or_else(|_| panic!("the server is gone"));
     }
 }
 
@@ -102,31 +145,34 @@ struct State {
     script: Script,
     links: Links,
     bound: BTreeMap<u64, SessionId>,
+    /// The session that each attempt opened, so that a repeated request doesn't open another one.
+    attempts: BTreeMap<u64, SessionId>,
     sessions: watch::Sender<BTreeSet<SessionId>>,
     acknowledge: watch::Sender<Index>,
-    last_session: u64,
     applied: u64,
     last_event: Index,
 }
 
 impl State {
-    async fn run(mut self, mut published: mpsc::UnboundedReceiver<Publication>) {
+    async fn run(mut self, mut instructed: mpsc::UnboundedReceiver<Instruction>) {
         let mut last_link = 0;
         loop {
             let event = tokio::select! {
-                event = self.links.next() => event,
-                Some(publication) = published.recv() => {
-                    self.applied += 1;
-                    self.publish(&publication);
+                biased;
+                Some(instruction) = instructed.recv() => {
+                    self.carry_out(instruction);
                     self.links.flush();
                     continue;
                 }
+                event = self.links.next() => event,
             };
             match event {
                 LinkEvent::Accepted(connection) => {
                     last_link += 1;
                     self.links.adopt(last_link, connection);
                 }
+                LinkEvent::Frames(..) if self.script == Script::Frozen => {}
+                LinkEvent::Frames(link, _) if self.script == Script::HangsUp => self.links.close(link),
                 LinkEvent::Frames(link, frames) => {
                     let is_scripted = |frame: &Bytes| {
                         Introduction::decode(frame).is_none() && Nameplate::decode(frame).is_none()
@@ -153,15 +199,41 @@ impl State {
         }
     }
 
+    fn carry_out(&mut self, instruction: Instruction) {
+        match instruction {
+            Instruction::Publish(publication) => {
+                self.applied += 1;
+                self.publish(&publication);
+            }
+            Instruction::Follow(script) => self.script = script,
+            Instruction::MoveTo(cluster) => self.cluster = cluster,
+            Instruction::ExpireSessions => {
+                for (link, session) in std::mem::take(&mut self.bound) {
+                    self.sessions.send_modify(|sessions| _ = sessions.remove(&session));
+                    self.send(link, ClientResponse::Ended { session, reason: EndReason::Expired });
+                }
+            }
+            Instruction::Disconnect => {
+                std::mem::take(&mut self.bound).into_keys().for_each(|link| self.links.close(link));
+            }
+        }
+    }
+
     fn serve(&mut self, link: u64, request: ClientRequest) {
         let response = match request {
+            ClientRequest::Open(_) if self.script == Script::AtSessionLimit => {
+                ClientResponse::Denied(Denial::Limit(Limit::Sessions))
+            }
             ClientRequest::Open(open) => {
-                self.last_session += 1;
-                let session = SessionId(self.last_session);
+                let next = SessionId(SESSION.0 + self.attempts.len() as u64);
+                let session = *self.attempts.entry(open.attempt).or_insert(next);
                 self.bound.insert(link, session);
                 self.sessions.send_modify(|sessions| {
                     sessions.insert(session);
                 });
+                if self.script == Script::LosesOpened {
+                    return;
+                }
                 ClientResponse::Opened(Opened { attempt: open.attempt, session, timeout_ms: open.timeout_ms })
             }
             ClientRequest::Attach(attach) => {
