@@ -10,7 +10,7 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use futures_util::stream::unfold;
 use tokio::sync::{OwnedSemaphorePermit, watch};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep_until};
 
 use super::ring::{Ring, last_event};
 use super::{Feed, HEARTBEAT};
@@ -81,6 +81,9 @@ impl Reader {
         if let Some(first) = self.first.take() {
             return Some(Ok(first.into()));
         }
+        // Some changes produce no output, such as the end of a suspension that was too brief to report. Keep
+        // one deadline for the whole call, so that they don't postpone the heartbeat.
+        let heartbeat_at = Instant::now() + HEARTBEAT;
         while !self.cursor.has_ended {
             if self.cursor.offset == 0 && *self.is_stopping.borrow_and_update() {
                 self.cursor.has_ended = true;
@@ -94,7 +97,7 @@ impl Reader {
             tokio::select! {
                 _ = self.changes.changed() => {}
                 _ = self.is_stopping.changed() => {}
-                () = sleep(HEARTBEAT) => return Some(Ok(Bytes::from_static(b":\n\n"))),
+                () = sleep_until(heartbeat_at) => return Some(Ok(Bytes::from_static(b":\n\n"))),
             }
         }
         None
