@@ -1,7 +1,6 @@
 //! Tests the routes for maps, values, counters and topics.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use atomix::{Cluster, DistributedMap, Limit};
 use atomix_http::{Gateway, Limits};
@@ -222,37 +221,15 @@ async fn a_wrong_request_is_refused_with_its_cause() {
 }
 
 #[tokio::test]
-async fn a_slow_or_endless_body_is_refused() {
-    let mut limits = Limits::default();
-    limits.body_time = Duration::from_millis(50);
-    let world = World::with(1, |gateway| gateway.limits(limits)).await;
-    let silent = Body::from_stream(futures_util::stream::pending::<std::io::Result<Vec<u8>>>());
-    assert_eq!(world.http.send("PUT", "/v1/values/value/v", silent).await.problem(), (408, "slow-body"));
-
+async fn a_body_without_a_length_is_refused_once_it_is_too_large() {
     let mut limits = Limits::default();
     limits.body_bytes = 10;
-    let http = serve(Gateway::builder(&world.atomix).limits(limits).build().router()).await;
+    let World { http, cluster: _cluster, .. } = World::with(1, |gateway| gateway.limits(limits)).await;
     let chunks = futures_util::stream::iter(["123456", "789012"].map(std::io::Result::Ok));
     assert_eq!(
         http.send("PUT", "/v1/values/value/v", Body::from_stream(chunks)).await.problem(),
         (413, "too-large")
     );
-}
-
-#[tokio::test]
-async fn without_a_quorum_a_write_is_unknown_and_a_read_is_not_done() {
-    let mut limits = Limits::default();
-    limits.operation_time = Duration::from_secs(1);
-    let mut world = World::with(3, |gateway| gateway.limits(limits)).await;
-    while world.http.put("/v1/numbers/value/n", 1).await.status != 204 {}
-    let leader = world.cluster.leader().await.unwrap();
-    for follower in (0..3).filter(|server| *server != leader) {
-        world.cluster.freeze(follower).unwrap();
-    }
-    let write = world.http.post("/v1/numbers/add/n", 1).await;
-    let read = world.http.get("/v1/numbers/value/n").await;
-    assert_eq!((write.problem(), &write.json["effect"]), ((504, "outcome-unknown"), &json!("unknown")));
-    assert_eq!((read.problem(), &read.json["effect"]), ((503, "unavailable"), &json!("not-done")));
 }
 
 #[tokio::test]

@@ -3,6 +3,7 @@
 
 mod dashboard;
 mod data;
+mod deadlines;
 mod events;
 mod holding;
 #[cfg(feature = "http2")]
@@ -16,6 +17,7 @@ mod origins;
 mod processes;
 mod queues;
 mod rights;
+mod second_occurrence;
 mod server;
 mod support;
 mod transactions;

@@ -39,7 +39,7 @@ fn builder(change: impl FnOnce(&mut ConnectionLimits)) -> ServerBuilder {
     Server::builder(std::net::TcpListener::bind("127.0.0.1:0").unwrap()).limits(limits).probe("/live")
 }
 
-fn routes() -> Router {
+pub(crate) fn routes() -> Router {
     Router::new()
         .route("/", any(async |Extension(peer): Extension<Peer>| format!("{:?}.", peer.certificate)))
         .route("/live", get(async || "live."))
@@ -47,7 +47,7 @@ fn routes() -> Router {
 }
 
 /// Adds the route `/flood`, whose body never ends. Returns the bytes that it has produced, and its end.
-fn with_flood(router: Router) -> (Router, Arc<AtomicUsize>, mpsc::UnboundedReceiver<()>) {
+pub(crate) fn with_flood(router: Router) -> (Router, Arc<AtomicUsize>, mpsc::UnboundedReceiver<()>) {
     struct Ended(mpsc::UnboundedSender<()>);
     impl Drop for Ended {
         fn drop(&mut self) {
@@ -71,14 +71,14 @@ fn request(path: &str) -> String {
     format!("GET {path} HTTP/1.1\r\nhost: localhost\r\n\r\n")
 }
 
-async fn send(address: SocketAddr, text: &str) -> TcpStream {
+pub(crate) async fn send(address: SocketAddr, text: &str) -> TcpStream {
     let mut stream = TcpStream::connect(address).await.unwrap();
     stream.write_all(text.as_bytes()).await.unwrap();
     stream
 }
 
 /// Reads until the text ends with `end`.
-async fn until(stream: &mut (impl AsyncRead + Unpin), end: &str) -> String {
+pub(crate) async fn until(stream: &mut (impl AsyncRead + Unpin), end: &str) -> String {
     let mut text = String::new();
     while !text.ends_with(end) {
         let byte = timeout(PATIENCE, stream.read_u8()).await.unwrap();
@@ -88,13 +88,13 @@ async fn until(stream: &mut (impl AsyncRead + Unpin), end: &str) -> String {
 }
 
 /// Reads until the connection ends in any way.
-async fn rest(mut stream: impl AsyncRead + Unpin) -> String {
+pub(crate) async fn rest(mut stream: impl AsyncRead + Unpin) -> String {
     let mut bytes = Vec::new();
     _ = timeout(PATIENCE, stream.read_to_end(&mut bytes)).await.unwrap();
     String::from_utf8_lossy(&bytes).into()
 }
 
-async fn ask(stream: &mut (impl AsyncRead + AsyncWrite + Unpin), path: &str) -> String {
+pub(crate) async fn ask(stream: &mut (impl AsyncRead + AsyncWrite + Unpin), path: &str) -> String {
     stream.write_all(request(path).as_bytes()).await.unwrap();
     until(stream, "\r\n\r\n").await + &until(stream, ".").await
 }

@@ -77,15 +77,3 @@ async fn a_member_joins_changes_is_removed_and_joins_again() {
         json!({"members": [{"id": "b", "is_alive": false, "data": null}]})
     );
 }
-
-#[tokio::test]
-async fn a_join_without_an_answer_is_unknown() {
-    let World { http, mut cluster, .. } = MODE.impatient_world().await;
-    let member = session(&http, LONG).await;
-    let join = async || member.put("/v1/groups/members/g", json!({"id": "a"})).await;
-    cluster.freeze(0).unwrap();
-    assert_eq!(join().await.problem(), (504, "outcome-unknown"));
-    cluster.heal(0).unwrap();
-    let joined = until(async || Some(join().await).filter(|reply| reply.status != 504)).await;
-    assert_eq!(joined.ok()["member"], "a");
-}

@@ -28,8 +28,8 @@ mod bound {
 
 use std::time::{Duration, Instant};
 
-use atomix::Cluster;
 use atomix::resource::{Feature, Registry};
+use atomix::{Cluster, ClusterBuilder};
 use atomix_http::{GatewayBuilder, Limits};
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
@@ -48,13 +48,13 @@ async fn numbered_session(http: &Http, ttl_ms: u64) -> (Http, u64) {
     (http.with("atomix-session", opened["session"].as_str().unwrap()), opened["number"].as_u64().unwrap())
 }
 
-async fn session(http: &Http, ttl_ms: u64) -> Http {
+pub(crate) async fn session(http: &Http, ttl_ms: u64) -> Http {
     numbered_session(http, ttl_ms).await.0
 }
 
 /// The kind of sessions that a cluster has.
-#[derive(Clone, Copy, PartialEq)]
-enum Mode {
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Mode {
     Delegated,
     /// Those of a cluster whose upgrade is not final.
     Bound,
@@ -69,6 +69,11 @@ fn as_of_0_1_3(registry: Registry) -> Registry {
 }
 
 impl Mode {
+    /// Configures a cluster to have this kind of sessions.
+    pub(crate) fn apply(self, cluster: ClusterBuilder) -> ClusterBuilder {
+        if self == Mode::Bound { cluster.registry(without_delegation) } else { cluster }
+    }
+
     async fn world(self, servers: usize) -> World {
         self.world_with(servers, |gateway| gateway).await
     }
@@ -78,9 +83,7 @@ impl Mode {
         servers: usize,
         settings: impl FnOnce(GatewayBuilder) -> GatewayBuilder,
     ) -> World {
-        let cluster = Cluster::dev(servers);
-        let cluster = if self == Mode::Bound { cluster.registry(without_delegation) } else { cluster };
-        World::of(cluster.await.unwrap(), settings).await
+        World::of(self.apply(Cluster::dev(servers)).await.unwrap(), settings).await
     }
 
     /// Starts one server, with a gateway that soon gives up on it while it is frozen.

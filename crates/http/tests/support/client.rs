@@ -1,8 +1,9 @@
-//! A minimal HTTP client that opens a new connection for each request.
+//! A minimal HTTP client that opens a new connection for each request, or calls a router directly.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use axum::Router;
 use axum::body::{Body, BodyDataStream, to_bytes};
 use axum::http::{HeaderMap, Request, Response};
 use futures_util::StreamExt;
@@ -10,6 +11,7 @@ use hyper_util::rt::TokioIo;
 use serde_json::Value;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
+use tower_service::Service;
 
 /// A test that waits this long has hung.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -18,6 +20,8 @@ const PATIENCE: Duration = Duration::from_secs(60);
 pub(crate) struct Http {
     pub(crate) address: SocketAddr,
     headers: Vec<(String, String)>,
+    /// If set, requests go straight to this router instead of to `address`.
+    router: Option<Router>,
 }
 
 #[derive(Debug)]
@@ -52,7 +56,12 @@ impl Reply {
 
 impl Http {
     pub(crate) fn new(address: SocketAddr) -> Self {
-        Http { address, headers: Vec::new() }
+        Http { address, headers: Vec::new(), router: None }
+    }
+
+    /// Returns a client that calls the router without a socket, and therefore works in virtual time.
+    pub(crate) fn in_memory(router: Router) -> Self {
+        Http { router: Some(router), ..Http::new(([127, 0, 0, 1], 0).into()) }
     }
 
     /// Returns a client that also sends this header.
@@ -98,19 +107,19 @@ impl Http {
 
     /// Returns when the head of the response has arrived.
     pub(crate) async fn begin(&self, method: &str, uri: &str, body: Body) -> Response<Body> {
-        let stream = TokioIo::new(TcpStream::connect(self.address).await.unwrap());
-        let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await.unwrap();
-        tokio::spawn(connection);
         let mut request = Request::builder().method(method).uri(uri);
         if !self.headers.iter().any(|(name, _)| name == "host") {
             request = request.header("host", self.address.to_string());
         }
         let request = self.headers.iter().fold(request, |request, (name, value)| request.header(name, value));
-        timeout(PATIENCE, sender.send_request(request.body(body).unwrap()))
-            .await
-            .unwrap()
-            .unwrap()
-            .map(Body::new)
+        let request = request.body(body).unwrap();
+        if let Some(mut router) = self.router.clone() {
+            return timeout(PATIENCE, router.call(request)).await.unwrap().unwrap();
+        }
+        let stream = TokioIo::new(TcpStream::connect(self.address).await.unwrap());
+        let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await.unwrap();
+        tokio::spawn(connection);
+        timeout(PATIENCE, sender.send_request(request)).await.unwrap().unwrap().map(Body::new)
     }
 }
 

@@ -2,16 +2,19 @@
 
 mod client;
 mod samples;
+mod virtual_time;
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
-use atomix::{Atomix, Cluster};
-use atomix_http::{Gateway, GatewayBuilder};
+use atomix::{Atomix, Cluster, ClusterBuilder};
+use atomix_http::{Gateway, GatewayBuilder, Limits};
 use axum::Router;
 use tokio::net::TcpListener;
 
 pub(crate) use self::client::{Http, Reply};
 pub(crate) use self::samples::sample;
+pub(crate) use self::virtual_time::{check_rows, sleep_ms, timed};
 
 /// A cluster, a Rust client, and a gateway.
 pub(crate) struct World {
@@ -41,6 +44,19 @@ impl World {
         let gateway = settings(Gateway::builder(&atomix)).build();
         let http = serve(gateway.router()).await;
         World { cluster, atomix, gateway, http }
+    }
+
+    /// Starts a cluster and a gateway without any sockets, for a test that runs in virtual time.
+    pub(crate) async fn in_memory(cluster: ClusterBuilder, change: impl FnOnce(&mut Limits)) -> Self {
+        // A single server in virtual time defaults to a heartbeat that is so slow that healthy clients
+        // sometimes reconnect, which would disturb the tests of outages.
+        let cluster = cluster.configure(|_, server| server.heartbeat(Duration::from_millis(100)));
+        let cluster = cluster.await.unwrap();
+        let atomix = cluster.client().await.unwrap();
+        let mut limits = Limits::default();
+        change(&mut limits);
+        let gateway = Gateway::builder(&atomix).limits(limits).build();
+        World { http: Http::in_memory(gateway.router()), cluster, atomix, gateway }
     }
 
     /// Starts another gateway, as another server would have it.
