@@ -27,6 +27,7 @@ use std::{fmt, io};
 use atomix::guests::Reception;
 use atomix::{Address, AtomixBuilder, LocalReader, Replica, Status};
 use atomix_http::server::{ConnectionLimits, Https, Server};
+use axum::Router;
 use tokio::sync::{Notify, Semaphore};
 use tokio::task::JoinSet;
 
@@ -81,6 +82,11 @@ impl Shared {
 #[must_use = "the gateway stops when it is dropped"]
 pub struct Gateway {
     server: Server,
+    backend: Backend,
+}
+
+/// The parts of a running gateway that don't depend on its listener.
+pub(crate) struct Backend {
     quota: Arc<AtomicU64>,
     /// Ends all streams when it is set to `true` or dropped.
     is_stopping: tokio::sync::watch::Sender<bool>,
@@ -127,7 +133,7 @@ impl Gateway {
     /// # }
     /// ```
     pub fn replace_quota(&self, bytes: Option<u64>) {
-        self.quota.store(bytes.unwrap_or(QUOTA), Ordering::Relaxed);
+        self.backend.quota.store(bytes.unwrap_or(QUOTA), Ordering::Relaxed);
     }
 
     /// Stops the gateway, and waits until the calls in progress have been answered or the `stop_time` in its
@@ -136,7 +142,7 @@ impl Gateway {
     /// All streams are closed, so that their clients switch to other servers. You should call this method
     /// before you shut down the replica, because the remaining calls still need it.
     pub async fn stop(self) {
-        self.is_stopping.send_replace(true);
+        self.backend.is_stopping.send_replace(true);
         self.server.stop().await;
     }
 }
@@ -228,16 +234,30 @@ impl GatewayBuilder {
     ///
     /// # Panics
     /// Panics if it is called outside of a tokio runtime that has I/O and timers enabled.
-    pub fn start(self, listener: TcpListener) -> io::Result<Gateway> {
-        let https = match self.https {
+    pub fn start(mut self, listener: TcpListener) -> io::Result<Gateway> {
+        let https = match self.https.take() {
             Some(https) => Some(https),
             None => self.reception.tls().map(Https::new).transpose().map_err(io::Error::other)?,
         };
-        let address = match self.advertised {
+        let address = match self.advertised.take() {
             Some(address) => address,
             None => reachable(listener.local_addr()?, &self.statuses.borrow().client_address),
         };
         let url = format!("{}://{address}", if https.is_some() { "https" } else { "http" });
+        let server = Server::builder(listener).http2().name("etcd").limits(self.limits.clone());
+        let server =
+            server.refusal(|headers| forms::Form::of(headers).refuse(refusals::too_many_requests(), false));
+        let mut server = probes::PROBES.iter().fold(server, |server, (path, _)| server.probe(path));
+        if let Some(https) = https {
+            server = server.https(https);
+        }
+        let (router, backend) = self.start_backend(url);
+        Ok(Gateway { server: server.start(router)?, backend })
+    }
+
+    /// Starts the background tasks, and returns the router that handles calls. The gateway announces `url` in
+    /// the member list.
+    pub(crate) fn start_backend(self, url: String) -> (Router, Backend) {
         let is_stopping = tokio::sync::watch::Sender::new(false);
         let local = Local::new(self.reader);
         let quota = Arc::new(AtomicU64::new(self.quota));
@@ -254,20 +274,8 @@ impl GatewayBuilder {
             written: Notify::new(),
             is_stopping: is_stopping.subscribe(),
         });
-        let server = Server::builder(listener).http2().name("etcd").limits(self.limits);
-        let server =
-            server.refusal(|headers| forms::Form::of(headers).refuse(refusals::too_many_requests(), false));
-        let mut server = probes::PROBES.iter().fold(server, |server, (path, _)| server.probe(path));
-        if let Some(https) = https {
-            server = server.https(https);
-        }
-        let server = server.start(routes::router(shared.clone()))?;
-        Ok(Gateway {
-            server,
-            quota,
-            is_stopping,
-            _tasks: upkeep::start(&shared, url, self.retention, self.gauges),
-        })
+        let tasks = upkeep::start(&shared, url, self.retention, self.gauges);
+        (routes::router(shared), Backend { quota, is_stopping, _tasks: tasks })
     }
 }
 

@@ -173,4 +173,28 @@ mod tests {
         assert_eq!(std::iter::from_fn(|| reading.next()).flat_map(Result::unwrap).collect::<Bytes>(), reply);
         assert_eq!(reading.reserve(5 * PART).await.unwrap_err().code(), Code::ResourceExhausted);
     }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stall_is_timed_from_the_last_progress() {
+        // Each row has the time that the response takes to build, the client's pause before each chunk that
+        // it reads, and the time when a waiting response gets the memory. All times are in seconds.
+        for row in [(0, &[][..], 5), (0, &[4], 9), (0, &[4, 4], 13), (20, &[], 25)] {
+            let (building, pauses, expected) = row;
+            let budget = Arc::new(ReplyBudget::new(4 * PART));
+            let [slow, waiting] = [(); 2].map(|()| ReplyWriter::new(budget.clone()));
+            slow.reserve(3 * PART).await.unwrap();
+            let start = Instant::now();
+            let read = async {
+                sleep(Duration::from_secs(building)).await;
+                slow.load(vec![7; 3 * PART].into());
+                for pause in pauses {
+                    sleep(Duration::from_secs(*pause)).await;
+                    assert!(slow.next().is_some_and(|chunk| chunk.is_ok()), "{row:?}");
+                }
+            };
+            let wait = tokio::time::timeout(Duration::from_secs(60), waiting.reserve(3 * PART));
+            assert!(matches!(tokio::join!(read, wait).1, Ok(Ok(()))), "{row:?}");
+            assert_eq!(start.elapsed(), Duration::from_secs(expected), "{row:?}");
+        }
+    }
 }

@@ -30,61 +30,6 @@ async fn a_server_that_is_cut_off_answers_only_serializable_reads() {
     assert_eq!(demanding.all(true).await.unwrap_err().message(), "etcdserver: no leader");
 }
 
-/// Cuts a follower off, and waits until its gateway knows no leader. Returns the follower, and a client of
-/// its gateway that requires a leader.
-async fn leaderless(cluster: &mut Cluster, doors: &[TestGateway]) -> (usize, Etcd) {
-    let follower = (cluster.leader().await.unwrap() + 1) % 3;
-    let etcd = &doors[follower].etcd;
-    etcd.put("a", "old").await;
-    etcd.all(true).await.unwrap();
-    let mut statuses = cluster.replica(follower).unwrap().statuses();
-    // The follower of a new cluster may not have heard its leader yet, which would pass for the isolation.
-    statuses.wait_for(|status| status.is_serving()).await.unwrap();
-    cluster.isolate(follower).unwrap();
-    statuses.wait_for(|status| status.leader.is_none()).await.unwrap();
-    // This call gives the gateway the time to see that status too.
-    etcd.all(true).await.unwrap();
-    (follower, Etcd(etcd.0.clone().with("hasleader", "true".parse().unwrap())))
-}
-
-/// A client whose server has died as leader connects to another one during the election. etcd's Go client
-/// ends its watches for good if that server refuses it.
-#[tokio::test]
-async fn a_watch_that_needs_a_leader_can_begin_during_an_election() {
-    // A stall of the machine can outlast the gateway's patience, so the test has several attempts.
-    for _ in 0..3 {
-        let (mut cluster, doors) = start::<3>().await;
-        let (follower, demanding) = leaderless(&mut cluster, &doors).await;
-        let heal = async {
-            // The gateway has received the watch when it answers a later call of the connection.
-            doors[follower].etcd.all(true).await.unwrap();
-            cluster.heal(follower).unwrap();
-        };
-        if tokio::join!(demanding.watch(0), heal).0.is_ok() {
-            return;
-        }
-    }
-    panic!("a server refuses a watch as soon as it knows no leader");
-}
-
-#[tokio::test]
-async fn calls_that_need_a_leader_are_refused_without_effect_if_no_leader_comes() {
-    let (mut cluster, doors) = start::<3>().await;
-    let (follower, demanding) = leaderless(&mut cluster, &doors).await;
-    let lock = LockRequest { name: "l".into(), lease: 0 };
-    let (put, lock, watch) = tokio::join!(
-        demanding.put_with("a", "new", 0),
-        demanding.0.call::<LockResponse>("/v3lockpb.Lock/Lock", lock),
-        demanding.watch(0),
-    );
-    for refusal in [put.err(), lock.err(), watch.err()] {
-        assert_eq!(refusal.expect("a refusal").message(), "etcdserver: no leader");
-    }
-    cluster.heal(follower).unwrap();
-    // The writes of a gateway keep their order. The store begins at revision 1, and has the first put.
-    assert_eq!(doors[follower].etcd.put("later", "").await, 3);
-}
-
 // Rule: K5
 #[tokio::test]
 async fn a_lock_passes_on_in_order_and_skips_a_caller_that_has_left() {

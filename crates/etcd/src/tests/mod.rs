@@ -1,11 +1,14 @@
 //! End-to-end tests that connect over real sockets to the gateways of in-process clusters, and their shared
-//! helpers.
+//! helpers. The tables in `deadlines` and `second_occurrence` use `virtual_time` instead of sockets.
 
 mod calls;
+mod deadlines;
 mod leases;
 mod moving;
 mod rights;
+mod second_occurrence;
 mod status;
+mod virtual_time;
 mod watch_model;
 mod watches;
 
