@@ -26,6 +26,8 @@ pub mod cluster;
 mod demo;
 mod etcd;
 pub mod exit;
+#[cfg(test)]
+mod fixture;
 mod job;
 mod legacy;
 mod manuals;

@@ -22,6 +22,8 @@ mod children;
 mod command;
 #[cfg(target_os = "linux")]
 mod deadline;
+#[cfg(all(test, target_os = "linux"))]
+mod deadlines;
 #[cfg(target_os = "linux")]
 mod descendants;
 mod description;

@@ -175,17 +175,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_full_queue_loses_lines_and_reports_their_number() {
+    fn each_overflow_of_the_queue_reports_only_its_own_lost_lines() {
         let mut queue = Queue::new();
-        queue.push(&vec![b'x'; QUEUE_BYTES]);
-        queue.push(b"lost\n");
-        queue.push(b"lost\n");
-        assert_eq!(queue.texts.len(), 1);
-        (queue.texts, queue.bytes) = (VecDeque::new(), 0);
-        queue.push(b"kept\n");
-        assert!(
-            queue.texts[0].starts_with(b"atomix: 2 lines are missing")
-                && queue.texts[0].ends_with(b"\nkept\n")
-        );
+        for (row, lost) in [("first overflow", 3), ("second overflow", 2)] {
+            (queue.texts, queue.bytes) = (VecDeque::new(), 0);
+            queue.push(&vec![b'x'; QUEUE_BYTES]);
+            (0..lost).for_each(|_| queue.push(b"lost\n"));
+            assert_eq!(queue.texts.len(), 1, "{row}");
+            (queue.texts, queue.bytes) = (VecDeque::new(), 0);
+            queue.push(b"kept\n");
+            queue.push(b"next\n");
+            let first = String::from_utf8_lossy(&queue.texts[0]);
+            assert!(first.starts_with(&format!("atomix: {lost} lines are missing")), "{row}: {first}");
+            assert!(first.ends_with("\nkept\n"), "{row}: {first}");
+            assert_eq!(queue.texts[1], b"next\n", "{row}");
+        }
     }
 }

@@ -5,9 +5,9 @@ use std::time::Duration;
 use atomix::coordination::barrier::{self, DistributedBarrier, Passage};
 use atomix::coordination::latch::{self, DistributedCountDownLatch};
 use atomix::coordination::semaphore::{self, DistributedSemaphore};
-use atomix::coordination::{DistributedLeaderElection, Holder, ReadGuard, election};
+use atomix::coordination::{DistributedLeaderElection, Holder, Permit, ReadGuard, election};
 use atomix::resource::encoding::Any;
-use atomix::{Atomix, Error, LockError, ResourceError, SessionEnd};
+use atomix::{Atomix, Error, LockError, LockGuard, ResourceError, SessionEnd};
 use atomix_http::json::Data;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -45,12 +45,7 @@ pub(crate) async fn run_lock(args: Lock) -> Result<u8> {
         }
         Lock::Run { at, shared: false, wait, job } => {
             let request = async |atomix: &Atomix| {
-                let lock = atomix.lock(&at.path).await?;
-                let guard = match wait.limit() {
-                    Some(limit) => announced(atomix, &at.path, lock.try_lock_for(limit)).await?,
-                    None => Some(announced(atomix, &at.path, lock.lock()).await?),
-                };
-                let guard = granted(atomix, guard, "lock", &at, &wait).await?;
+                let guard = lock(atomix, &at, &wait).await?;
                 let token = guard.token().to_string();
                 Ok((guard, environment(&at, Some(token))))
             };
@@ -67,7 +62,16 @@ pub(crate) async fn run_lock(args: Lock) -> Result<u8> {
     }
 }
 
-async fn share(atomix: &Atomix, at: &At, wait: &WaitLimit) -> Result<ReadGuard> {
+/// Acquires the lock exclusively, waiting no longer than `wait` allows.
+pub(super) async fn lock(atomix: &Atomix, at: &At, wait: &WaitLimit) -> Result<LockGuard> {
+    let lock = atomix.lock(&at.path).await?;
+    let Some(limit) = wait.limit() else { return Ok(announced(atomix, &at.path, lock.lock()).await?) };
+    let guard = announced(atomix, &at.path, lock.try_lock_for(limit)).await?;
+    granted(atomix, guard, "lock", at, wait).await
+}
+
+/// Acquires a shared lock, waiting no longer than `wait` allows.
+pub(super) async fn share(atomix: &Atomix, at: &At, wait: &WaitLimit) -> Result<ReadGuard> {
     let lock = match atomix.read_write_lock(&at.path).await {
         Err(Error::Resource(ResourceError::WrongKind { found, .. })) if found == "lock" => {
             let advice = "to use --shared, choose another path, or wait until no client is using this lock and \
@@ -137,14 +141,8 @@ pub(crate) async fn run_semaphore(args: Semaphore) -> Result<u8> {
         Semaphore::Run { at, permits, take, wait, job } => {
             let request = async |atomix: &Atomix| {
                 let semaphore = atomix.semaphore(&at.path, permits).await?;
-                let permit = match wait.limit() {
-                    Some(limit) => {
-                        announced(atomix, &at.path, semaphore.try_acquire_for(take, limit)).await?
-                    }
-                    None => Some(announced(atomix, &at.path, semaphore.acquire(take)).await?),
-                };
-                let environment = vec![("ATOMIX_SEMAPHORE_PATH", Some(at.path.clone()))];
-                Ok((granted(atomix, permit, "semaphore", &at, &wait).await?, environment))
+                let permit = acquire(atomix, &semaphore, take, &at, &wait).await?;
+                Ok((permit, vec![("ATOMIX_SEMAPHORE_PATH", Some(at.path.clone()))]))
             };
             job::run(&at, &job, request).await
         }
@@ -163,6 +161,21 @@ pub(crate) async fn run_semaphore(args: Semaphore) -> Result<u8> {
             Ok(Exit::Ok as u8)
         }
     }
+}
+
+/// Acquires `count` permits, waiting no longer than `wait` allows.
+pub(super) async fn acquire(
+    atomix: &Atomix,
+    semaphore: &DistributedSemaphore,
+    count: u32,
+    at: &At,
+    wait: &WaitLimit,
+) -> Result<Permit> {
+    let permit = match wait.limit() {
+        Some(limit) => announced(atomix, &at.path, semaphore.try_acquire_for(count, limit)).await?,
+        None => Some(announced(atomix, &at.path, semaphore.acquire(count)).await?),
+    };
+    granted(atomix, permit, "semaphore", at, wait).await
 }
 
 fn semaphore_forms(found: Option<semaphore::Inspection>) -> (String, Value) {
@@ -298,12 +311,7 @@ async fn arrive(look: ResourceQuery, parties: u32, wait: Option<Duration>) -> Re
     let ResourceQuery { at: At { path, cluster }, json } = look;
     session::with(&cluster, async |atomix| {
         let barrier = atomix.barrier(&path, parties).await?;
-        let arrival = async {
-            let Some(limit) = wait else { return Ok(barrier.wait().await?) };
-            let advice = "every party that was waiting must wait at the barrier again";
-            let late = failure!("not all {parties} parties of {path} arrived in time: {advice}");
-            barrier.wait_for(limit).await?.ok_or(late)
-        };
+        let arrival = pass(&barrier, &path, parties, wait);
         // Catch interrupts so that this party leaves the barrier immediately, instead of when its session
         // expires.
         let Passage { round, is_last } = unless_interrupted(announced(atomix, &path, arrival)).await?;
@@ -312,6 +320,19 @@ async fn arrive(look: ResourceQuery, parties: u32, wait: Option<Duration>) -> Re
         Ok(())
     })
     .await
+}
+
+/// Waits at the barrier for the other parties, for at most `wait`.
+pub(super) async fn pass(
+    barrier: &DistributedBarrier,
+    path: &str,
+    parties: u32,
+    wait: Option<Duration>,
+) -> Result<Passage> {
+    let Some(limit) = wait else { return Ok(barrier.wait().await?) };
+    let advice = "every party that was waiting must wait at the barrier again";
+    let late = failure!("not all {parties} parties of {path} arrived in time: {advice}");
+    barrier.wait_for(limit).await?.ok_or(late)
 }
 
 /// Runs `atomix latch`.
@@ -339,16 +360,22 @@ pub(crate) async fn run_latch(args: Latch) -> Result {
             }
             Ok(())
         }
-        Latch::Wait { latch: args::LatchAt { at, count }, wait } => {
-            session::with(&at.cluster, async |atomix| {
-                let latch = atomix.latch(&at.path, count).await?;
-                let Some(limit) = wait else { return Ok(announced(atomix, &at.path, latch.wait()).await?) };
-                let is_open = announced(atomix, &at.path, latch.wait_for(limit)).await?;
-                ensure(is_open, format!("{} did not open in time", at.path))
-            })
-            .await
+        Latch::Wait { latch, wait } => {
+            session::with(&latch.at.cluster, async |atomix| await_latch(atomix, &latch, wait).await).await
         }
     }
+}
+
+/// Waits for the latch to open, for at most `wait`.
+pub(super) async fn await_latch(
+    atomix: &Atomix,
+    args::LatchAt { at, count }: &args::LatchAt,
+    wait: Option<Duration>,
+) -> Result {
+    let latch = atomix.latch(&at.path, *count).await?;
+    let Some(limit) = wait else { return Ok(announced(atomix, &at.path, latch.wait()).await?) };
+    let is_open = announced(atomix, &at.path, latch.wait_for(limit)).await?;
+    ensure(is_open, format!("{} did not open in time", at.path))
 }
 
 #[cfg(test)]

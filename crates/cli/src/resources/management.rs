@@ -1,9 +1,10 @@
 //! The subcommands that work on resources of any type.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use atomix::{Atomix, Deleted, Error, ResourceError, Resumed, permissions};
+use atomix::{Atomix, Deleted, Error, Listed, ResourceError, Resumed, permissions};
 use futures_util::{StreamExt, stream};
+use tokio::time::Instant;
 
 use crate::args::{At, folder};
 use crate::client::session;
@@ -47,26 +48,26 @@ pub(crate) async fn delete_folder(At { path, cluster }: &At, force: bool) -> Res
     session::with(cluster, async |atomix| {
         let all = atomix.keys(&folder).await?;
         ensure(!all.is_empty(), nothing_at(path))?;
-        let deletions =
-            stream::iter(&all).map(|listed| delete_one(atomix, &listed.path, force, cluster.timeout));
-        let failures = deletions.buffered(CONCURRENT_DELETIONS).filter_map(async |deleted| deleted.err());
-        let failures: Vec<Failure> = failures.collect().await;
-        let Some(first) = failures.first() else { return Ok(()) };
-        let is_unchanged =
-            failures.len() == all.len() && failures.iter().all(|other| other.exit == first.exit);
-        let exit = if is_unchanged { first.exit } else { Exit::OutcomeUnknown };
-        let deleted = all.len() - failures.len();
-        Err(Failure::new(
-            exit,
-            format!("{deleted} of {} resources were deleted: {}", all.len(), first.message),
-        ))
+        delete_all(atomix, &all, force, cluster.timeout).await
     })
     .await
 }
 
+/// Deletes the listed resources, and reports how many were deleted if any deletion fails.
+pub(super) async fn delete_all(atomix: &Atomix, all: &[Listed], force: bool, timeout: Duration) -> Result {
+    let deletions = stream::iter(all).map(|listed| delete_one(atomix, &listed.path, force, timeout));
+    let results: Vec<_> = deletions.buffered(CONCURRENT_DELETIONS).collect().await;
+    let failures = Vec::from_iter(results.into_iter().filter_map(Result::err));
+    let Some(first) = failures.first() else { return Ok(()) };
+    let is_unchanged = failures.len() == all.len() && failures.iter().all(|other| other.exit == first.exit);
+    let exit = if is_unchanged { first.exit } else { Exit::OutcomeUnknown };
+    let deleted = all.len() - failures.len();
+    Err(Failure::new(exit, format!("{deleted} of {} resources were deleted: {}", all.len(), first.message)))
+}
+
 /// Deletes a resource, and returns `true` if it existed. With `force`, revokes it from its holders and waits
 /// up to `timeout` for them to release it.
-async fn delete_one(atomix: &Atomix, path: &str, force: bool, timeout: Duration) -> Result<bool> {
+pub(super) async fn delete_one(atomix: &Atomix, path: &str, force: bool, timeout: Duration) -> Result<bool> {
     if !force {
         return atomix.delete(path).await.map_err(not_deleted);
     }
@@ -76,15 +77,19 @@ async fn delete_one(atomix: &Atomix, path: &str, force: bool, timeout: Duration)
     }
     let begin = Instant::now();
     let release = async {
-        while atomix.exists(path).await?.is_some() {
-            if begin.elapsed() > timeout {
-                let end = "the resource will be deleted when the holder's session ends. To force the session \
-                     to end, run `atomix revoke`";
-                bail!(OutcomeUnknown, "{path} was revoked, but its holder has not released it: {end}");
+        let problem = loop {
+            match atomix.exists(path).await {
+                Ok(None) => return Ok(()),
+                Ok(Some(_)) if begin.elapsed() <= timeout => tokio::time::sleep(POLL).await,
+                Ok(Some(_)) => break "its holder has not released it",
+                // The revocation already took effect, so don't report the query's own error, which says that
+                // nothing was done.
+                Err(_) => break "this command couldn't check whether its holder released it",
             }
-            tokio::time::sleep(POLL).await;
-        }
-        Ok(())
+        };
+        let end = "the resource will be deleted when the holder's session ends. To force the session to end, \
+             run `atomix revoke`";
+        bail!(OutcomeUnknown, "{path} was revoked, but {problem}: {end}")
     };
     Awaited::Release.announced(atomix, path, release).await.map(|()| true)
 }

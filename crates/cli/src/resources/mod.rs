@@ -1,6 +1,8 @@
 //! The subcommands that operate on a cluster's resources. Each one connects as a client with its own session.
 
 pub(crate) mod coordination;
+#[cfg(test)]
+mod deadlines;
 mod following;
 pub(crate) mod group;
 pub(crate) mod hints;

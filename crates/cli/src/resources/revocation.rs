@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use atomix::overview::ClientInfo;
-use atomix::{EndingSession, Handover, ResourceError, Revocation, Revoked, RevokedHolder, SessionId};
+use atomix::{Atomix, EndingSession, Handover, ResourceError, Revocation, Revoked, RevokedHolder, SessionId};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
@@ -22,50 +22,53 @@ const EXPLAIN_AFTER: Duration = Duration::from_secs(2);
 
 /// Runs `atomix revoke`.
 pub(crate) async fn revoke(args: &Revoke) -> Result {
+    session::with(&args.at.cluster, async |atomix| revoke_with(atomix, args).await).await
+}
+
+pub(super) async fn revoke_with(atomix: &Atomix, args: &Revoke) -> Result {
     let At { path, cluster } = &args.at;
     let shown = name(path);
-    session::with(cluster, async |atomix| {
-        let holders = async || describe_holders(atomix, path).await.map(|words| format!(": {words}"));
-        let handover = match atomix.revoke(path, revocation_of(args)).await? {
-            Revoked::Begun(handover) => handover,
-            Revoked::OtherHolder => {
-                let holders = holders().await.unwrap_or_default();
-                bail!(
-                    "nothing was changed: {shown} has a different holder than the one you \
+    let holders = async || describe_holders(atomix, path).await.map(|words| format!(": {words}"));
+    let handover = match atomix.revoke(path, revocation_of(args)).await? {
+        Revoked::Begun(handover) => handover,
+        Revoked::OtherHolder => {
+            let holders = holders().await.unwrap_or_default();
+            bail!(
+                "nothing was changed: {shown} has a different holder than the one you \
                      specified{holders}"
-                )
-            }
-            Revoked::SeveralHolders => {
-                let holders = holders().await.unwrap_or_default();
-                bail!("several sessions hold {shown}, so choose one with --session, or use --all{holders}")
-            }
-            _ => bail!("no client holds {shown}; nothing was changed"),
-        };
-        print_handover(path, &handover, args.json);
-        if args.no_wait {
-            return Ok(());
+            )
         }
-        let longest = |holder: &RevokedHolder| holder.grace.saturating_add(holder.session_timeout);
-        let longest = handover.holders().iter().map(longest).max().unwrap_or_default();
-        wait(handover.completed(), &format!("{shown} was revoked, but is still held"), longest, cluster).await
-    })
-    .await
+        Revoked::SeveralHolders => {
+            let holders = holders().await.unwrap_or_default();
+            bail!("several sessions hold {shown}, so choose one with --session, or use --all{holders}")
+        }
+        _ => bail!("no client holds {shown}; nothing was changed"),
+    };
+    print_handover(path, &handover, args.json);
+    if args.no_wait {
+        return Ok(());
+    }
+    let longest = |holder: &RevokedHolder| holder.grace.saturating_add(holder.session_timeout);
+    let longest = handover.holders().iter().map(longest).max().unwrap_or_default();
+    wait(handover.completed(), &format!("{shown} was revoked, but is still held"), longest, cluster).await
 }
 
 /// Runs `atomix session end`.
-pub(crate) async fn end_session(EndSession { session, no_wait, json, cluster }: &EndSession) -> Result {
-    session::with(cluster, async |atomix| {
-        let Some(ending) = atomix.end_session(SessionId(*session)).await? else {
-            bail!("session {session} is not open; run `atomix session list` to see the open sessions")
-        };
-        print_ending(&ending, *json);
-        if *no_wait {
-            return Ok(());
-        }
-        let state = format!("session {session} is ending, but hasn't yet released what it holds");
-        wait(ending.completed(), &state, ending.timeout(), cluster).await
-    })
-    .await
+pub(crate) async fn end_session(args: &EndSession) -> Result {
+    session::with(&args.cluster, async |atomix| end_session_with(atomix, args).await).await
+}
+
+pub(super) async fn end_session_with(atomix: &Atomix, args: &EndSession) -> Result {
+    let EndSession { session, no_wait, json, cluster } = args;
+    let Some(ending) = atomix.end_session(SessionId(*session)).await? else {
+        bail!("session {session} is not open; run `atomix session list` to see the open sessions")
+    };
+    print_ending(&ending, *json);
+    if *no_wait {
+        return Ok(());
+    }
+    let state = format!("session {session} is ending, but hasn't yet released what it holds");
+    wait(ending.completed(), &state, ending.timeout(), cluster).await
 }
 
 fn revocation_of(args: &Revoke) -> Revocation {

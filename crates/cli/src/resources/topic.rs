@@ -4,7 +4,7 @@ use atomix::Atomix;
 use atomix::messaging::{Delivery, DistributedTopic, Messages};
 use atomix::resource::encoding::Any;
 
-use crate::args::{ResourceQuery, Topic, ValueAt};
+use crate::args::{At, ResourceQuery, Topic, ValueAt};
 use crate::client::session;
 use crate::exit::{Result, failure, print};
 use crate::output::text::field;
@@ -18,22 +18,7 @@ pub(crate) async fn run(args: Topic) -> Result {
     match args {
         Topic::Publish { value: ValueAt { at, value, json, .. }, atomic } => {
             let message = read(value.as_deref(), None, json)?;
-            let delivery = if atomic { Delivery::Atomic } else { Delivery::Sequential };
-            let late = "not all subscribers confirmed the message in time; it may still have been delivered";
-            let publish = async |atomix: &Atomix| {
-                let topic = atomix.get::<AnyTopic>(&at.path).await?.with(delivery);
-                let sent = async {
-                    let sent = topic.publish(&message);
-                    if atomic {
-                        Awaited::Watchers.announced(atomix, &at.path, sent).await
-                    } else {
-                        sent.await
-                    }
-                };
-                // An unresponsive subscriber can delay an atomic message for a long time.
-                let sent = tokio::time::timeout(at.cluster.timeout, sent);
-                Ok(sent.await.map_err(|_| failure!(OutcomeUnknown, "{late}"))?.map(print)?)
-            };
+            let publish = async |atomix: &Atomix| publish(atomix, &at, &message, atomic).await.map(print);
             session::with(&at.cluster, publish).await
         }
         Topic::Follow(ResourceQuery { at, json }) => {
@@ -43,4 +28,18 @@ pub(crate) async fn run(args: Topic) -> Result {
             at.follow(["following", "follow it again"], false, open, next).await
         }
     }
+}
+
+/// Publishes a message, and returns the number of subscriptions that it was sent to.
+pub(super) async fn publish(atomix: &Atomix, at: &At, message: &Any, is_atomic: bool) -> Result<u64> {
+    let delivery = if is_atomic { Delivery::Atomic } else { Delivery::Sequential };
+    let topic = atomix.get::<AnyTopic>(&at.path).await?.with(delivery);
+    let sent = async {
+        let sent = topic.publish(message);
+        if is_atomic { Awaited::Watchers.announced(atomix, &at.path, sent).await } else { sent.await }
+    };
+    // An unresponsive subscriber can delay an atomic message for a long time.
+    let sent = tokio::time::timeout(at.cluster.timeout, sent);
+    let late = "not all subscribers confirmed the message in time; it may still have been delivered";
+    Ok(sent.await.map_err(|_| failure!(OutcomeUnknown, "{late}"))??)
 }

@@ -87,6 +87,8 @@ mod tests {
         let statement = tracing::callsite!(name: "", kind: tracing::metadata::Kind::EVENT, fields:);
         let (repetitions, start) = (Repetitions::default(), Instant::now());
         let count = |after| repetitions.count(Identifier(statement), start + after);
-        assert_eq!([Duration::ZERO, PERIOD / 2, PERIOD].map(count), [1, 2, 1]);
+        for (second, expected) in [(0, 1), (59, 2), (60, 1), (119, 2), (130, 1), (189, 2), (190, 1)] {
+            assert_eq!(count(Duration::from_secs(second)), expected, "after {second} s");
+        }
     }
 }

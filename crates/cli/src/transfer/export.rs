@@ -1,7 +1,7 @@
 //! `atomix export`.
 
 use std::fs::File;
-use std::io::{self, IsTerminal, Read};
+use std::io::{self, IsTerminal, Read, Write};
 use std::path::Path;
 
 use atomix::backup::{BackupError, Contents};
@@ -15,7 +15,7 @@ use atomix::resource::{Bytes, ClusterTime, ResourceId, RestoreError, Stored, Sto
 use atomix::shards::Shards;
 use atomix::variables::long::Long;
 use atomix::variables::value::Value;
-use atomix::{Error, QueueSettings};
+use atomix::{Atomix, Error, QueueSettings};
 use indicatif::ProgressDrawTarget;
 use sha2::{Digest, Sha256};
 
@@ -229,7 +229,7 @@ fn seekable(source: &Path) -> Result<File> {
     loop {
         match input.read(&mut piece).map_err(unreadable)? {
             0 => return Ok(copy),
-            read => io::Write::write_all(&mut copy, &piece[..read]).map_err(temporary_file_failed)?,
+            read => copy.write_all(&piece[..read]).map_err(temporary_file_failed)?,
         }
     }
 }
@@ -237,10 +237,46 @@ fn seekable(source: &Path) -> Result<File> {
 async fn download(cluster: &Cluster) -> Result<File> {
     let file = temporary_file()?;
     let stream = progress::step("receiving the state", None).wrap_write(file.try_clone()?);
-    session::with(cluster, async |atomix| match atomix.stream_unreported(stream).await {
-        Err(Error::Settings(reason)) => Err(temporary_file_failed(reason)),
-        received => received.map_err(denial::of_manager),
-    })
-    .await?;
+    session::with(cluster, async |atomix| receive(atomix, stream).await).await?;
     Ok(file)
+}
+
+/// Writes the state of the cluster to `file`.
+async fn receive(atomix: &Atomix, file: impl Write + Send + 'static) -> Result {
+    match atomix.stream_unreported(file).await {
+        Err(Error::Settings(reason)) => Err(temporary_file_failed(reason)),
+        received => received.map(drop).map_err(denial::of_manager),
+    }
+}
+
+#[cfg(test)]
+mod deadlines {
+    use super::*;
+    use crate::args::Command;
+    use crate::exit::Exit::Unreachable;
+    use crate::fixture::stages::{Scene, Stage, check_stages};
+
+    struct EmptyCluster;
+
+    impl Scene for EmptyCluster {
+        async fn prepare(_: Atomix) -> Self {
+            EmptyCluster
+        }
+
+        async fn state(&self) -> String {
+            String::new()
+        }
+
+        async fn execute(atomix: &Atomix, _: &Command) -> Result {
+            receive(atomix, io::sink()).await
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_export_times_out_in_each_stage() {
+        let [position, state] =
+            ["read the log position", "ask for the state"].map(|name| Stage::harmless(name, Unreachable));
+        let stages = [Stage::CONNECT, position, state.polling()];
+        check_stages::<EmptyCluster>(&[("export /", &stages)]).await;
+    }
 }

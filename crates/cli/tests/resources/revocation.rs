@@ -78,11 +78,13 @@ async fn the_waiting_job_runs_after_a_revocation_and_after_the_end_of_a_session(
 async fn the_standby_leads_after_a_revocation_and_the_deposed_process_stands_again() {
     let (cluster, all) = cluster(1).await;
     let candidate = [&["election", "run", "/service", "--cluster", &all, "--"], HANGS].concat();
-    let _first = begun(&candidate).await;
-    let mut standby = start(&candidate);
-    let next = awaited(&all, "election", "/service").await["candidates"][0].clone();
-    run(&["revoke", "/service", "--cluster", &all]).await.check(0, &[]);
-    assert_eq!(standby.line().await, "begun");
-    assert_eq!(awaited(&all, "election", "/service").await["leader"]["session"], next);
+    let mut candidates = [begun(&candidate).await, start(&candidate)];
+    // The first candidate is deposed in rounds 1 and 3, so it has to rejoin twice.
+    for round in 1..=3 {
+        let next = awaited(&all, "election", "/service").await["candidates"][0].clone();
+        run(&["revoke", "/service", "--cluster", &all]).await.check(0, &[]);
+        assert_eq!(candidates[round % 2].line().await, "begun", "round {round}");
+        assert_eq!(awaited(&all, "election", "/service").await["leader"]["session"], next, "round {round}");
+    }
     cluster.stop().await.expect("stopped");
 }

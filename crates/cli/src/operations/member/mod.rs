@@ -1,6 +1,8 @@
 //! `atomix member`, which lists and changes the cluster's members and transfers leadership.
 
 mod add;
+#[cfg(test)]
+mod deadlines;
 mod list;
 mod naming;
 mod operator;

@@ -3,7 +3,7 @@
 
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use atomix::admin::{
     Change, ChangeRefused, Configuration, ManageAction, ManageOutcome, NewMember, Plan, TransferRefused,
@@ -14,7 +14,7 @@ use atomix::{
     ClusterId, Error, Index, ServerId, Status, StatusLink, Term, Transport, cluster_counters_over,
     newcomer_status_through,
 };
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::naming::id_of;
 use super::view::View;
@@ -38,6 +38,9 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 /// Sends the requests of one `atomix member` command, which all share one deadline.
 pub(super) struct Operator {
     transport: Arc<dyn Transport>,
+    /// A transport that doesn't present the access token. A server that isn't a member yet doesn't know any
+    /// tokens, and rejects them all.
+    without_token: Arc<dyn Transport>,
     /// A wrapper around `transport` that can reach a server through another server if a direct connection
     /// fails. The wrapper remembers which cluster responds at the addresses in `--cluster`.
     with_relays: Arc<dyn Transport>,
@@ -56,19 +59,28 @@ pub(super) struct Operator {
 impl Operator {
     /// Creates an operator and starts the `--timeout` deadline.
     pub(super) fn new(cluster: &Cluster) -> Result<Self> {
+        Ok(Operator::over(cluster.identity.transport()?, cluster.identity.transport_with(None)?, cluster))
+    }
+
+    /// Like [`Operator::new`], but uses the given transports.
+    pub(super) fn over(
+        transport: Arc<dyn Transport>,
+        without_token: Arc<dyn Transport>,
+        cluster: &Cluster,
+    ) -> Self {
         let addresses = cluster.cluster.clone();
         let until = Instant::now() + cluster.timeout;
-        let transport = cluster.identity.transport()?;
         let with_relays = atomix::with_relays(transport.clone(), &cluster.cluster);
-        Ok(Operator {
+        Operator {
             transport,
+            without_token,
             with_relays,
             cluster: cluster.clone(),
             cluster_id: None,
             addresses,
             term: Term::ZERO,
             until,
-        })
+        }
     }
 
     /// Returns the status of a server that may not be a member yet. If this machine can't reach the server,
@@ -92,13 +104,11 @@ impl Operator {
         }
     }
 
-    /// Queries a new server directly. If that fails, retries without the access token, because a server that
-    /// isn't a member yet doesn't know any tokens and rejects them all.
+    /// Queries a new server directly. If that fails, retries without the access token.
     async fn ask_newcomer(&self, address: &str) -> Result<Status> {
         let with_token = status::query_one(&self.transport, address, STATUS_TIMEOUT).await;
         let Err(failure) = with_token else { return with_token };
-        let without_token = self.cluster.identity.transport_with(None)?;
-        status::query_one(&without_token, address, STATUS_TIMEOUT).await.or(Err(failure))
+        status::query_one(&self.without_token, address, STATUS_TIMEOUT).await.or(Err(failure))
     }
 
     /// Rejects a new server whose version is too old for the features that the cluster uses. Servers from
@@ -111,9 +121,8 @@ impl Operator {
                 timeout(STATUS_TIMEOUT, cluster_counters_over(transport, address)).await.ok()?.ok()?;
             Some(counters.into_iter().find(|(name, _)| name == wanted).map_or(V0_1_2, |(_, number)| number))
         };
-        let without_token = self.cluster.identity.transport_with(None)?;
         let numbers = tokio::join!(
-            counter(without_token, address, "version_number"),
+            counter(self.without_token.clone(), address, "version_number"),
             counter(self.with_relays.clone(), view.status.client_address.as_str(), "needed_version_number"),
         );
         if let (Some(version), Some(needed)) = numbers
@@ -295,6 +304,9 @@ impl Operator {
 
     /// Polls the configuration to find out whether a change took effect after its response was lost.
     async fn look_for(&mut self, change: &Change) -> Result<Configuration> {
+        // If the request timed out, it may still be on its way. Its recipient could be the current leader,
+        // because the search for a leader may have found a newer one than `self.term` suggests.
+        let may_still_arrive = !self.has_time();
         let mut successor = None;
         loop {
             if let Ok(view) = self.look().await
@@ -303,7 +315,7 @@ impl Operator {
                 if shows(leader, change) {
                     return Ok(view.configuration);
                 }
-                if is_lost(leader, change, self.term, &mut successor) {
+                if !may_still_arrive && is_lost(leader, change, self.term, &mut successor) {
                     bail!(
                         "the leader failed before it made the change, so nothing was changed; run the \
                          command again"

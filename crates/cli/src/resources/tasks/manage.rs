@@ -60,9 +60,7 @@ pub(super) async fn cancel(chosen: &ChosenTask) -> Result {
 /// Runs `atomix tasks revive`.
 pub(super) async fn revive(DeadTasks { at, id, .. }: &DeadTasks) -> Result {
     let Some(id) = id else {
-        let reviving =
-            at.find(async |tasks: AnyTasks| Ok((tasks.revive_all().await?, tasks.inspect().await?.dead)));
-        let (revived, dead) = reviving.await?;
+        let (revived, dead) = at.find(async |tasks: AnyTasks| revive_all(&tasks).await).await?;
         say!("{revived}");
         if dead > 0 {
             note(&format!(
@@ -86,6 +84,14 @@ pub(super) async fn revive(DeadTasks { at, id, .. }: &DeadTasks) -> Result {
         bail!("task {id} can't be revived, because {holder} is using its key `{}`: {advice}", excerpt(&key))
     });
     ensure(is_there.await?, format!("{} has no dead task {id}", at.path))
+}
+
+/// Revives all dead tasks. Returns how many were revived, and how many are known to still be dead.
+pub(super) async fn revive_all(tasks: &AnyTasks) -> Result<(u64, u64)> {
+    let revived = tasks.revive_all().await?;
+    // The second number is only a hint. If the query fails, its error would wrongly say that nothing was
+    // done.
+    Ok((revived, tasks.inspect().await.map_or(0, |found| found.dead)))
 }
 
 /// Runs `atomix tasks discard`.

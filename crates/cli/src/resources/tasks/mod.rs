@@ -9,6 +9,8 @@
 //! | `settings` | `configure`, and opening a queue with settings |
 //! | `schedule` | `schedule`, `schedules` and `forget-schedule` |
 
+#[cfg(test)]
+mod deadlines;
 pub(crate) mod forms;
 pub(crate) mod input;
 mod list;

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use atomix::Atomix;
 use atomix::collections::queue::op::{BATCH_TASKS, NAME_BYTES};
 use atomix::collections::queue::{Outcome, Submitted, TaskOptions};
 use atomix::resource::encoding::{Any, encode_value};
@@ -47,28 +48,30 @@ impl Submission {
 }
 
 pub(super) async fn run(args: &Submit) -> Result {
-    let ValueAt { at, value, json, output } = &args.value;
+    let ValueAt { at, value, json, .. } = &args.value;
     args.options.check(args.unique)?;
     if let Some(file) = &args.lines {
         return submit_lines(args, file).await;
     }
     let task = read(value.as_deref(), None, *json)?;
-    session::with(&at.cluster, async |atomix| {
-        let tasks = settings::open(atomix, &at.path, &args.settings).await?;
-        if args.outcome {
-            return announced(atomix, &at.path, await_outcome(&tasks, &task, output.is_json())).await;
-        }
-        // Use the plain operation when possible, because servers of every version support it.
-        if !args.long && args.options == Submission::default() {
-            return Ok(tasks.submit(&task).await?);
-        }
-        let submitted = tasks.submit_with(&task, args.options.for_task()).await?;
-        if !args.long && !submitted.is_new {
-            note(&format!("nothing was added: task {} has the same key", submitted.id));
-        }
-        print_ids(args, &[submitted])
-    })
-    .await
+    session::with(&at.cluster, async |atomix| submit_one(atomix, args, &task).await).await
+}
+
+pub(super) async fn submit_one(atomix: &Atomix, args: &Submit, task: &Any) -> Result {
+    let ValueAt { at, output, .. } = &args.value;
+    let tasks = settings::open(atomix, &at.path, &args.settings).await?;
+    if args.outcome {
+        return announced(atomix, &at.path, await_outcome(&tasks, task, output.is_json())).await;
+    }
+    // Use the plain operation when possible, because servers of every version support it.
+    if !args.long && args.options == Submission::default() {
+        return Ok(tasks.submit(task).await?);
+    }
+    let submitted = tasks.submit_with(task, args.options.for_task()).await?;
+    if !args.long && !submitted.is_new {
+        note(&format!("nothing was added: task {} has the same key", submitted.id));
+    }
+    print_ids(args, &[submitted])
 }
 
 async fn await_outcome(tasks: &AnyTasks, task: &Any, is_json: bool) -> Result {
@@ -99,44 +102,49 @@ async fn submit_lines(args: &Submit, file: &Path) -> Result {
             let advice = crate::exit::too_large::advice();
             bail!("not done: line {number} is too long; {advice}");
         }
-        let tasks = settings::open(atomix, &at.path, &args.settings).await?;
-        let mut rest = &lines[..];
-        let mut existing = 0;
-        while let Some(&(first, _)) = rest.first() {
-            let is_first = rest.len() == lines.len();
-            let (batch, later) = rest.split_at(batch_length(rest, args.options.bytes()));
-            let batch = batch.iter().map(|line| task(args, *line)).collect::<Result<Vec<_>>>()?;
-            let submitted = match tasks.submit_all_explained(&batch).await {
-                Ok(submitted) => submitted,
-                Err(error) if is_first => return Err(error.into()),
-                Err(error) if error.is_not_done() => {
-                    bail!(
-                        OutcomeUnknown,
-                        "the lines before line {first} were submitted, and the others were not: {error}"
-                    )
-                }
-                Err(error) => {
-                    bail!(
-                        OutcomeUnknown,
-                        "the lines before line {first} were submitted, and some later ones may have been \
-                         too: {error}"
-                    )
-                }
-            };
-            existing += submitted.iter().filter(|task| !task.is_new).count();
-            print_ids(args, &submitted)?;
-            rest = later;
-        }
-        if !args.long && existing > 0 {
-            note(&format!(
-                "{existing} of {} tasks were not added: the queue already has tasks with the same \
-                keys",
-                lines.len()
-            ));
-        }
-        Ok(())
+        submit_batches(atomix, args, &lines).await
     })
     .await
+}
+
+/// Submits the numbered lines one batch at a time, and reports how far it got if a batch fails.
+pub(super) async fn submit_batches(atomix: &Atomix, args: &Submit, lines: &[(usize, &str)]) -> Result {
+    let tasks = settings::open(atomix, &args.value.at.path, &args.settings).await?;
+    let mut rest = lines;
+    let mut existing = 0;
+    while let Some(&(first, _)) = rest.first() {
+        let is_first = rest.len() == lines.len();
+        let (batch, later) = rest.split_at(batch_length(rest, args.options.bytes()));
+        let batch = batch.iter().map(|line| task(args, *line)).collect::<Result<Vec<_>>>()?;
+        let submitted = match tasks.submit_all_explained(&batch).await {
+            Ok(submitted) => submitted,
+            Err(error) if is_first => return Err(error.into()),
+            Err(error) if error.is_not_done() => {
+                bail!(
+                    OutcomeUnknown,
+                    "the lines before line {first} were submitted, and the others were not: {error}"
+                )
+            }
+            Err(error) => {
+                bail!(
+                    OutcomeUnknown,
+                    "the lines before line {first} were submitted, and some later ones may have been \
+                         too: {error}"
+                )
+            }
+        };
+        existing += submitted.iter().filter(|task| !task.is_new).count();
+        print_ids(args, &submitted)?;
+        rest = later;
+    }
+    if !args.long && existing > 0 {
+        note(&format!(
+            "{existing} of {} tasks were not added: the queue already has tasks with the same \
+                keys",
+            lines.len()
+        ));
+    }
+    Ok(())
 }
 
 /// Validates all lines. Returns the command size and line number of the largest task.

@@ -3,10 +3,11 @@
 mod answer;
 mod input;
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use atomix::{Atomix, Error, NotDone, ResourceError, Right, TransactionError};
 use atomix_http::transactions::{Handles, Place, Plan, Report, attempt};
+use tokio::time::Instant;
 
 use crate::args::Txn;
 use crate::client::{session, sizes};
@@ -19,7 +20,7 @@ use crate::resources::hints::ZERO_TTL;
 const UNMET: u8 = 10;
 
 /// The outcome of a transaction that either committed or had an unmet condition.
-enum Outcome<'a> {
+pub(super) enum Outcome<'a> {
     Done(Report),
     Unmet(&'a Place),
 }
@@ -54,7 +55,7 @@ pub(crate) async fn run(args: Txn) -> Result<u8> {
     }
 }
 
-async fn execute<'a>(atomix: &Atomix, plan: &'a Plan, timeout: Duration) -> Result<Outcome<'a>> {
+pub(super) async fn execute<'a>(atomix: &Atomix, plan: &'a Plan, timeout: Duration) -> Result<Outcome<'a>> {
     let mut handles = Handles::default();
     for place in plan.places() {
         match handles.open(atomix, place).await {

@@ -1,6 +1,8 @@
 //! `atomix import`, which validates the whole input and compares it with the cluster before it writes
 //! anything.
 
+#[cfg(test)]
+mod deadlines;
 mod faults;
 mod input;
 mod numbers;
@@ -14,8 +16,8 @@ use std::fs::File;
 use std::io::{self, IsTerminal};
 use std::path::Path;
 
-use atomix::AtomixBuilder;
 use atomix::host::files::{self, Need};
+use atomix::{Atomix, AtomixBuilder};
 use serde_json::json;
 
 use self::input::Input;
@@ -30,50 +32,51 @@ use crate::resources::hints::ZERO_TTL;
 pub(crate) async fn run(args: &Import) -> Result {
     let input = read(&args.file, args.to.as_deref())?;
     let settings = |builder: AtomixBuilder| builder.command_bytes(sizes::COMMAND_BYTES);
-    session::with_settings(&args.cluster, settings, async |atomix| {
-        let session = atomix.session().await?;
-        let goal = if args.allow_lower_tokens { None } else { Some(numbers::goal(&session, &input)?) };
-        warn_of_times(&input);
-        let compared = Pass::run(atomix, &input, args, false).await;
-        let compared =
-            compared.map_err(|failure| with_effect(&failure, failure.exit, "nothing was imported"))?;
-        sizes::check(&session, &input).await?;
-        let conflicts: u64 = compared.iter().map(|tally| tally.conflicts).sum();
-        if args.dry_run || conflicts > 0 {
-            report(&input, &compared, args.json);
-        }
-        if conflicts > 0 {
-            let examples = compared.iter().filter_map(|tally| tally.first_conflict.as_ref());
-            examples.take(10).for_each(|conflict| note(conflict));
-            bail!(
-                "nothing was imported, because {conflicts} of the lines conflict with data that is \
+    session::with_settings(&args.cluster, settings, async |atomix| import(atomix, args, &input).await).await
+}
+
+/// Compares the input with the cluster, and then writes it unless there are conflicts or this is a dry run.
+async fn import(atomix: &Atomix, args: &Import, input: &Input) -> Result {
+    let session = atomix.session().await?;
+    let goal = if args.allow_lower_tokens { None } else { Some(numbers::goal(&session, input)?) };
+    warn_of_times(input);
+    let compared = Pass::run(atomix, input, args, false).await;
+    let compared = compared.map_err(|failure| with_effect(&failure, failure.exit, "nothing was imported"))?;
+    sizes::check(&session, input).await?;
+    let conflicts: u64 = compared.iter().map(|tally| tally.conflicts).sum();
+    if args.dry_run || conflicts > 0 {
+        report(input, &compared, args.json);
+    }
+    if conflicts > 0 {
+        let examples = compared.iter().filter_map(|tally| tally.first_conflict.as_ref());
+        examples.take(10).for_each(|conflict| note(conflict));
+        bail!(
+            "nothing was imported, because {conflicts} of the lines conflict with data that is \
                 already in the cluster"
+        );
+    }
+    if !args.dry_run {
+        if let Some(goal) = goal {
+            // Advance the log index before importing anything. IDs are derived from the log index, so an
+            // application could otherwise see the data while new IDs might still collide with the ones in
+            // it.
+            let raised = numbers::raise(&session, input, goal).await;
+            raised.map_err(|failure| with_effect(&failure, failure.exit, "nothing was imported"))?;
+        }
+        let effect = "some of the data may have been imported: run the same command again to import the \
+                rest";
+        let written = Pass::run(atomix, input, args, true).await;
+        let written = written.map_err(|failure| with_effect(&failure, Exit::OutcomeUnknown, effect))?;
+        report(input, &written, args.json);
+        if let Some(conflict) = written.iter().find_map(|tally| tally.first_conflict.as_ref()) {
+            bail!(
+                OutcomeUnknown,
+                "another client wrote conflicting data during the import, and that data was kept: \
+                     {conflict}"
             );
         }
-        if !args.dry_run {
-            if let Some(goal) = goal {
-                // Advance the log index before importing anything. IDs are derived from the log index, so an
-                // application could otherwise see the data while new IDs might still collide with the ones in
-                // it.
-                let raised = numbers::raise(&session, &input, goal).await;
-                raised.map_err(|failure| with_effect(&failure, failure.exit, "nothing was imported"))?;
-            }
-            let effect = "some of the data may have been imported: run the same command again to import the \
-                rest";
-            let written = Pass::run(atomix, &input, args, true).await;
-            let written = written.map_err(|failure| with_effect(&failure, Exit::OutcomeUnknown, effect))?;
-            report(&input, &written, args.json);
-            if let Some(conflict) = written.iter().find_map(|tally| tally.first_conflict.as_ref()) {
-                bail!(
-                    OutcomeUnknown,
-                    "another client wrote conflicting data during the import, and that data was kept: \
-                     {conflict}"
-                );
-            }
-        }
-        Ok(())
-    })
-    .await
+    }
+    Ok(())
 }
 
 fn with_effect(failure: &Failure, exit: Exit, effect: &str) -> Failure {

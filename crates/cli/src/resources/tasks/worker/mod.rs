@@ -4,6 +4,8 @@
 mod attempt;
 mod feedback;
 mod legacy;
+#[cfg(test)]
+mod second_occurrence;
 mod shutdown;
 
 use std::cell::RefCell;
@@ -75,7 +77,7 @@ pub(super) async fn run_one(
     job::close(&atomix, at, result.await).await
 }
 
-async fn take(tasks: &AnyTasks, wait: &WaitLimit) -> Result<Option<TakenTask<Any>>, QueueError> {
+pub(super) async fn take(tasks: &AnyTasks, wait: &WaitLimit) -> Result<Option<TakenTask<Any>>, QueueError> {
     match wait.limit() {
         Some(limit) => tasks.take_for(limit).await,
         None => tasks.take().await.map(Some),

@@ -44,21 +44,7 @@ impl Shutdown {
 
     fn follow(mut signals: Signals, limit: Option<Duration>, is_graceful: fn(Signal) -> bool) -> Self {
         let (phase, receiver) = watch::channel(Phase::Working);
-        tokio::spawn(async move {
-            let mut signal = signals.next().await;
-            let pass_on_signals = async {
-                if is_graceful(signal) {
-                    phase.send_replace(Phase::Finishing);
-                    return second_signal(&mut signals).await;
-                }
-                loop {
-                    phase.send_replace(Phase::Interrupting(Interrupt::PassOn(signal)));
-                    signal = signals.next().await;
-                }
-            };
-            let _ = timeout(limit.unwrap_or(Duration::MAX), pass_on_signals).await;
-            phase.send_replace(Phase::Interrupting(Interrupt::End));
-        });
+        tokio::spawn(advance(phase, async move || signals.next().await, limit, is_graceful));
         Shutdown(receiver)
     }
 
@@ -98,15 +84,91 @@ impl Shutdown {
     }
 }
 
-async fn second_signal(signals: &mut Signals) {
+/// Moves through the phases as signals arrive. `limit` is the stop timeout, which starts at the first signal.
+async fn advance(
+    phase: watch::Sender<Phase>,
+    mut next_signal: impl AsyncFnMut() -> Signal,
+    limit: Option<Duration>,
+    is_graceful: fn(Signal) -> bool,
+) {
+    let mut signal = next_signal().await;
+    let pass_on_signals = async {
+        if is_graceful(signal) {
+            phase.send_replace(Phase::Finishing);
+            return second_signal(&mut next_signal).await;
+        }
+        loop {
+            phase.send_replace(Phase::Interrupting(Interrupt::PassOn(signal)));
+            signal = next_signal().await;
+        }
+    };
+    let _ = timeout(limit.unwrap_or(Duration::MAX), pass_on_signals).await;
+    phase.send_replace(Phase::Interrupting(Interrupt::End));
+}
+
+async fn second_signal(next_signal: &mut impl AsyncFnMut() -> Signal) {
     let mut echo = std::pin::pin!(sleep(DEBOUNCE));
     loop {
         tokio::select! {
             biased;
-            _ = signals.next() => {}
+            _ = next_signal() => {}
             () = &mut echo => break,
         }
     }
     stderr::tell("stopping once the running commands finish; send a second signal to stop them now");
-    signals.next().await;
+    next_signal().await;
+}
+
+#[cfg(test)]
+mod deadlines {
+    use tokio::time::{Instant, sleep_until};
+
+    use super::*;
+
+    /// Returns when the commands are terminated and when the worker stops waiting for the cluster, or `None`
+    /// if it lets the commands run. All times are in milliseconds.
+    async fn stop_times(
+        is_graceful: fn(Signal) -> bool,
+        limit: Option<u64>,
+        signals: &[u64],
+    ) -> Option<[u128; 2]> {
+        let start = Instant::now();
+        let mut due = Vec::from_iter(signals.iter().rev().map(|at| start + Duration::from_millis(*at)));
+        let next_signal = async || {
+            let Some(&at) = due.last() else { return pending().await };
+            sleep_until(at).await;
+            due.pop();
+            Signal::INT
+        };
+        let (phase, receiver) = watch::channel(Phase::Working);
+        let mut shutdown = Shutdown(receiver);
+        let observe = async {
+            while !matches!(shutdown.interrupt().await, Interrupt::End) {}
+            let terminated = start.elapsed().as_millis();
+            shutdown.overdue().await;
+            [terminated, start.elapsed().as_millis()]
+        };
+        let advance = advance(phase, next_signal, limit.map(Duration::from_millis), is_graceful);
+        timeout(Duration::from_secs(3_600), async { tokio::join!(advance, observe).1 }).await.ok()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_stop_timeout_runs_from_the_first_signal() {
+        let graceful: fn(Signal) -> bool = |_| true;
+        let forwarded: fn(Signal) -> bool = |_| false;
+        for (row, kind, limit, signals, terminated) in [
+            ("no signal", graceful, Some(5_000), &[][..], None),
+            ("no stop timeout", graceful, None, &[100], None),
+            ("one signal", graceful, Some(5_000), &[100], Some(5_100)),
+            ("a signal is delivered twice", graceful, Some(5_000), &[100, 149], Some(5_100)),
+            ("a second signal", graceful, Some(5_000), &[100, 151], Some(151)),
+            ("a second signal without a stop timeout", graceful, None, &[100, 9_000], Some(9_000)),
+            ("a duplicate doesn't extend the 50 ms", graceful, None, &[100, 140, 180], Some(180)),
+            ("forwarded signals", forwarded, Some(5_000), &[100, 3_000, 4_000], Some(5_100)),
+            ("forwarded signals without a stop timeout", forwarded, None, &[100, 3_000], None),
+        ] {
+            let expected = terminated.map(|at| [at, at + 1_000]);
+            assert_eq!(stop_times(kind, limit, signals).await, expected, "{row}");
+        }
+    }
 }
