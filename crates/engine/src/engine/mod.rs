@@ -260,6 +260,7 @@ impl Engine {
             self.members.next_deadline(node),
             self.autopilot.next_deadline(),
             self.reads.next_deadline(),
+            self.leader.as_ref().and_then(Leader::next_extra_round),
             disk_watch::next_deadline(node),
             if node.is_lent() { Some(node.call_watch.next_look()) } else { self.next_deadline_of_state() },
         ];

@@ -23,6 +23,7 @@ impl Leader {
         // unacknowledged events that writers are waiting for.
         self.acknowledge(node, session, alive.acknowledged_event, Some(alive.lowest_unanswered));
         self.record_contact(node, session, Some(alive.contact));
+        self.schedule_extra_round(node);
     }
 
     /// Records that the leader heard from a session's client. For a keep-alive, `contact` is the number that
@@ -59,6 +60,7 @@ impl Leader {
     /// Does the leader's pending work, and proposes any entries that are due. If a proposal is rejected,
     /// tries again one heartbeat interval later.
     pub(crate) fn lead(&mut self, node: &mut Node) {
+        self.begin_extra_round(node);
         if node.is_lent() {
             // Keep the clock for session timeouts running during a state machine call. The leader still hears
             // from clients during a call, so the call must not be mistaken for a stall of the whole process.

@@ -14,6 +14,7 @@ mod comparison;
 mod divergence;
 mod events;
 mod expulsions;
+mod extra_round;
 mod held;
 mod housekeeping;
 mod invitations;
@@ -41,6 +42,7 @@ use atomix_session::table::Backlog;
 
 use self::comparison::Comparison;
 use self::divergence::DivergenceDetector;
+use self::extra_round::ExtraRound;
 use self::held::HeldReplies;
 use self::payloads::PayloadArena;
 use self::queueing::{CommandQueue, Queueing};
@@ -71,6 +73,8 @@ pub(crate) struct Leader {
     acknowledgements: BTreeMap<SessionId, (Index, Option<Sequence>)>,
     /// Tracks the last time that the leader heard from each session.
     liveness: Liveness,
+    /// The round that is scheduled for keep-alives that can't wait for the next heartbeat.
+    extra_round: Option<ExtraRound>,
     /// Which events were sent to each session, and which of those it acknowledged.
     deliveries: Deliveries,
     /// The bytes of events sent in the current event loop iteration.
@@ -173,6 +177,7 @@ impl Leader {
             payloads: PayloadArena::default(),
             acknowledgements: BTreeMap::new(),
             liveness,
+            extra_round: None,
             deliveries: Deliveries::new(outbox),
             event_bytes: 0,
             unsent: VecDeque::new(),

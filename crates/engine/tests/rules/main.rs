@@ -28,6 +28,7 @@ mod history;
 mod hostile_frames;
 mod identity;
 mod joining;
+mod keep_alives;
 mod keeping_the_majority;
 mod lasting_disks;
 mod leadership;
