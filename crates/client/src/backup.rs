@@ -10,7 +10,7 @@ use atomix_protocol::status::Status;
 use atomix_protocol::{Address, ClusterId, Index, MemberKind, backup_report};
 use atomix_transport::Transport;
 use bytes::Bytes;
-use tokio::time::{self, sleep};
+use tokio::time::{self, Instant, sleep};
 
 use crate::ClientError;
 use crate::leader_search::{Answer, Request, search};
@@ -47,6 +47,7 @@ impl Backup {
         index: Index,
         timeout: Duration,
     ) -> Result<Self, ClientError> {
+        let started = Instant::now();
         let unreachable = |reason| ClientError::Unreachable { tried: vec![address.clone()], reason };
         // A host name can resolve to several servers, some of which may be behind or have no state, so choose
         // the best one.
@@ -70,7 +71,7 @@ impl Backup {
                 }
             }
         };
-        match time::timeout(timeout, begun).await {
+        match time::timeout(timeout.saturating_sub(started.elapsed()), begun).await {
             Ok(Ok((rpc, meta))) => Ok(Backup { rpc, address: address.clone(), timeout, meta, offset: 0 }),
             Ok(Err(failure)) => Err(Failure::at(failure, address)),
             Err(_) => Err(unreachable(format!("no snapshot within {} s", timeout.as_secs_f32()))),

@@ -24,6 +24,9 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::{LIMIT, MINUTE, at_deadline};
 
+/// The server's second address, which the client treats as a host name because it has a port.
+const HOST_NAME: &str = "servers:8701";
+
 #[derive(Clone, Copy, Debug)]
 enum Call {
     Status,
@@ -40,6 +43,8 @@ enum Call {
     ReportBackup,
     /// Starts a backup, and downloads its first piece.
     Backup,
+    /// Like `Backup`, but first has to choose one of the servers behind a host name.
+    BackupByName,
 }
 
 /// How far the server lets a request get.
@@ -57,6 +62,8 @@ enum Stage {
     Sent,
     /// The leader keeps responding that it isn't ready yet.
     NotReady,
+    /// Like `NotReady`, but the leader also uses up part of the time limit before it reports its status.
+    SlowStatus,
     /// The leader rejects the first request because it isn't ready, and doesn't respond to the second.
     Resent,
 }
@@ -85,6 +92,8 @@ const TABLE: &[(&[Call], Stage, Reported)] = &[
     (&[Call::ClusterName, Call::NewcomerStatus], Stage::Handshake, Reported::Unreachable),
     (&[Call::Backup], Stage::NotReady, Reported::Unreachable),
     (&[Call::Backup], Stage::Sent, Reported::Unreachable),
+    (&[Call::BackupByName], Stage::Greeted, Reported::Unreachable),
+    (&[Call::BackupByName], Stage::SlowStatus, Reported::Unreachable),
     (HARMLESS, Stage::NoServer, Reported::Unreachable),
     (HARMLESS, Stage::Handshake, Reported::Unreachable),
     (HARMLESS, Stage::NoLeader, Reported::Unreachable),
@@ -134,7 +143,7 @@ async fn a_request_with_the_longest_possible_timeout_keeps_waiting() {
 
 impl Call {
     async fn make(self, transport: Arc<dyn Transport>, limit: Duration) -> Reported {
-        let server = Address::from("server");
+        let server = Address::from(if matches!(self, Call::BackupByName) { HOST_NAME } else { "server" });
         let servers = std::slice::from_ref(&server);
         let error = match self {
             Call::Status => status(transport, &server, limit).await.err(),
@@ -167,10 +176,12 @@ impl Call {
                 upgrade(transport, servers, action, limit).await.err()
             }
             Call::ReportBackup => report_backup(transport, servers, ClusterId(1), limit).await.err(),
-            Call::Backup => match Backup::begin(transport, &server, Index(1), limit).await {
-                Ok(mut backup) => backup.next().await.err(),
-                Err(error) => Some(error),
-            },
+            Call::Backup | Call::BackupByName => {
+                match Backup::begin(transport, &server, Index(1), limit).await {
+                    Ok(mut backup) => backup.next().await.err(),
+                    Err(error) => Some(error),
+                }
+            }
         };
         match error {
             Some(ClientError::Unreachable { tried, .. }) if tried.len() == 1 => Reported::Unreachable,
@@ -193,8 +204,9 @@ impl Server {
         let network = MemoryNetwork::new();
         let server =
             Arc::new(Server { stage, frames: 0.into(), connections: 0.into(), rejections: 0.into() });
-        if stage != Stage::NoServer {
-            let mut listener = network.listen("server").await.expect("the address is free");
+        let addresses: &[&str] = if stage == Stage::NoServer { &[] } else { &["server", HOST_NAME] };
+        for address in addresses {
+            let mut listener = network.listen(address).await.expect("the address is free");
             let server = server.clone();
             tokio::spawn(async move {
                 while let Ok(connection) = listener.accept().await {
@@ -210,6 +222,10 @@ impl Server {
         let mut frames = Vec::new();
         while connection.receiver.receive(&mut frames).await == Ok(true) {
             self.frames.fetch_add(frames.len(), Ordering::Relaxed);
+            let is_status = |frame| matches!(Frame::decode(frame), Ok(Frame::Request(ClientRequest::Status)));
+            if self.stage == Stage::SlowStatus && frames.iter().any(is_status) {
+                sleep(Duration::from_millis(50)).await;
+            }
             let responses = frames.drain(..).filter_map(|frame| self.respond(&frame));
             let mut responses = Vec::from_iter(responses.map(|frame| frame.encode(GroupId::DEFAULT)));
             if !responses.is_empty() {
@@ -236,7 +252,7 @@ impl Server {
                 ClientResponse::Status(Box::new(Status { role: role.into(), ..Status::default() }))
             }
             (Stage::NoLeader, _) => ClientResponse::NotLeader { leader: None, term: Term(1) },
-            (Stage::NotReady, Some(ClientRequest::Backup(_))) => {
+            (Stage::NotReady | Stage::SlowStatus, Some(ClientRequest::Backup(_))) => {
                 ClientResponse::Backup(BackupAnswer::NotYet, Bytes::new())
             }
             (_, Some(ClientRequest::Backup(BackupRequest::Begin(_)))) => {
