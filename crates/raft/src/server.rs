@@ -254,8 +254,12 @@ impl Server {
 
     /// Whether this server is fit to become the leader (D4).
     pub(crate) fn is_eligible(&self, now: LocalTime) -> bool {
-        self.counts_as_voter()
-            && !self.is_repairing()
+        self.counts_as_voter() && self.is_healthy(now)
+    }
+
+    /// Whether this server's log, disk and state machine would let it lead, regardless of its role.
+    pub(crate) fn is_healthy(&self, now: LocalTime) -> bool {
+        !self.is_repairing()
             && !self.snapshots.is_replacing()
             && !self.is_disk_stalled(now)
             && !self.machine_hangs

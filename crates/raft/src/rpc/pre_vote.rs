@@ -7,7 +7,7 @@ use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 
 use atomix_protocol::peer::{PeerMessage, PreVote, PreVoteReply};
-use atomix_protocol::{LocalTime, ServerId};
+use atomix_protocol::{EntryId, LocalTime, MemberKind, ServerId};
 
 use crate::server::Server;
 use crate::state::{Ballot, State};
@@ -19,6 +19,17 @@ impl Server {
             let message = PreVote { term: self.hard_state.term.next(), last: self.log.last() };
             self.send(to, PeerMessage::PreVote(message));
         }
+    }
+
+    /// Whether this server is a learner that may keep a candidate from ever winning (R7). `last` is the end of
+    /// the candidate's log.
+    ///
+    /// Candidates only ask voters, so this candidate has a configuration that promotes the learner. If its log
+    /// ends at or before the learner's configuration, it is merely behind and remembers an earlier role.
+    fn blocks_as_learner(&self, last: EntryId) -> bool {
+        let configuration = self.log.configuration();
+        let is_learner = configuration.member(self.id).is_some_and(|own| own.kind == MemberKind::Learner);
+        is_learner && !self.is_up_to_date(last) && last.index > configuration.index
     }
 }
 
@@ -64,6 +75,11 @@ impl Raft {
         let current = server.hard_state.term;
         let reply = PreVoteReply { asked: message.term, granted, current, sticky: eligible && sticky };
         server.send(from, PeerMessage::PreVoteReply(reply));
+        // The candidate may need this learner's vote, while the other voters need the candidate's. Only the
+        // learner can win then. It transfers leadership to a voter as soon as its no-op is committed.
+        if !sticky && server.blocks_as_learner(message.last) && server.is_healthy(now) {
+            self.start_pre_vote(now);
+        }
     }
 
     pub(crate) fn on_pre_vote_reply(&mut self, now: LocalTime, from: ServerId, reply: &PreVoteReply) {

@@ -3,6 +3,7 @@
 //! After every step, the test cluster checks the safety properties of Figure 3.2, and that each configuration
 //! is a valid successor of the previous one.
 
+mod abandoned;
 mod catching_up;
 mod demoted;
 mod directed;
