@@ -14,7 +14,7 @@ use atomix_protocol::codec::Frame;
 use atomix_protocol::handshake::{Hello, OPERATORS, Refusal, RefusalReason, Role};
 use atomix_protocol::relay::{Destination, MOST_RELAYS, RelayFrame, RelayedClient};
 use atomix_protocol::text::brief;
-use atomix_protocol::{Address, LinkId, Member, MemberKind, ServerId};
+use atomix_protocol::{Address, LinkId, Member, ServerId};
 use atomix_session::Action;
 use bytes::Bytes;
 
@@ -307,7 +307,7 @@ fn choose(node: &Node, to: &Destination, turn: u64) -> Result<RelayTarget, Strin
             _ if address.as_str().len() > ADDRESS_BYTES => return Err("the address is too long".into()),
             _ => return Ok(RelayTarget::Newcomer),
         },
-        Destination::Leader if is_reserve(node) => {
+        Destination::Leader if node.is_reserve() => {
             let voters = raft.configuration().voters().filter(|voter| address_of(node, *voter).is_ok());
             let voters: Vec<ServerId> = voters.collect();
             // Rotate through the voters, because any one of them may be cut off from the leader.
@@ -318,11 +318,6 @@ fn choose(node: &Node, to: &Destination, turn: u64) -> Result<RelayTarget, Strin
         _ => return Err("this type of destination is not supported".into()),
     };
     Ok(RelayTarget::Member(member))
-}
-
-pub(super) fn is_reserve(node: &Node) -> bool {
-    let own = node.raft.as_ref().and_then(|raft| raft.configuration().member(raft.server()));
-    own.is_some_and(|own| own.kind == MemberKind::Reserve)
 }
 
 fn leader(node: &Node) -> Option<ServerId> {

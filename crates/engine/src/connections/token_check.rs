@@ -8,7 +8,7 @@ use atomix_protocol::client::ClientResponse;
 use atomix_protocol::codec::Frame;
 use bytes::Bytes;
 
-use super::{handshake, relay};
+use super::handshake;
 use crate::admission::origin::TransportIdentity;
 use crate::node::Node;
 use crate::output::Output;
@@ -18,7 +18,7 @@ pub(super) fn is_needed(node: &Node, id: LinkId) -> bool {
     let Some(origin) = node.links.link(id).map(|link| &link.origin) else { return false };
     let depends_on_token = matches!(origin.token, Some((_, None)))
         && !matches!(origin.transport_identity, TransportIdentity::Server(_));
-    depends_on_token && relay::is_reserve(node) && node.rules().is_none()
+    depends_on_token && node.is_reserve() && node.rules().is_none()
 }
 
 /// Handles the voter's response to the client's handshake. `call` is the connection to the voter.

@@ -234,10 +234,20 @@ impl Node {
         !self.options.join.is_empty() || self.options.autopilot.is_some()
     }
 
+    /// Returns whether this server acts as a reserve member, which it does until its promotion is committed (R7).
+    ///
+    /// If the promotion is abandoned, the next leader sends this server no entries, so nothing removes the
+    /// promotion from its log.
+    pub(crate) fn is_reserve(&self) -> bool {
+        let Some(server) = self.server() else { return false };
+        let committed = self.raft.as_ref().map(Raft::committed_configuration);
+        let mut configurations = self.configuration().into_iter().chain(committed);
+        configurations.any(|it| it.member(server).is_some_and(|own| own.kind == MemberKind::Reserve))
+    }
+
     /// Returns whether this server is a reserve member that was started from seeds.
     pub(crate) fn is_managed_reserve(&self) -> bool {
-        let own = || self.configuration()?.member(self.server()?);
-        self.options.autopilot.is_some() && own().is_some_and(|own| own.kind == MemberKind::Reserve)
+        self.options.autopilot.is_some() && self.is_reserve()
     }
 
     /// Returns the current leader, if known. A reserve member doesn't receive regular heartbeats, so on one

@@ -3,7 +3,7 @@
 
 use core::time::Duration;
 
-use atomix_protocol::{LocalTime, MemberKind};
+use atomix_protocol::LocalTime;
 use atomix_raft::Raft;
 
 use crate::forming::Forming;
@@ -32,7 +32,7 @@ impl Outage {
             *self = Outage::default();
             return;
         };
-        if is_in_contact(node, raft) {
+        if is_in_contact(node) {
             if let Outage { since: Some(since), is_reported: true } = core::mem::take(self) {
                 node.notice(Notice::OutageEnded { time: node.now.since(since), leader: node.known_leader() });
             }
@@ -45,23 +45,19 @@ impl Outage {
         let time = node.now.since(*self.since.get_or_insert(node.now));
         if time >= patience(node, raft) {
             self.is_reported = true;
-            node.notice(Notice::Outage {
-                time,
-                reason: status::why_no_leader(node, is_fixed_reserve(node, raft)),
-            });
+            node.notice(Notice::Outage { time, reason: status::why_no_leader(node, is_fixed_reserve(node)) });
         }
     }
 }
 
 /// Returns whether this member knows a leader. A reserve member with a fixed role never does, so it only
 /// needs to reach any other member.
-fn is_in_contact(node: &Node, raft: &Raft) -> bool {
-    node.known_leader().is_some() || (is_fixed_reserve(node, raft) && !node.peers.outgoing.is_empty())
+fn is_in_contact(node: &Node) -> bool {
+    node.known_leader().is_some() || (is_fixed_reserve(node) && !node.peers.outgoing.is_empty())
 }
 
-fn is_fixed_reserve(node: &Node, raft: &Raft) -> bool {
-    let is_reserve = node.record(raft.server()).is_some_and(|own| own.kind == MemberKind::Reserve);
-    is_reserve && !node.is_managed_reserve()
+fn is_fixed_reserve(node: &Node) -> bool {
+    node.is_reserve() && !node.is_managed_reserve()
 }
 
 /// Returns how long to wait without a leader before warning. The wait allows time for an election only if

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use atomix_protocol::LinkId;
 use atomix_protocol::access::Limit;
 use atomix_protocol::setup::Setup;
-use atomix_protocol::{LinkId, MemberKind};
 use atomix_session::Action;
 
 use crate::admission::access;
@@ -32,7 +32,7 @@ pub(crate) fn on_request(node: &mut Node, presences: &Presences, id: LinkId) {
     // Reserve members and non-members don't have the ACL rules, so they can't check the `manage` permission
     // and must omit the settings.
     let own = node.server().and_then(|server| node.configuration()?.member(server));
-    if own.is_some_and(|own| own.kind != MemberKind::Reserve) {
+    if own.is_some() && !node.is_reserve() {
         setup.settings = shared_settings(&node.options);
     }
     // A new member may not have received the ACL rules yet either, so omit the superusers if there are no

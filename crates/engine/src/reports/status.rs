@@ -211,7 +211,7 @@ fn notice_of_addresses(node: &Node) -> Option<String> {
 
 fn notice_of_role(node: &Node, forming: &Forming) -> Option<String> {
     let own = own_record(node);
-    let reserve = own.is_some_and(|own| own.kind == MemberKind::Reserve);
+    let reserve = node.is_reserve();
     let heard = match &node.raft {
         // Raft doesn't track the leader on a reserve member, so reaching any member is enough.
         Some(_) if reserve => !node.peers.outgoing.is_empty(),

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use atomix_engine::{Input, LinkUse, Origin, Output};
 use atomix_protocol::access::{AccessToken, Denial, Limit, Right};
-use atomix_protocol::client::{ClientRequest, ClientResponse, Consistency};
+use atomix_protocol::client::{ClientRequest, ClientResponse, Consistency, ManageAction};
 use atomix_protocol::codec::Frame;
 use atomix_protocol::handshake::{Hello, OPERATORS};
 use atomix_protocol::relay::{Destination, RelayFrame, RelayedClient};
@@ -149,6 +149,39 @@ fn s17_a_reserve_member_leads_to_the_leader_through_any_voter() {
         assert_eq!(world.write(client, "a"), number.to_string());
     }
     assert!((0..3).any(|voter| world.engine(voter).stats().relays > 0), "no client has needed two relays");
+}
+
+/// The leader crashes after it has sent the promotion to the reserve member, but to no voter.
+#[test]
+fn r7_a_reserve_member_keeps_working_after_its_promotion_is_abandoned() {
+    let mut world = World::formed(3);
+    world.options = |options| options.kind = MemberKind::Reserve;
+    let reserve = world.joiner(&[0, 1, 2]);
+    world.start(reserve);
+    world.run(Duration::from_secs(3));
+    let id = world.id(reserve);
+    let (leader, change) = world.change_at_leader(|change| change.set_kind = vec![(id, MemberKind::Learner)]);
+    for voter in (0..3).filter(|voter| *voter != leader) {
+        world.stall(leader, voter, Duration::from_secs(10));
+    }
+    let desk = world.desk(leader);
+    world.order(desk, 1, ManageAction::Change(change));
+    world.run(Duration::from_millis(100));
+    world.isolate(leader);
+    world.crash(leader);
+    let kind_at = |world: &World, server| {
+        world.status(server).members.iter().find(|member| member.id == id).map(|member| member.kind)
+    };
+    for (number, when) in [(1, "before its restart"), (2, "after its restart")] {
+        world.run(Duration::from_secs(15));
+        assert_eq!(kind_at(&world, world.leader().expect("a new leader")), Some(MemberKind::Reserve));
+        assert_eq!(kind_at(&world, reserve), Some(MemberKind::Learner), "its log has the promotion");
+        assert!(world.status(reserve).is_ready(), "{when}: {}", world.status(reserve).notice);
+        let client = world.outsider(reserve);
+        assert_eq!(world.write(client, "a"), number.to_string(), "{when}");
+        world.crash(reserve);
+        world.start(reserve);
+    }
 }
 
 // Threat: A client uses the rights of the server that relays it, or makes it dial strangers.
