@@ -11,5 +11,6 @@ mod membership;
 mod paper;
 mod random;
 mod scenarios;
+mod search;
 mod snapshots;
 mod support;

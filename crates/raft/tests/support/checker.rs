@@ -2,8 +2,12 @@
 //! panics on a violation.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-use atomix_protocol::{Configuration, Entry, EntryId, EntryKind, Index, ServerId, Term, codec};
+use atomix_protocol::peer::PeerMessage;
+use atomix_protocol::{
+    Configuration, Entry, EntryId, EntryKind, HardState, Index, LocalTime, ServerId, Term, codec,
+};
 use atomix_raft::Raft;
 use atomix_testkit::succession::{follows, has_quorum};
 
@@ -11,8 +15,12 @@ use atomix_testkit::succession::{follows, has_quorum};
 #[derive(Debug, Default)]
 pub(crate) struct Checker {
     leaders: BTreeMap<Term, ServerId>,
+    /// The candidate that each server voted for in each term.
+    votes: BTreeMap<(u64, Term), ServerId>,
     /// All committed entries, by index.
     pub(crate) ledger: BTreeMap<Index, Entry>,
+    /// The term in which each index was first committed.
+    commit_terms: BTreeMap<Index, Term>,
     /// Each entry that was ever written, and the id of the entry before it.
     written: BTreeMap<EntryId, (Entry, EntryId)>,
     /// Each configuration by the entry that carries it. Zero stands for the initial configuration.
@@ -38,11 +46,18 @@ impl Checker {
         lines.join(&b'\n')
     }
 
-    pub(super) fn is_committed(&self, id: EntryId) -> bool {
+    /// Returns the latest configuration that any server has committed.
+    pub(crate) fn committed_configuration(&self) -> &Configuration {
+        let mut committed = self.configurations.iter().filter(|(id, _)| self.is_committed(**id));
+        committed.next_back().expect("the initial configuration is committed").1
+    }
+
+    pub(crate) fn is_committed(&self, id: EntryId) -> bool {
         id == EntryId::ZERO || self.ledger.get(&id.index).is_some_and(|entry| entry.id == id)
     }
 
-    /// Checks election safety, and that the new leader has all committed entries.
+    /// Checks election safety, and that the new leader has all entries that were committed in earlier terms.
+    /// Delayed votes can elect a leader after a later term has already committed entries.
     pub(super) fn elected(&mut self, raft: &Raft) {
         let server = raft.server();
         let term = raft.term();
@@ -50,7 +65,51 @@ impl Checker {
         assert!(first == server, "election safety: {first} and {server} both lead term {term}");
         for (_, Entry { id, .. }) in self.ledger.range(raft.snapshot_index().next()..) {
             let has_it = raft.entry_term(id.index) == Some(id.term);
-            assert!(has_it, "leader completeness: {server} leads term {term} without the committed {id}");
+            let is_later = self.commit_terms[&id.index] > term;
+            assert!(
+                has_it || is_later,
+                "leader completeness: {server} leads term {term} without the committed {id}"
+            );
+        }
+    }
+
+    /// Checks an outgoing message. `stored` is the term and vote on the sender's disk.
+    pub(super) fn sent(&mut self, from: u64, to: ServerId, message: &PeerMessage, stored: HardState) {
+        match message {
+            PeerMessage::AppendEntries(append) => self.wrote(from, Some(append.prev), &append.entries),
+            PeerMessage::RequestVoteReply(reply) if reply.granted => {
+                let term = reply.term;
+                let first = *self.votes.entry((from, term)).or_insert(to);
+                assert!(first == to, "election safety: {from} votes for {first} and {to} in term {term}");
+                let is_stored = stored == HardState { term, voted_for: Some(to) };
+                assert!(is_stored, "election safety: {from} sends its vote in term {term} before storing it");
+            }
+            _ => {}
+        }
+    }
+
+    /// Checks that a read would be fresh if this server answered it now without asking the others.
+    pub(super) fn check_local_reads(&self, raft: &Raft, now: LocalTime) {
+        let server = raft.server();
+        let applied = raft.applied_index();
+        if raft.lease_holds(now) {
+            let later = self.leaders.range(raft.term().next()..).next();
+            assert!(later.is_none(), "stale read: {server} holds a lease, but {later:?} was elected");
+            let is_behind = raft.is_established() && self.ledger.contains_key(&applied.next());
+            assert!(!is_behind, "stale read: {server} holds a lease, but has applied only {applied}");
+        }
+        if raft.leaders_commit().is_some_and(|commit| commit > applied) {
+            let is_fresh = raft.is_fresh(now, Duration::MAX);
+            assert!(!is_fresh, "stale read: {server} would answer at {applied}, behind its leader's commit");
+        }
+    }
+
+    /// Checks that a quorum still has each committed entry after a server has truncated its log on disk.
+    pub(super) fn truncated(&self, server: u64, after: Index, holds: impl Fn(u64, EntryId) -> bool) {
+        for (_, Entry { id, .. }) in self.ledger.range(after.next()..) {
+            let durable =
+                self.configurations.values().any(|by| has_quorum(by, |voter| holds(voter.id.0, *id)));
+            assert!(durable, "durability: {server} removes the committed {id}, which no quorum has now");
         }
     }
 
@@ -60,7 +119,7 @@ impl Checker {
         for entry in entries {
             let id = entry.id;
             let Some(prev) = before.replace(id) else { continue };
-            let known = self.written.entry(id).or_insert((entry.clone(), prev));
+            let known = self.written.entry(id).or_insert_with(|| (entry.clone(), prev));
             assert_eq!((&known.0, known.1), (entry, prev), "log matching: {server} holds another {id}");
             let earlier = self.written.get(&prev).map(|(earlier, _)| earlier.time);
             assert!(earlier <= Some(entry.time), "cluster time: {id} of {server} is before {prev}");
@@ -128,6 +187,7 @@ impl Checker {
             governing.push(&self.configurations[latest]);
         }
         for entry in entries {
+            self.commit_terms.entry(entry.id.index).or_insert(raft.term());
             let known = self.ledger.entry(entry.id.index).or_insert_with(|| {
                 let durable = governing.iter().any(|by| has_quorum(by, |voter| holds(voter.id.0, entry.id)));
                 assert!(durable, "durability: {server} commits {} that no quorum has durably", entry.id);

@@ -29,11 +29,23 @@ pub(crate) struct Settings {
     pub(crate) config: Config,
     /// Seed of all random timeouts.
     pub(crate) seed: u64,
+    /// Clock speeds of the first servers, in percent of real time. The others keep real time.
+    pub(crate) rates: &'static [u64],
+    /// Discards outputs instead of keeping them for [`Cluster::take_log`], which is faster.
+    pub(crate) is_quiet: bool,
 }
 
 impl Default for Settings {
     fn default() -> Self {
-        Settings { voters: 3, learners: 0, priorities: Vec::new(), config: Config::default(), seed: 1 }
+        Settings {
+            voters: 3,
+            learners: 0,
+            priorities: Vec::new(),
+            config: Config::default(),
+            seed: 1,
+            rates: &[],
+            is_quiet: false,
+        }
     }
 }
 
@@ -43,10 +55,10 @@ pub(crate) struct Cluster {
     settings: Settings,
     /// Real time. The clock of a server may be faster or slower.
     pub(crate) now: Duration,
-    servers: BTreeMap<u64, Server>,
-    links: BTreeMap<(u64, u64), VecDeque<PeerMessage>>,
-    cut: BTreeSet<(u64, u64)>,
-    held: BTreeSet<(u64, u64)>,
+    pub(super) servers: BTreeMap<u64, Server>,
+    pub(super) links: BTreeMap<(u64, u64), VecDeque<PeerMessage>>,
+    pub(super) cut: BTreeSet<(u64, u64)>,
+    pub(super) held: BTreeSet<(u64, u64)>,
     pub(crate) checker: Checker,
     /// Outputs that the test has not taken, each with its server.
     outputs: Vec<(u64, Output)>,
@@ -72,6 +84,9 @@ impl Cluster {
         let mut cluster = Cluster { settings, checker, now: Duration::from_secs(1), ..Cluster::default() };
         for id in 1..initial.next_server_id {
             cluster.servers.insert(id, Server::new(initial.clone()));
+            if let Some(rate) = cluster.settings.rates.get(id as usize - 1) {
+                cluster.server_mut(id).rate = *rate;
+            }
             cluster.restart(id);
         }
         cluster
@@ -119,12 +134,14 @@ impl Cluster {
     /// Returns the last index if all running servers have committed, applied and stored the same log.
     pub(crate) fn agreed(&self) -> Option<Index> {
         let last = self.raft(self.leader()?).last().index;
-        let agrees = |id| {
-            let raft = self.raft(id);
-            [raft.last().index, raft.applied_index(), raft.durable_index()] == [last; 3]
-                && self.server(id).state == self.checker.state(last)
-        };
-        self.up().into_iter().all(agrees).then_some(last)
+        self.up().into_iter().all(|id| self.has_applied(id, last)).then_some(last)
+    }
+
+    /// Whether a server's log ends at `last`, and the server has stored and correctly applied all of it.
+    pub(crate) fn has_applied(&self, id: u64, last: Index) -> bool {
+        let raft = self.raft(id);
+        [raft.last().index, raft.applied_index(), raft.durable_index()] == [last; 3]
+            && self.server(id).state == self.checker.state(last)
     }
 
     /// Takes the outputs, in words.
@@ -209,7 +226,7 @@ impl Cluster {
         links.map(|((from, to), queue)| (*from, *to, queue.len())).collect()
     }
 
-    fn link(&mut self, from: u64, to: u64) -> &mut VecDeque<PeerMessage> {
+    pub(super) fn link(&mut self, from: u64, to: u64) -> &mut VecDeque<PeerMessage> {
         self.links.entry((from, to)).or_default()
     }
 
@@ -302,7 +319,13 @@ impl Cluster {
 
     /// Writes to a disk. A server that votes again must have all committed entries that it had lost.
     fn store(&mut self, id: u64, batch: &WriteBatch) {
-        self.server_mut(id).disk.write(batch).unwrap();
+        let server = self.server_mut(id);
+        server.disk.write(batch).unwrap();
+        server.stored_vote = batch.hard_state.unwrap_or(server.stored_vote);
+        if let Some(last) = batch.truncate_after {
+            let holds = |id, entry| self.servers.get(&id).is_some_and(|voter| voter.stands_for(entry));
+            self.checker.truncated(id, last.index, holds);
+        }
         if batch.abstention == Some(None) {
             for lost in std::mem::take(&mut self.server_mut(id).lost) {
                 let is_missing = self.checker.is_committed(lost) && !self.server(id).holds(lost);
@@ -441,12 +464,12 @@ impl Cluster {
     }
 
     fn carry_out(&mut self, id: u64, output: Output) {
-        self.outputs.push((id, output.clone()));
+        if !self.settings.is_quiet {
+            self.outputs.push((id, output.clone()));
+        }
         match output {
             Output::Send { to, message } => {
-                if let PeerMessage::AppendEntries(append) = &message {
-                    self.checker.wrote(id, Some(append.prev), &append.entries);
-                }
+                self.checker.sent(id, to, &message, self.servers[&id].stored_vote);
                 if !self.cut.contains(&(id, to.0)) {
                     self.link(id, to.0).push_back(message);
                 }

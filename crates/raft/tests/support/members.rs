@@ -25,7 +25,7 @@ pub(crate) fn new_member(id: u64, kind: MemberKind) -> NewMember {
 /// Parses a change such as `add learner, make 4 voter, remove 1, prefer 2 by 9`. It refers to the
 /// configuration that `raft` uses, or with `at INDEX` to another one. `add learner like 3` gives the new
 /// server the address of server 3.
-pub(super) fn parse(raft: &Raft, text: &str) -> Result<Change, String> {
+pub(crate) fn parse(raft: &Raft, text: &str) -> Result<Change, String> {
     let current = raft.configuration();
     let mut change = Change { expected: current.index, ..Change::default() };
     let mut next = current.next_server_id;
@@ -67,7 +67,7 @@ pub(super) fn number(word: &str) -> Result<u64, String> {
 }
 
 /// Writes a configuration as `7: voters 1 2, learners 4, leaving 3, from 1 2 3`.
-pub(super) fn describe(configuration: &Configuration) -> String {
+pub(crate) fn describe(configuration: &Configuration) -> String {
     let list = |ids: Vec<ServerId>| ids.iter().map(ServerId::to_string).collect::<Vec<_>>().join(" ");
     let mut parts = Vec::new();
     for (name, kind) in [

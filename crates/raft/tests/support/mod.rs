@@ -23,8 +23,10 @@ mod machine;
 pub(crate) mod members;
 mod render;
 mod server;
+mod steps;
 pub(crate) mod text;
 pub(crate) mod words;
 
 pub(crate) use cluster::{Cluster, Settings};
 pub(crate) use machine::Machine;
+pub(crate) use steps::Step;

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use atomix_protocol::peer::SnapshotMeta;
-use atomix_protocol::{Configuration, Entry, EntryId, EntryKind, Index, LocalTime, WriteBatch};
+use atomix_protocol::{Configuration, Entry, EntryId, EntryKind, HardState, Index, LocalTime, WriteBatch};
 use atomix_raft::{ChunkOutcome, Input, Output, Raft, Recovered};
 use atomix_storage::{MemoryStorage, Received, SnapshotWriter, Storage, receive};
 
 pub(crate) struct Server {
     /// Speed of its clock, in percent of real time. Must be set before time passes.
     pub(crate) rate: u64,
-    pub(super) paused: bool,
+    pub(crate) paused: bool,
     /// Whether the disk completes no write by itself.
     pub(super) hung: bool,
     /// Time of one sync. Term and vote need two.
@@ -22,6 +22,8 @@ pub(crate) struct Server {
     writer: Box<dyn SnapshotWriter>,
     /// Last index of the newest snapshot on the disk.
     published: Index,
+    /// The term and vote on the disk.
+    pub(super) stored_vote: HardState,
     /// The incomplete write.
     pub(super) write: Option<(u64, WriteBatch)>,
     /// Content of the state machine: one command per line.
@@ -54,6 +56,7 @@ impl Server {
             disk,
             writer,
             published: Index::ZERO,
+            stored_vote: HardState::default(),
             write: None,
             state: Vec::new(),
             followed: Vec::new(),
@@ -79,6 +82,24 @@ impl Server {
     /// Whether the disk works on a write.
     pub(crate) fn is_writing(&self) -> bool {
         self.write.is_some() && !self.hung && !self.paused
+    }
+
+    /// Returns the number of parts in the incomplete write. A crash can keep any prefix of them.
+    pub(crate) fn write_parts(&self) -> usize {
+        let Some((_, batch)) = &self.write else { return 0 };
+        let fields = [
+            batch.configuration.is_some(),
+            batch.abstention.is_some(),
+            batch.hard_state.is_some(),
+            batch.truncate_after.is_some(),
+        ];
+        fields.into_iter().filter(|is_present| *is_present).count() + batch.entries.len()
+    }
+
+    /// Returns the configuration on the disk of a stopped server.
+    pub(crate) fn stored_configuration(&mut self) -> Configuration {
+        assert!(self.raft.is_none(), "the server is up");
+        self.disk.recover(&mut drop).unwrap().configuration.unwrap()
     }
 
     /// Reads the disk, as a process does that starts.
