@@ -270,7 +270,7 @@ impl Server {
     ///
     /// In the second case, it may be the only server that can win an election. The other voters may need its
     /// vote, and it won't vote for a candidate whose log is behind its own (§4.2.2).
-    fn counts_as_voter(&self) -> bool {
+    pub(crate) fn counts_as_voter(&self) -> bool {
         let latest = self.log.configuration();
         let before = self.log.configuration_before().filter(|_| !self.is_configuration_committed());
         quorum::votes(latest, self.id) || before.is_some_and(|before| quorum::votes(before, self.id))

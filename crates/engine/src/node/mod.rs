@@ -234,15 +234,20 @@ impl Node {
         !self.options.join.is_empty() || self.options.autopilot.is_some()
     }
 
-    /// Returns whether this server acts as a reserve member, which it does until its promotion is committed (R7).
-    ///
-    /// If the promotion is abandoned, the next leader sends this server no entries, so nothing removes the
-    /// promotion from its log.
+    /// Returns whether this server acts as a reserve member.
     pub(crate) fn is_reserve(&self) -> bool {
-        let Some(server) = self.server() else { return false };
+        self.configuration_as_reserve().is_some()
+    }
+
+    /// Returns the current or the committed configuration, if one of them makes this server a reserve member.
+    ///
+    /// A member acts as a reserve member until its promotion is committed (R7). If the promotion is abandoned,
+    /// the next leader sends the member no entries, so nothing removes the promotion from its log.
+    pub(crate) fn configuration_as_reserve(&self) -> Option<&Configuration> {
+        let server = self.server()?;
         let committed = self.raft.as_ref().map(Raft::committed_configuration);
         let mut configurations = self.configuration().into_iter().chain(committed);
-        configurations.any(|it| it.member(server).is_some_and(|own| own.kind == MemberKind::Reserve))
+        configurations.find(|it| it.member(server).is_some_and(|own| own.kind == MemberKind::Reserve))
     }
 
     /// Returns whether this server is a reserve member that was started from seeds.

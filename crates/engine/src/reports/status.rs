@@ -26,7 +26,8 @@ pub(crate) fn status(node: &Node, forming: &Forming, now: LocalTime) -> Status {
     if let Some(failed) = node.failed() {
         return (*failed.status).clone();
     }
-    let configuration = node.configuration().or_else(|| forming.full_configuration(node));
+    let configuration = node.configuration_as_reserve().or(node.configuration());
+    let configuration = configuration.or_else(|| forming.full_configuration(node));
     let mut status = Status {
         server: node.server(),
         incarnation: node.identity.incarnation,

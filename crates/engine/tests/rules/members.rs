@@ -63,6 +63,38 @@ fn r7_a_server_is_added_promoted_and_removed_by_an_operator() {
     assert_eq!((world.status(leaves).term, world.engine(leaves).next_deadline().is_some()), (term, true));
 }
 
+/// Only the first leader has the learner's promotion, and only the learner has the second leader's no-op.
+#[test]
+fn r7_a_learner_that_blocks_the_voters_leads_until_a_voter_can() {
+    let mut world = with_a_stranger();
+    let newcomer = world.newcomer(3, MemberKind::Learner);
+    world.changed(|change| change.add = vec![newcomer.clone()]);
+    world.run(Duration::from_secs(2));
+    let (first, change) =
+        world.change_at_leader(|change| change.set_kind = vec![(ServerId(4), MemberKind::Voter)]);
+    let desk = world.desk(first);
+    world.order(desk, 1, ManageAction::Change(change));
+    world.until("the promotion", |world| world.status(first).joint);
+    world.isolate(first);
+    let leads = |world: &World, server| {
+        world.engine(server).raft().is_some_and(|raft| raft.role() == atomix_raft::Role::Leader)
+    };
+    let others = Vec::from_iter((0..3).filter(|server| *server != first));
+    world.until("a second leader", |world| others.iter().any(|server| leads(world, *server)));
+    let second = others.iter().copied().find(|server| leads(&world, *server)).expect("just seen");
+    world.cut(others[0], others[1]);
+    world.run(Duration::from_millis(50));
+    world.crash(second);
+    world.heal();
+
+    world.until("the learner's election", |world| leads(world, 3));
+    world.until("a voter that leads", |world| world.leader().is_some_and(|leader| leader != 3));
+    let client = world.client(None);
+    assert_eq!(world.write(client, "a"), "1");
+    world.until("a ready learner", |world| world.lines(3) == "a" && world.status(3).is_ready());
+    assert!(!world.status(3).votes && !world.status(first).joint);
+}
+
 #[test]
 fn r7_a_plan_changes_nothing() {
     let mut world = World::formed(3);

@@ -24,12 +24,13 @@ impl Server {
     /// Whether this server is a learner that may keep a candidate from ever winning (R7). `last` is the end of
     /// the candidate's log.
     ///
-    /// Candidates only ask voters, so this candidate has a configuration that promotes the learner. If its log
-    /// ends at or before the learner's configuration, it is merely behind and remembers an earlier role.
+    /// Candidates only ask voters, so this candidate either has a promotion that the learner lacks, or has
+    /// missed the learner's demotion. It can only have a promotion if its log extends past the learner's
+    /// configuration. A needless campaign is harmless apart from the extra election.
     fn blocks_as_learner(&self, last: EntryId) -> bool {
         let configuration = self.log.configuration();
         let is_learner = configuration.member(self.id).is_some_and(|own| own.kind == MemberKind::Learner);
-        is_learner && !self.is_up_to_date(last) && last.index > configuration.index
+        is_learner && !self.counts_as_voter() && !self.is_up_to_date(last) && last.index > configuration.index
     }
 }
 

@@ -9,8 +9,8 @@ use atomix_raft::{Input, Role};
 use super::*;
 
 /// Only server 1 has the promotion of learner 4. Server 2 was elected next, and crashed after its no-op and
-/// `commands` reached only the learner. Server 1 now needs the learner's vote and server 3 needs server 1's, but each of the two
-/// candidates has the older log.
+/// `commands` reached only the learner. Server 1 now needs the learner's vote and server 3 needs server 1's, but
+/// each of the two candidates has the older log.
 fn blocked_by_learner(commands: &[&str]) -> Cluster {
     let mut cluster = led_by_1(3, 1);
     cluster.isolate(1);
@@ -73,4 +73,22 @@ fn a_learner_that_is_repairing_its_log_does_not_campaign() {
     cluster.restart(4);
     cluster.run(5_000);
     assert_eq!((cluster.leader(), cluster.raft(4).term()), (None, term));
+}
+
+/// The server still votes in the joint configuration, so it waits for its own election timeout like any voter.
+#[test]
+fn a_voter_that_is_being_demoted_does_not_campaign_early() {
+    let mut cluster = led_by_1(3, 0);
+    let change = make(&cluster, 1, &[(3, Learner)]);
+    cluster.change(1, &change).unwrap();
+    let older = cluster.propose(1, "older").unwrap();
+    cluster.propose(1, "newer").unwrap();
+    cluster.deliver_link(1, 3);
+    cluster.persist(3);
+    cluster.persist(3);
+    cluster.stop(1);
+    let message = PeerMessage::PreVote(PreVote { term: Term(2), last: older });
+    cluster.input(3, Input::Received { from: server(2), message });
+    assert!(cluster.raft(3).last() > older);
+    assert_eq!(cluster.raft(3).role(), Role::Follower);
 }

@@ -8,9 +8,10 @@ use atomix_raft::{Input, Output, Raft, Recovered, Role};
 use super::*;
 use crate::support::members::member;
 
-/// Learners count neither for commits and reads nor for check-quorum, and they never campaign (fault M7).
+/// Learners don't count toward commits, reads or check-quorum, and a lost leader doesn't make them campaign (fault
+/// M7).
 #[test]
-fn learners_never_count_and_never_campaign() {
+fn learners_never_count_and_do_not_campaign_on_their_own() {
     let mut cluster = led_by_1(3, 4);
     cluster.isolate(2);
     cluster.isolate(3);

@@ -43,11 +43,10 @@ pub(super) enum Extra {
     Snapshots,
 }
 
-/// Lists the deviations that are possible before `step`. Without a step, the cluster is idle and the script is
-/// about to continue.
+/// Lists the deviations that are possible before `step`. Without a step, the cluster is idle.
 ///
 /// A server is only disturbed right before one of its own steps or when the cluster is idle, because its state
-/// doesn't change in between.
+/// doesn't change in between. Losing some of the messages that it has already sent takes further deviations.
 pub(super) fn possible(cluster: &Cluster, step: Option<Step>, extra: Extra) -> Vec<Deviation> {
     use Deviation::*;
     let (mut all, servers) = match step {

@@ -15,6 +15,9 @@ use crate::support::{Cluster, Step, members};
 /// the start of the script.
 pub(super) type Choice = (usize, Deviation);
 
+/// The line of a trace that separates the script from the recovery.
+pub(super) const FAULTS_END: &str = "the faults end";
+
 /// An execution that is still running at this position is caught in a loop.
 const MAX_POSITIONS: usize = 10_000;
 
@@ -68,8 +71,9 @@ impl<'a> Execution<'a> {
         for action in self.situation.script {
             self.perform(*action);
         }
+        self.deviate_while_idle();
         assert!(self.plan.is_empty(), "the script ended before {:?}", self.plan);
-        self.note(|| "the faults end".into());
+        self.note(|| FAULTS_END.into());
         self.apply(Deviation::Heal);
         liveness::check(&mut self.cluster)
     }
@@ -83,12 +87,16 @@ impl<'a> Execution<'a> {
             }
             return;
         }
-        while self.deviates(None) {
-            self.run_steps();
-        }
+        self.deviate_while_idle();
         self.note(|| format!("{action:?}"));
         self.act(action);
         self.run_steps();
+    }
+
+    fn deviate_while_idle(&mut self) {
+        while self.deviates(None) {
+            self.run_steps();
+        }
     }
 
     /// Carries out an action. After a deviation, the cluster may reject it or have no leader to accept it.

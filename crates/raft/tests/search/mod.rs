@@ -12,6 +12,7 @@ mod situations;
 use std::env;
 use std::time::Instant;
 
+use deviation::Extra;
 use explorer::explore;
 use situations::*;
 
@@ -25,12 +26,17 @@ fn search(situation: &Situation) {
     let start = Instant::now();
     let report = explore(situation, limit);
     println!("{}: {report:?} in {:.1?}", situation.name, start.elapsed());
+    assert!(report.executions.iter().all(|count| *count > 0), "no deviation is possible");
+    // Without a healthy majority, an execution skips the check of its recovery.
+    let allowed =
+        if situation.extra == Extra::Damage { report.executions.iter().sum::<u64>() / 2 } else { 0 };
+    assert!(report.too_damaged <= allowed, "too many executions end without a healthy majority");
     assert_reaches_its_subject(situation);
 }
 
 fn assert_reaches_its_subject(situation: &Situation) {
     let trace = explorer::replay(situation, &[]);
-    let mut lines = trace.iter();
+    let mut lines = trace.iter().take_while(|line| !line.ends_with(execution::FAULTS_END));
     for expected in situation.shows {
         let is_shown = lines.any(|line| line.contains(expected));
         assert!(is_shown, "the script no longer leads to {expected:?}:\n{}", trace.join("\n"));

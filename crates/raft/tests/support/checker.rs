@@ -107,8 +107,11 @@ impl Checker {
     /// Checks that a quorum still has each committed entry after a server has truncated its log on disk.
     pub(super) fn truncated(&self, server: u64, after: Index, holds: impl Fn(u64, EntryId) -> bool) {
         for (_, Entry { id, .. }) in self.ledger.range(after.next()..) {
-            let durable =
-                self.configurations.values().any(|by| has_quorum(by, |voter| holds(voter.id.0, *id)));
+            // The entry's own configuration counts, and so does any later one that can still be committed.
+            let own = self.carried_by(*id).last().copied().unwrap_or(EntryId::ZERO);
+            let is_abandoned = |at: EntryId| self.ledger.contains_key(&at.index) && !self.is_committed(at);
+            let mut governing = self.configurations.range(own..).filter(|(at, _)| !is_abandoned(**at));
+            let durable = governing.any(|(_, by)| has_quorum(by, |voter| holds(voter.id.0, *id)));
             assert!(durable, "durability: {server} removes the committed {id}, which no quorum has now");
         }
     }
