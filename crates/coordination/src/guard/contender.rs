@@ -7,9 +7,10 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use atomix_resource::grant::{Denied, Granting, Pending, Requests, Verdict, WeakHold};
-use atomix_resource::{Apply, Handle, LocalTime, Operation};
+use atomix_resource::{Apply, Handle, Operation};
 
 use super::inner::{GuardInner, LostGuards};
+use super::wait_limit::WaitLimit;
 
 /// The state that a client keeps while it competes for a lock or a similar resource: its pending requests,
 /// and the guards that it lost but hasn't dropped yet.
@@ -50,18 +51,19 @@ impl<S: Granting> Contender<S> {
 }
 
 impl<S: Granting<Grant = ()>> Contender<S> {
-    /// Submits a request for a lock or for permits immediately.
+    /// Submits a request for a lock or for permits immediately. `command` must contain `limit.wait`.
     ///
     /// Lost guards that only the current task has used are released first, so that the request doesn't wait
     /// behind them. A guard that was lost to a forced deletion is left alone.
     #[track_caller]
-    pub(crate) fn request<O>(self: &Arc<Self>, command: &O, until: Option<LocalTime>) -> PendingGuard
+    pub(crate) fn request<O>(self: &Arc<Self>, command: &O, limit: WaitLimit) -> PendingGuard
     where
         S: Apply<O>,
         O: Operation<Reply: Into<Verdict<()>> + Send> + 'static,
     {
         self.lost.end_own(WeakHold::give_back_if_lapsed);
-        self.guarded(self.requests.request(command, until), Location::caller())
+        let location = Location::caller();
+        self.guarded(self.requests.request_with_wait(location, command, limit.wait, limit.until), location)
     }
 
     /// Wraps `pending` in a future that resolves to a guard. `location` is the place in the application's

@@ -21,7 +21,7 @@ impl WaitLimit {
 
     /// Returns a timeout of `limit` from now. The client-side deadline lets the call time out even if the
     /// cluster is unreachable. A `limit` of zero has no such deadline, so the call waits for the cluster's
-    /// response.
+    /// response. As with `NONE`, the operation timeout applies instead.
     pub(crate) fn of(limit: Duration, session: &dyn Session) -> Self {
         let milliseconds = limit.as_nanos().div_ceil(1_000_000).try_into().unwrap_or(u64::MAX);
         let until = (milliseconds > 0).then(|| session.now() + limit);

@@ -56,6 +56,9 @@ impl DistributedReadWriteLock {
     /// # Errors
     /// Fails for the same reasons as [`DistributedReadWriteLock::read`], except that it never returns
     /// [`LockError::QueueFull`].
+    ///
+    /// Like [`DistributedLock::try_lock`](crate::DistributedLock::try_lock), this method fails if the cluster
+    /// is unreachable for longer than the operation timeout.
     #[track_caller]
     pub fn try_read(&self) -> impl Future<Output = Result<Option<ReadGuard>, LockError>> + Send + use<> {
         let request = attempt(self.share(WaitLimit::NONE));
@@ -68,6 +71,9 @@ impl DistributedReadWriteLock {
     /// # Errors
     /// Fails for the same reasons as [`DistributedReadWriteLock::read`], except that it never returns
     /// [`LockError::QueueFull`].
+    ///
+    /// Like [`DistributedLock::try_lock`](crate::DistributedLock::try_lock), this method fails if the cluster
+    /// is unreachable for longer than the operation timeout.
     #[track_caller]
     pub fn try_write(&self) -> impl Future<Output = Result<Option<LockGuard>, LockError>> + Send + use<> {
         let request = attempt(self.acquire(WaitLimit::NONE));
@@ -154,13 +160,13 @@ impl DistributedReadWriteLock {
     }
 
     #[track_caller]
-    fn share(&self, WaitLimit { wait, until }: WaitLimit) -> PendingGuard {
-        self.0.request(&Share { wait }, until)
+    fn share(&self, limit: WaitLimit) -> PendingGuard {
+        self.0.request(&Share { wait: limit.wait }, limit)
     }
 
     #[track_caller]
-    fn acquire(&self, WaitLimit { wait, until }: WaitLimit) -> PendingGuard {
-        self.0.request(&Acquire { wait }, until)
+    fn acquire(&self, limit: WaitLimit) -> PendingGuard {
+        self.0.request(&Acquire { wait: limit.wait }, limit)
     }
 }
 

@@ -7,3 +7,4 @@ mod guards;
 mod revocations;
 mod scenarios;
 mod support;
+mod unconfirmed;

@@ -106,6 +106,9 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
     ///
     /// # Errors
     /// This method fails in the same cases as [`DistributedQueue::take`].
+    ///
+    /// With a `limit` of zero, it also fails if the cluster is unreachable for longer than the operation
+    /// timeout.
     #[track_caller]
     pub fn take_for(
         &self,
@@ -320,7 +323,7 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
     ) -> impl Future<Output = Result<(Lease, Bytes), Denied>> + Send + use<T> {
         let writer = self.writer.clone();
         let queue = self.queue.clone();
-        let taking = self.queue.request_from(location, &Take { wait }, until);
+        let taking = self.queue.request_with_wait(location, &Take { wait }, wait, until);
         async move {
             match taking.await? {
                 (hold, Given::Item(Item { value, attempts, returned })) => Ok((

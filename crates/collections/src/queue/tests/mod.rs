@@ -11,6 +11,7 @@ mod pacing;
 mod released;
 mod task_model;
 mod tasks;
+mod unconfirmed;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::pin::{Pin, pin};

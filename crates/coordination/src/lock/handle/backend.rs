@@ -46,10 +46,10 @@ impl LockBackend {
 
     /// Submits a request for the lock immediately.
     #[track_caller]
-    pub(super) fn request(&self, WaitLimit { wait, until }: WaitLimit) -> PendingGuard {
+    pub(super) fn request(&self, limit: WaitLimit) -> PendingGuard {
         match self {
-            LockBackend::Current(lock) => lock.request(&Acquire { wait }, until),
-            LockBackend::Legacy(lock) => lock.request(&op::Acquire { wait }, until),
+            LockBackend::Current(lock) => lock.request(&Acquire { wait: limit.wait }, limit),
+            LockBackend::Legacy(lock) => lock.request(&op::Acquire { wait: limit.wait }, limit),
         }
     }
 }

@@ -82,6 +82,11 @@ assert!(lock.try_lock().await?.is_none());
     /// # Errors
     /// Fails for the same reasons as [`DistributedLock::lock`], except that it never returns
     /// [`LockError::QueueFull`].
+    ///
+    /// The client returns a guard only once the cluster has confirmed that the session is valid. If the lock
+    /// is acquired but that confirmation doesn't arrive within the operation timeout, the call fails with
+    /// [`NotDone::TimedOut`](atomix_resource::NotDone::TimedOut). The lock is then released as soon as the
+    /// cluster is reachable, or when the session ends.
     #[track_caller]
     pub fn try_lock(&self) -> impl Future<Output = Attempt> + Send + use<> {
         self.request(WaitLimit::NONE)

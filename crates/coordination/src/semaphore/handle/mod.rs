@@ -63,6 +63,9 @@ impl DistributedSemaphore {
     /// # Errors
     /// Fails for the same reasons as [`DistributedSemaphore::acquire`], except that it never returns
     /// [`LockError::QueueFull`].
+    ///
+    /// Like [`DistributedLock::try_lock`](crate::DistributedLock::try_lock), this method fails if the cluster
+    /// is unreachable for longer than the operation timeout.
     #[track_caller]
     pub fn try_acquire(
         &self,
@@ -210,8 +213,8 @@ assert_eq!(downloads.available().await?, 3);
 
 impl DistributedSemaphore {
     #[track_caller]
-    fn request(&self, permits: u32, WaitLimit { wait, until }: WaitLimit) -> PendingGuard {
-        self.0.request(&Acquire { permits, wait }, until)
+    fn request(&self, permits: u32, limit: WaitLimit) -> PendingGuard {
+        self.0.request(&Acquire { permits, wait: limit.wait }, limit)
     }
 }
 

@@ -5,6 +5,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 
 use atomix_coordination::legacy::lock::LockState;
 use atomix_coordination::lock::Lock;
@@ -68,6 +69,10 @@ pub(crate) struct Disturbed {
     pub(crate) trouble: Mutex<Trouble>,
     /// Instead of the session's own.
     pub(crate) valid_until: Mutex<Option<LocalTime>>,
+    /// If set, replaces the session's own notifications of state changes.
+    pub(crate) states: Mutex<Option<watch::Receiver<SessionState>>>,
+    pub(crate) settled_at: Mutex<LocalTime>,
+    pub(crate) operation_timeout: Mutex<Option<Duration>>,
     /// No event arrives at sinks that are added from now on.
     pub(crate) deaf: Mutex<bool>,
     /// Keeps the answers that are in progress.
@@ -81,6 +86,9 @@ impl Disturbed {
             sinks: Arc::default(),
             trouble: Mutex::default(),
             valid_until: Mutex::default(),
+            states: Mutex::default(),
+            settled_at: Mutex::new(LocalTime::ZERO),
+            operation_timeout: Mutex::default(),
             deaf: Mutex::default(),
             slow: Mutex::default(),
         })
@@ -148,7 +156,7 @@ impl Session for Disturbed {
     }
 
     fn states(&self) -> watch::Receiver<SessionState> {
-        self.inner.states()
+        self.states.lock().unwrap().clone().unwrap_or_else(|| self.inner.states())
     }
 
     fn now(&self) -> LocalTime {
@@ -157,6 +165,14 @@ impl Session for Disturbed {
 
     fn valid_until(&self) -> LocalTime {
         self.valid_until.lock().unwrap().unwrap_or_else(|| self.inner.valid_until())
+    }
+
+    fn settled_at(&self) -> LocalTime {
+        *self.settled_at.lock().unwrap()
+    }
+
+    fn operation_timeout(&self) -> Option<Duration> {
+        *self.operation_timeout.lock().unwrap()
     }
 
     fn sleep_until<'life, 'wait>(

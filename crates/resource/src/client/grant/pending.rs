@@ -14,6 +14,7 @@ use super::hold::Hold;
 use super::request::Request;
 use super::requests::Denied;
 use super::waiters::Decision;
+use crate::wire::grant::Wait;
 
 /// A future that resolves when a request for a lock, permit or other grant is granted or denied.
 ///
@@ -59,7 +60,7 @@ impl<G: Send + 'static> Queued<G> {
     ///   deleted while the request is waiting.
     /// - Returns [`Denied::Resource`] if the request fails, for example because the session ends.
     pub fn granted(self) -> Pending<G> {
-        Pending(Box::pin(self.request.grant(ready(self.reply), None)))
+        Pending(Box::pin(self.request.grant(ready(self.reply), Wait::Forever, None)))
     }
 
     /// Waits for a grant that doesn't need to be released, such as permission to pass a barrier.

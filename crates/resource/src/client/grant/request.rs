@@ -6,7 +6,7 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use atomix_protocol::{LocalTime, Sequence};
-use atomix_session::Session;
+use atomix_session::{NotDone, Session};
 use futures_lite::future::or;
 use tokio::sync::oneshot;
 
@@ -17,7 +17,7 @@ use super::revocations::Revocable;
 use super::waiters::Decision;
 use crate::client::waiting::{before, sleep_until};
 use crate::error::ResourceError;
-use crate::wire::grant::Refusal;
+use crate::wire::grant::{Refusal, Wait};
 
 /// A request that is waiting for its verdict.
 ///
@@ -86,9 +86,12 @@ impl<G> Request<G> {
     }
 
     /// Waits for a grant that must be released later, and then until the application can safely rely on it.
+    ///
+    /// `wait` is how long the request may wait on the servers, and `until` is the client's own deadline.
     pub(super) async fn grant(
         mut self,
         reply: impl Future<Output = Reply<G>>,
+        wait: Wait,
         until: Option<LocalTime>,
     ) -> GrantResult<G> {
         let requests = self.requests.clone();
@@ -99,11 +102,8 @@ impl<G> Request<G> {
         // Wait until the session is valid before creating the `Hold`. If the future is dropped during the
         // wait, the application never saw the grant, so the request must be canceled. Dropping a `Hold` would
         // release the grant as if it had been used, and a queue would count that as an attempt at the item.
-        match before(is_valid(&**session), time_up).await {
-            Some(true) => {}
-            Some(false) => return Err(session_ended()),
-            None => return Err(Denied::Refused(Refusal::TimedOut)),
-        }
+        let usable = before(until_usable(&*requests, wait), time_up).await;
+        usable.ok_or(Denied::Refused(Refusal::TimedOut))??;
         let Some(request) = self.decided() else { return Err(ResourceError::Undecodable.into()) };
         Ok((Hold::new(self.requests.clone(), request, index, self.revocable.take(), self.location), grant))
     }
@@ -133,15 +133,34 @@ impl<G> Drop for Request<G> {
     }
 }
 
-/// Waits until it is safe to rely on a grant in this session. Returns `false` if the session ends first.
+/// Waits until it is safe to rely on a grant in the session of `requests`. Fails if the session ends first.
 ///
 /// A wait can be necessary right after the session was opened, after the client lost contact with the
 /// cluster, or after the servers were restored from a backup.
-async fn is_valid(session: &dyn Session) -> bool {
+///
+/// A request that isn't supposed to wait has no deadline of its own, so the operation timeout keeps it from
+/// hanging for a whole outage. That timeout starts after the waiting period that follows a restore, which has
+/// a fixed end and occurs even if the cluster is healthy.
+async fn until_usable(requests: &dyn AnyRequests, wait: Wait) -> Result<(), ResourceError> {
+    let session = requests.session();
     let settled_at = session.settled_at();
     if settled_at > session.now() {
-        or(session.sleep_until(settled_at), ended(session)).await;
+        or(session.sleep_until(settled_at), ended(&**session)).await;
     }
+    let deadline = match wait {
+        Wait::No | Wait::Milliseconds(0) => session.operation_timeout().map(|limit| session.now() + limit),
+        Wait::Milliseconds(_) | Wait::Forever => None,
+    };
+    match before(is_valid(&**session), sleep_until(session.clone(), deadline)).await {
+        Some(true) => Ok(()),
+        Some(false) => Err(requests.session_ended()),
+        // This must not be `Refusal::TimedOut`, which callers take to mean that the grant wasn't available.
+        None => Err(ResourceError::NotDone(NotDone::TimedOut)),
+    }
+}
+
+/// Waits until the session is known to be valid. Returns `false` if the session ends first.
+async fn is_valid(session: &dyn Session) -> bool {
     let mut states = session.states();
     while session.valid_until() <= session.now() {
         if session.state().is_final() || states.changed().await.is_err() {

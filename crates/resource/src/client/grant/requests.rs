@@ -21,7 +21,7 @@ use crate::client::waiting::{before, sleep_until};
 use crate::error::ResourceError;
 use crate::state::operation::{Apply, Operation};
 use crate::state::resource::{CodecOf, Resource, is_user_defined};
-use crate::wire::grant::{GrantEvent, Refusal, Verdict};
+use crate::wire::grant::{GrantEvent, Refusal, Verdict, Wait};
 use crate::wire::revocation::notice_address;
 
 /// A resource that hands out grants, such as locks, permits or tasks, to the clients that request them.
@@ -193,6 +193,9 @@ impl<S: Granting> Requests<S> {
     /// If you pass a `deadline`, the request times out at that time, even if the cluster is unreachable.
     /// Dropping the future cancels the request, or releases the grant if it was already issued.
     ///
+    /// The future returns a grant only once the client knows that its session is valid. Without a `deadline`,
+    /// it can therefore wait for a whole outage, even if the resource granted the request immediately.
+    ///
     /// # Errors
     /// - Returns [`Denied::Refused`] if the resource rejects the request, for example because its queue is
     ///   full.
@@ -225,9 +228,29 @@ impl<S: Granting> Requests<S> {
         S: Apply<O>,
         O: Operation<Reply: Into<Verdict<S::Grant>> + Send> + 'static,
     {
+        self.request_with_wait(location, command, Wait::Forever, deadline)
+    }
+
+    /// Behaves like [`Requests::request_from`], for a `command` that tells the resource how long to `wait`.
+    ///
+    /// # Errors
+    /// Fails for the same reasons as [`Requests::request`]. A request that isn't supposed to wait also fails,
+    /// as *not done*, if it is granted but the session isn't confirmed within the operation timeout.
+    #[doc(hidden)]
+    pub fn request_with_wait<O>(
+        self: &Arc<Self>,
+        location: &'static Location<'static>,
+        command: &O,
+        wait: Wait,
+        deadline: Option<LocalTime>,
+    ) -> Pending<S::Grant>
+    where
+        S: Apply<O>,
+        O: Operation<Reply: Into<Verdict<S::Grant>> + Send> + 'static,
+    {
         let attempt = move |requests: &Self, command: &O| {
             let (request, reply) = requests.submit(command, location);
-            request.grant(reply, deadline)
+            request.grant(reply, wait, deadline)
         };
         Pending(Box::pin(self.across_sessions(command, deadline, Repetition::Always, attempt)))
     }

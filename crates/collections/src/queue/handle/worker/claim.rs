@@ -62,7 +62,7 @@ impl<T: DeserializeOwned> DistributedTaskQueue<T> {
         let reader = self.reader.get().copied().unwrap_or(Reader::ANY);
         let (lost, shortage) = (self.lost.clone(), self.shortage.clone());
         let acquittal = lost.report(queue.handle());
-        let request = queue.request_from(claimant.location, &Claim { wait, reader }, until);
+        let request = queue.request_with_wait(claimant.location, &Claim { wait, reader }, wait, until);
         async move {
             // Stop waiting for the report of lost attempts once the request has a result, because the report
             // has no timeout.

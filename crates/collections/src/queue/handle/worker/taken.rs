@@ -102,6 +102,9 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     ///
     /// # Errors
     /// This method fails in the same cases as [`DistributedTaskQueue::take`].
+    ///
+    /// With a `limit` of zero, it also fails if the cluster is unreachable for longer than the operation
+    /// timeout.
     #[track_caller]
     pub fn take_for(
         &self,
