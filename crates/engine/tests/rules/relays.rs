@@ -177,8 +177,8 @@ fn r7_a_reserve_member_keeps_working_after_its_promotion_is_abandoned() {
         assert_eq!(kind_at(&world, world.leader().expect("a new leader")), Some(MemberKind::Reserve));
         let logged = world.engine(reserve).raft().and_then(|raft| raft.configuration().member(id));
         assert_eq!(logged.map(|own| own.kind), Some(MemberKind::Learner), "its log has the promotion");
+        assert_eq!(world.status(reserve).notice, "", "{when}, the reserve member reports a problem");
         assert_eq!(kind_at(&world, reserve), Some(MemberKind::Reserve), "{when}");
-        assert!(world.status(reserve).is_ready(), "{when}: {}", world.status(reserve).notice);
         let client = world.outsider(reserve);
         assert_eq!(world.write(client, "a"), number.to_string(), "{when}");
         world.crash(reserve);
