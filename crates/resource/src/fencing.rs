@@ -14,6 +14,10 @@
 //! | The lock never issued the token. | The command fails with [`FenceRefusal::NotAToken`], or with `OutOfDate` if the number is lower than the most recent token. The current holder is not affected. |
 //! | The lock was deleted, or was removed because no client had it open. | The command fails with [`FenceRefusal::NoSuchLock`]. |
 //!
+//! A lock can only fence writes to its own cluster. If you use a guard with a handle from another cluster,
+//! the write fails with [`ResourceError::Declined`](crate::ResourceError::Declined) without being sent. A
+//! bare [`FencingToken`] doesn't identify its cluster, so you must make sure that it reaches the right one.
+//!
 //! Reads don't need a token. By the time a new holder can read, the servers already reject all fenced writes
 //! from previous holders.
 //!

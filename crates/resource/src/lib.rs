@@ -177,6 +177,8 @@ mod wire;
 mod tests;
 
 pub use atomix_macros::resource;
+#[doc(hidden)]
+pub use atomix_protocol::ClusterId;
 pub use atomix_protocol::access::Right;
 pub use atomix_protocol::client::Consistency;
 pub use atomix_protocol::envelope::{OperationStatus, Sharing};

@@ -1,5 +1,6 @@
 //! Tests whole clusters through leader failures, restarts, membership changes and upgrades.
 
+mod foreign_guards;
 mod leader_loss;
 mod lease_reads;
 mod map_migration;

@@ -7,9 +7,9 @@ pub(crate) mod wait_limit;
 use std::fmt;
 use std::time::Duration;
 
-use atomix_resource::Joinable;
 use atomix_resource::fencing::{Fencing, FencingToken};
 use atomix_resource::transaction::{Held, Proof};
+use atomix_resource::{ClusterId, Joinable};
 
 pub use atomix_resource::grant::{Loss, Lost};
 
@@ -245,6 +245,10 @@ impl Fencing for LockGuard {
     fn fencing_token(&self) -> FencingToken {
         self.0.used().fencing_token()
     }
+
+    fn issuing_cluster(&self) -> Option<ClusterId> {
+        self.0.used().issuing_cluster()
+    }
 }
 
 impl Held for ReadGuard {
@@ -262,5 +266,9 @@ impl Held for Permit {
 impl Fencing for Leadership {
     fn fencing_token(&self) -> FencingToken {
         self.0.used().fencing_token()
+    }
+
+    fn issuing_cluster(&self) -> Option<ClusterId> {
+        self.0.used().issuing_cluster()
     }
 }

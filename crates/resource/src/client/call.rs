@@ -47,8 +47,9 @@ pub struct Call<T> {
 
 /// The non-generic part of a [`Call`], which is compiled once instead of once per reply type.
 pub(crate) struct UntypedCall {
-    /// The pending outcome, or the error if the operation couldn't be encoded.
-    pub(crate) completion: Result<Completion, EncodingError>,
+    /// The pending outcome, or the reason why the operation wasn't submitted. The error is boxed to keep
+    /// every call's future small.
+    pub(crate) completion: Result<Completion, Box<ResourceError>>,
     pub(crate) kind: &'static str,
     pub(crate) operation: u16,
     /// Set if the command has an idempotency key.
@@ -86,7 +87,7 @@ impl UntypedCall {
     }
 
     fn poll_reply(&mut self, cx: &mut Context<'_>, keep: &mut Keep<'_>) -> Poll<Result<(), ResourceError>> {
-        let completion = self.completion.as_mut().map_err(|error| error.clone().of_operation())?;
+        let completion = self.completion.as_mut().map_err(|error| ResourceError::clone(error))?;
         let outcome = ready!(Pin::new(completion).poll(cx));
         if outcome == Err(SessionError::NotDone(NotDone::UnknownKind))
             && let Some(deferred) = self.instance.as_ref().and_then(|instance| instance.deferred.as_ref())

@@ -7,6 +7,7 @@ use std::pin::Pin;
 use std::sync::{Mutex, PoisonError};
 use std::task::{Context, Poll, Waker};
 
+use atomix_protocol::ClusterId;
 use atomix_session::{Completion, Session};
 use bytes::Bytes;
 
@@ -17,6 +18,25 @@ use crate::wire::marks::marked_operation;
 pub trait Fencing {
     /// Returns the fencing token, together with the ID of the lock that issued it.
     fn fencing_token(&self) -> FencingToken;
+
+    /// Returns the cluster that issued the token, if it is known. A guard knows its cluster, but a bare token
+    /// doesn't.
+    #[doc(hidden)]
+    fn issuing_cluster(&self) -> Option<ClusterId> {
+        None
+    }
+}
+
+/// The reason why the client declines a write whose guard is [foreign](is_foreign).
+pub(crate) const FOREIGN_GUARD: &str =
+    "the guard belongs to a different cluster; a lock can only fence writes to its own cluster";
+
+/// Returns `true` if a guard from `issuing_cluster` is known to come from a different cluster than `session`.
+///
+/// Only the client can detect this mistake. A token consists of two log indexes, so the servers would accept
+/// it if one of their own locks happened to issue the same numbers.
+pub(crate) fn is_foreign(issuing_cluster: Option<ClusterId>, session: &dyn Session) -> bool {
+    issuing_cluster.is_some_and(|issuer| session.cluster().is_some_and(|own| own != issuer))
 }
 
 /// Lets you use a token without its guard, for example after sending the token to another process.

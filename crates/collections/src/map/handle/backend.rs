@@ -5,7 +5,7 @@ use std::future::ready;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use atomix_resource::fencing::{Fenceable, Fenced, FencingToken};
+use atomix_resource::fencing::{Fenceable, Fenced, Fencing, FencingToken};
 use atomix_resource::turns::{Update, Updates};
 use atomix_resource::{
     Apply, Call, Consistency, Effect, Handle, Index, PerSession, Resource, ResourceError, Sequence,
@@ -66,11 +66,11 @@ impl MapBackend {
         }
     }
 
-    /// See [`Handle::for_fencing`].
-    pub(super) fn for_fencing(&self) -> Self {
+    /// See [`Handle::for_fencing`] and [`Handle::for_guard`].
+    pub(super) fn for_fencing(&self, guard: &impl Fencing) -> Self {
         match self {
-            MapBackend::Table(table) => MapBackend::Table(table.for_fencing()),
-            MapBackend::Legacy(map) => MapBackend::Legacy(map.for_fencing()),
+            MapBackend::Table(table) => MapBackend::Table(table.for_fencing().for_guard(guard)),
+            MapBackend::Legacy(map) => MapBackend::Legacy(map.for_fencing().for_guard(guard)),
         }
     }
 

@@ -40,7 +40,7 @@ assert_eq!(map.get("a").await?, Some(2));
     pub fn fenced(&self, guard: &impl Fencing) -> Self {
         // Pin the handle to the current session, because the lock is lost when that session ends. An older
         // server would keep accepting the token until the next holder writes to the map.
-        let backend = self.backend.for_fencing();
+        let backend = self.backend.for_fencing(guard);
         DistributedMap { fence: Some(guard.fencing_token()), backend, ..self.clone() }
     }
 

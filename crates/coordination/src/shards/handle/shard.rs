@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use atomix_resource::fencing::{Fencing, FencingToken};
 use atomix_resource::grant::{Hold, Loss, Lost, WeakHold, run_while_valid};
-use atomix_resource::{Index, Joinable};
+use atomix_resource::{ClusterId, Index, Joinable};
 use futures_lite::future::or;
 use tokio::sync::watch;
 
@@ -38,6 +38,7 @@ struct Inner {
     id: ShardId,
     count: Option<u32>,
     token: FencingToken,
+    cluster: Option<ClusterId>,
     /// A weak reference, so that a clone that outlives the handler doesn't delay the shard's release.
     hold: Weak<Hold>,
     /// A second reference to the same `Hold`, which lets us wait until the shard is lost.
@@ -55,9 +56,10 @@ impl Shard {
         signals: watch::Sender<Signals>,
     ) -> Self {
         let token = hold.fencing_token();
+        let cluster = hold.issuing_cluster();
         let grant = hold.downgrade();
         let runs = watch::Sender::new(());
-        Shard(Arc::new(Inner { id, count, token, hold: Arc::downgrade(hold), grant, signals, runs }))
+        Shard(Arc::new(Inner { id, count, token, cluster, hold: Arc::downgrade(hold), grant, signals, runs }))
     }
 
     /// Waits until no call to [`Shard::run`] is in progress, and every value that `keep` returned was
@@ -166,6 +168,10 @@ impl Shard {
 impl Fencing for Shard {
     fn fencing_token(&self) -> FencingToken {
         self.0.token
+    }
+
+    fn issuing_cluster(&self) -> Option<ClusterId> {
+        self.0.cluster
     }
 }
 

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
-use atomix_protocol::{Index, Sequence};
+use atomix_protocol::{ClusterId, Index, Sequence};
 use atomix_session::{Guard, Session, SessionEnd, SessionState};
 use futures_lite::future::or;
 use thiserror::Error;
@@ -363,6 +363,10 @@ impl Drop for Hold {
 impl Fencing for Hold {
     fn fencing_token(&self) -> FencingToken {
         FencingToken { lock: self.grant.requests.resource(), token: self.grant.index }
+    }
+
+    fn issuing_cluster(&self) -> Option<ClusterId> {
+        self.session().cluster()
     }
 }
 

@@ -27,7 +27,7 @@ pub(crate) use self::untyped::UntypedHandle;
 use super::call::Call;
 use super::instance::{CheckFuture, InstanceRef, OpenInstance};
 use super::opening::{KIND_SUPPORT_TIMEOUT, Opening};
-use crate::client::fencing::Fencing;
+use crate::client::fencing::{Fencing, is_foreign};
 use crate::client::receipts::{Keyable, KeyedRequest};
 use crate::encoding::Encoder;
 use crate::error::ResourceError;
@@ -195,7 +195,7 @@ impl<R: Resource> Handle<R> {
     /// [`ResourceError::NotUnderstood`].
     #[must_use]
     pub fn fenced(&self, guard: &impl Fencing) -> Self {
-        Handle::new(self.untyped.for_fencing(Some(guard.fencing_token())))
+        Handle::new(self.untyped.for_fencing(Some(guard.fencing_token()))).for_guard(guard)
     }
 
     /// Returns a [pinned](Handle::pinned) copy of this handle for sending fenced commands.
@@ -206,6 +206,16 @@ impl<R: Resource> Handle<R> {
     #[doc(hidden)]
     pub fn for_fencing(&self) -> Self {
         Handle::new(self.untyped.for_fencing(self.untyped.fence))
+    }
+
+    /// Makes this handle decline its writes if `guard` belongs to a different cluster.
+    ///
+    /// A resource's handle that keeps only the guard's token must call this method, because the token doesn't
+    /// identify its cluster.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn for_guard(self, guard: &impl Fencing) -> Self {
+        Handle::new(self.untyped.for_guard_from(guard.issuing_cluster()))
     }
 
     /// Returns `true` if this handle's write carries an [idempotency key](Keyable).
@@ -332,7 +342,12 @@ impl<R: Resource> Handle<R> {
     where
         R: Apply<Fenced<O>>,
     {
-        self.submit(&Fenced { token: guard.fencing_token(), operation }, Submission::Fenced)
+        let command = Fenced { token: guard.fencing_token(), operation };
+        if is_foreign(guard.issuing_cluster(), &**self.session()) {
+            let untyped = Self::request(&command, |command| command.declined_for_foreign_guard());
+            return Call { untyped, decode: CodecOf::<R>::decode };
+        }
+        self.submit(&command, Submission::Fenced)
     }
 
     /// Submits a command immediately, and waits for its events to be delivered. The returned future resolves

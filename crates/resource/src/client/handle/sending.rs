@@ -153,6 +153,11 @@ impl<R: Resource> Handle<R> {
         self.untyped.fence
     }
 
+    /// Returns `true` if this handle was fenced with a guard from another cluster.
+    pub(crate) fn has_foreign_guard(&self) -> bool {
+        self.untyped.has_foreign_guard
+    }
+
     /// Builds a type-erased `Request` for `operation` and passes it to `submit`.
     pub(super) fn request<O: Operation, T>(operation: &O, submit: impl FnOnce(&Request<'_>) -> T) -> T {
         submit(&Request {

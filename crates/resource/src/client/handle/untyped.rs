@@ -11,13 +11,13 @@ use std::sync::Arc;
 use atomix_protocol::client::Consistency;
 use atomix_protocol::codec::Head;
 use atomix_protocol::envelope::{self, Sharing};
-use atomix_protocol::{InstanceId, Sequence};
+use atomix_protocol::{ClusterId, InstanceId, Sequence};
 use atomix_session::{CallKind, Completion, NotDone, RecoveringSession, Session};
 use bytes::Bytes;
 
 use super::sending::refusal;
 use crate::client::call::UntypedCall;
-use crate::client::fencing::Form;
+use crate::client::fencing::{FOREIGN_GUARD, Form, is_foreign};
 use crate::client::instance::{InstanceRef, OpenInstance};
 use crate::client::own_writes::{Enclosing, OwnWrite, ResourceInSession};
 use crate::client::receipts::KeyedRequest;
@@ -36,6 +36,8 @@ pub(crate) struct UntypedHandle {
     pub(super) encoder: Encoder,
     /// The fencing token that this handle's commands carry.
     pub(super) fence: Option<FencingToken>,
+    /// Whether the handle was fenced with a guard from another cluster, in which case it declines all writes.
+    pub(super) has_foreign_guard: bool,
     /// The request that provides the idempotency key for this handle's write.
     pub(super) keyed: Option<KeyedRequest>,
     /// Whether commands use the session's reserved capacity, so that backpressure doesn't reject them.
@@ -67,6 +69,18 @@ impl Request<'_> {
     fn is_write(&self) -> bool {
         !self.commands_of_readers.contains(&self.number)
     }
+
+    /// Returns a call that fails without being submitted, because its guard belongs to another cluster.
+    pub(super) fn declined_for_foreign_guard(&self) -> UntypedCall {
+        UntypedCall {
+            completion: Err(Box::new(ResourceError::Declined(format!("not done: {FOREIGN_GUARD}")))),
+            kind: self.kind,
+            operation: self.number,
+            attempt: None,
+            own_write: None,
+            instance: None,
+        }
+    }
 }
 
 /// How a handle submits a command.
@@ -95,6 +109,7 @@ impl UntypedHandle {
             path,
             encoder,
             fence: None,
+            has_foreign_guard: false,
             keyed: None,
             is_reserved: false,
             sharing,
@@ -125,6 +140,11 @@ impl UntypedHandle {
         pinned
     }
 
+    pub(super) fn for_guard_from(self, issuing_cluster: Option<ClusterId>) -> Self {
+        let has_foreign_guard = is_foreign(issuing_cluster, &*self.instance_ref.current().session);
+        UntypedHandle { has_foreign_guard, ..self }
+    }
+
     pub(super) async fn recovered(&self) -> bool {
         let is_open = || !self.instance_ref.current().session.state().is_final();
         match (&self.client, &self.instance_ref) {
@@ -147,6 +167,9 @@ impl UntypedHandle {
     /// Submits a command. If it is sent from inside any transaction or update closures, also records it as a
     /// write by those closures.
     pub(super) fn command(&self, command: &Request<'_>, submission: Submission<'_>) -> UntypedCall {
+        if self.has_foreign_guard && command.is_write() {
+            return command.declined_for_foreign_guard();
+        }
         let own_write = self.note(command);
         let is_reserved = self.is_reserved;
         let wrapped = self.fence.map(Form::Wrapped);
@@ -178,6 +201,9 @@ impl UntypedHandle {
     }
 
     pub(super) fn command_detached(&self, command: &Request<'_>) {
+        if self.has_foreign_guard && command.is_write() {
+            return;
+        }
         let instance = self.instance_ref.current();
         // Fence only writes, because a former holder must still be able to cancel its watches and release
         // what it holds.
@@ -329,7 +355,9 @@ impl UntypedHandle {
         instance: Arc<OpenInstance>,
     ) -> UntypedCall {
         UntypedCall {
-            completion: completion.map(|completion| completion.of(self.client.clone())),
+            completion: completion
+                .map(|completion| completion.of(self.client.clone()))
+                .map_err(|error| Box::new(error.of_operation())),
             kind: request.kind,
             operation: request.number,
             attempt: None,

@@ -9,6 +9,7 @@ use super::error::{Part, Refusal, TransactionError};
 use super::failures::{decision_in, error_of_cause};
 use super::targets::Request;
 use crate::client::call::own_reply;
+use crate::client::fencing::{FOREIGN_GUARD, is_foreign};
 use crate::client::handle::delivered;
 use crate::client::receipts::Attempt;
 use crate::error::ResourceError;
@@ -31,9 +32,18 @@ impl Draft {
     /// reflect one consistent state (M8).
     pub(super) fn submit(&mut self) -> Result<Option<Submitted>, TransactionError> {
         if self.error.is_none() {
+            self.decline_foreign_guards()?;
             self.protect_enclosing()?;
         }
         self.send()
+    }
+
+    fn decline_foreign_guards(&self) -> Result<(), TransactionError> {
+        let is_other = |cluster| self.targets.session().is_some_and(|own| is_foreign(Some(cluster), &*own));
+        match self.guard_clusters.iter().find(|(_, cluster)| is_other(*cluster)) {
+            Some((part, _)) => Err(TransactionError::declined(part.clone(), FOREIGN_GUARD)),
+            None => Ok(()),
+        }
     }
 
     fn send(&self) -> Result<Option<Submitted>, TransactionError> {

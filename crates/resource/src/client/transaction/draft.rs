@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::Waker;
 
+use atomix_protocol::ClusterId;
 use atomix_protocol::envelope::Operation;
 use atomix_session::{Growth, NotDone};
 use bytes::Bytes;
@@ -71,6 +72,9 @@ pub(super) struct Draft {
     pub(super) reads: Reads,
     pub(super) read_values: ReadValues,
     pub(super) conditions: Vec<DraftCondition>,
+    /// The cluster of each required guard. These are checked when the draft is submitted, because a guard can
+    /// be added before any handle reveals the transaction's own cluster.
+    pub(super) guard_clusters: Vec<(Part, ClusterId)>,
     pub(super) effects: Vec<DraftEffect>,
     /// Keyed by path, because several handles can refer to the same resource.
     pub(super) changes: BTreeMap<Arc<str>, Changes>,

@@ -1,5 +1,7 @@
 //! Lets a transaction require that a guard is still held when it commits.
 
+use atomix_protocol::ClusterId;
+
 use crate::client::fencing::Fencing;
 use crate::client::grant::hold::Hold;
 use crate::wire::transaction::Condition;
@@ -15,19 +17,27 @@ pub trait Held {
 
 /// Identifies a lock, permit or other grant so that the servers can check that it is still held.
 #[derive(Clone, Debug)]
-pub struct Proof(pub(super) Condition);
+pub struct Proof(pub(super) RequiredGuard);
+
+#[derive(Clone, Debug)]
+pub(super) struct RequiredGuard {
+    pub(super) condition: Condition,
+    pub(super) issuing_cluster: Option<ClusterId>,
+}
 
 impl Proof {
     /// Creates a `Proof` for a grant whose fencing token may not be unique, such as one of a semaphore's
     /// permits.
     #[must_use]
     pub fn of_shared(hold: &Hold) -> Self {
-        Proof(Condition::Granted(hold.fencing_token(), hold.session().id(), hold.request()))
+        let condition = Condition::Granted(hold.fencing_token(), hold.session().id(), hold.request());
+        Proof(RequiredGuard { condition, issuing_cluster: hold.issuing_cluster() })
     }
 }
 
 impl<T: Fencing> Held for T {
     fn proof(&self) -> Proof {
-        Proof(Condition::Held(self.fencing_token()))
+        let condition = Condition::Held(self.fencing_token());
+        Proof(RequiredGuard { condition, issuing_cluster: self.issuing_cluster() })
     }
 }

@@ -24,7 +24,7 @@ use atomix_protocol::Index;
 
 use self::draft::SharedDraft;
 use self::error::TransactionError;
-use self::guard::{Held, Proof};
+use self::guard::{Held, Proof, RequiredGuard};
 use crate::error::ResourceError;
 
 /// A set of reads, conditions and writes that is applied atomically to one or more resources.
@@ -116,11 +116,13 @@ impl Transaction {
 
     /// Adds the condition that `guard` is still held when the transaction commits.
     ///
-    /// The guard can represent a lock, a permit, a leadership, a shard or a task.
+    /// The guard can represent a lock, a permit, a leadership, a shard or a task. If it belongs to a
+    /// different cluster than the transaction's handles, the commit fails without changing anything.
     pub fn require_held(&self, guard: &impl Held) -> &Self {
-        let Proof(condition) = guard.proof();
+        let Proof(RequiredGuard { condition, issuing_cluster }) = guard.proof();
         let mut draft = self.draft.lock();
         let part = draft.part("require_held".into(), None);
+        draft.guard_clusters.extend(issuing_cluster.map(|cluster| (part.clone(), cluster)));
         draft.require_held(part, condition);
         self
     }

@@ -18,6 +18,7 @@ use super::read::Read;
 use super::reads::Key;
 use super::rewrites::Rewrites;
 use super::targets::Target;
+use crate::client::fencing::FOREIGN_GUARD;
 use crate::client::generated::ExplainReply;
 use crate::client::handle::Handle;
 use crate::encoding::{self, Encoding, EncodingError};
@@ -463,6 +464,9 @@ impl<R: Resource> Scope<'_, R> {
         let part = self.part(&mut draft, label);
         let id = EffectId(part.number());
         draft.nesting.enclosing = draft.nesting.enclosing.and(&self.handle.enclosing());
+        if self.handle.has_foreign_guard() {
+            draft.fail(TransactionError::declined(part.clone(), FOREIGN_GUARD));
+        }
         if let Some(token) = fence.or(self.handle.fence()) {
             draft.require_held(
                 Part::new(part.number(), "fenced".into(), Some(self.target.path.clone())),

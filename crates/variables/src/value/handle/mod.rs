@@ -405,7 +405,7 @@ impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
     /// The returned handle stops working when the current session ends.
     #[must_use]
     pub fn fenced(&self, guard: &impl Fencing) -> Self {
-        let handle = self.handle.for_fencing();
+        let handle = self.handle.for_fencing().for_guard(guard);
         DistributedValue { fence: Some(guard.fencing_token()), handle, ..self.clone() }
     }
 

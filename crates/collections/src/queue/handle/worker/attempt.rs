@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use atomix_resource::fencing::{Fencing, FencingToken};
 use atomix_resource::grant::WeakHold;
-use atomix_resource::{Handle, Index, Joinable, Sequence, Transaction};
+use atomix_resource::{ClusterId, Handle, Index, Joinable, Sequence, Transaction};
 use tokio::sync::watch;
 
 use super::rejections::Rejections;
@@ -197,6 +197,10 @@ impl Attempt {
 impl Fencing for Attempt {
     fn fencing_token(&self) -> FencingToken {
         FencingToken { lock: self.0.queue.resource(), token: self.0.ticket.token }
+    }
+
+    fn issuing_cluster(&self) -> Option<ClusterId> {
+        self.0.queue.session().cluster()
     }
 }
 

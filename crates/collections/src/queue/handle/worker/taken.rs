@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use atomix_resource::fencing::{Fencing, FencingToken};
 use atomix_resource::grant::{Denied, Lost, Refusal, Wait};
-use atomix_resource::{Joinable, LocalTime, Transaction};
+use atomix_resource::{ClusterId, Joinable, LocalTime, Transaction};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -242,6 +242,10 @@ impl<T> Deref for TakenTask<T> {
 impl<T> Fencing for TakenTask<T> {
     fn fencing_token(&self) -> FencingToken {
         self.attempt().fencing_token()
+    }
+
+    fn issuing_cluster(&self) -> Option<ClusterId> {
+        self.attempt().issuing_cluster()
     }
 }
 
