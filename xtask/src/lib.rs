@@ -99,8 +99,11 @@ enum Task {
         /// Cargo's profile; published figures use `dist`, and `release` builds in about half the time
         #[arg(long, default_value = "dist", value_parser = ["dist", "release"])]
         profile: String,
+        /// Also build the server of this commit with the same settings, and measure both (only for peers)
+        #[arg(long, value_name = "COMMIT")]
+        baseline: Option<String>,
         benchmark: bench::Benchmark,
-        /// Options for peers, http, http-readers, tasks or quota; `-- --help` lists them
+        /// Options for peers, embedded, http, http-readers, tasks or quota; `-- --help` lists them
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<std::ffi::OsString>,
     },
@@ -146,7 +149,9 @@ fn run(task: Task) -> Result<End> {
         Task::Fuzz(arguments) => fuzz::run(&arguments),
         Task::BadInput => bad_input(),
         Task::Instructions { arguments } => instructions::run(&arguments),
-        Task::Bench { profile, benchmark, arguments } => bench::run(&profile, benchmark, &arguments),
+        Task::Bench { profile, baseline, benchmark, arguments } => {
+            bench::run(&profile, baseline.as_deref(), benchmark, &arguments)
+        }
     }
 }
 

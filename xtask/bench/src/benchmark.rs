@@ -5,6 +5,8 @@
 pub(crate) enum Benchmark {
     /// Atomix beside etcd, ZooKeeper, and three durable copies without consensus
     Peers,
+    /// Writes, reads and idle cost of an application with an embedded server
+    Embedded,
     /// The HTTP API beside etcd's JSON gateway
     Http,
     /// Memory of a server whose readers of events stand still

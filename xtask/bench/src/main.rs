@@ -40,6 +40,8 @@ struct Arguments {
 enum Command {
     /// Atomix beside etcd, ZooKeeper, and three durable copies without consensus (the floor)
     Peers(peers::comparison::Options),
+    /// Writes, reads and idle cost of an application with an embedded server
+    Embedded(peers::embedded::Options),
     /// The HTTP API beside etcd's JSON gateway
     Http(peers::http::rates::Options),
     /// Memory of a server whose readers of events stand still
@@ -54,6 +56,9 @@ enum Command {
     /// Some clients of a crowd
     #[command(hide = true)]
     Holders(peers::crowd::holders::Options),
+    /// One instance of the application in the `embedded` benchmark
+    #[command(hide = true, subcommand)]
+    Application(peers::embedded::application::Setup),
     /// The time of a sync
     #[command(hide = true)]
     Syncs { file: PathBuf },
@@ -81,12 +86,14 @@ fn run(arguments: Arguments) -> Result<End> {
     };
     match command {
         Command::Peers(options) => peers::drive(peers::comparison::run(&options))?,
+        Command::Embedded(options) => peers::drive(peers::embedded::run(&options))?,
         Command::Http(options) => peers::drive(peers::http::rates::run(&options))?,
         Command::HttpReaders(options) => peers::drive(peers::http::readers::run(&options))?,
         Command::Tasks(options) => peers::drive(peers::tasks::run(&options))?,
         Command::Quota(options) => return harness::server::run(standalone::quota::run(&options)),
         Command::Floor(options) => peers::floor::run(&options)?,
         Command::Holders(options) => peers::drive(peers::crowd::holders::run(&options))?,
+        Command::Application(setup) => peers::drive(peers::embedded::application::run(setup))?,
         Command::Syncs { file } => peers::slow::disk::probe(&file)?,
     }
     Ok(End::Passed)

@@ -52,27 +52,30 @@ pub(crate) async fn closed_loop<
     new_worker: impl Fn(usize) -> O,
 ) -> Result<Figures> {
     let mut tasks = JoinSet::<Result<_>>::new();
-    let mut all = Figures::default();
+    // The workers share one histogram. Thousands of separate ones would take hundreds of megabytes, which the
+    // workers would have to allocate during the measurement.
+    let all = Arc::new(Mutex::new(Figures::default()));
     for worker in 0..workers {
         let mut operation = new_worker(worker);
-        let mut figures = Figures::default();
+        let all = all.clone();
         tasks.spawn(async move {
             for turn in (worker..).step_by(workers) {
                 let begun = Instant::now();
                 operation(turn).await?;
                 match Instant::now() {
                     done if done > end => break,
-                    done if done >= start => figures.add(begun, done),
+                    done if done >= start => all.lock().add(begun, done),
                     _ => {}
                 }
             }
-            Ok(figures)
+            Ok(())
         });
     }
     let limit = (end + OPERATION_TIMEOUT).into();
     while let Some(worker) = timeout_at(limit, tasks.join_next()).await.map_err(|_| "an operation hangs")? {
-        all.merge(&worker??);
+        worker??;
     }
+    let mut all = all.lock().take();
     all.time = end - start;
     if all.count() > 0 { Ok(all) } else { Err("no operation ended in the measured time".into()) }
 }

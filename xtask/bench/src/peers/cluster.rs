@@ -53,13 +53,7 @@ impl<'a> Cluster<'a> {
         members: usize,
         data: &Path,
     ) -> Result<Self> {
-        let folder = TempDir::with_prefix_in("peer-bench-", data)?;
-        if rustix::fs::statfs(data)?.f_type == TMPFS {
-            let advice = "pass --data with a folder on a disk";
-            return Err(format!("{} is in memory; {advice}", data.display()).into());
-        }
-        // These members must not wait for the removal of the previous cluster's files.
-        File::open(folder.path())?.sync_all()?;
+        let folder = folder_on_disk(data)?;
         let ports: Vec<Ports> = (0..members).map(|_| free_ports()).collect::<Result<_>>()?;
         if let Some(network) = &mut network {
             for port in (0..).zip(&ports).flat_map(|(member, own)| system.open_ports(member, own)) {
@@ -188,6 +182,18 @@ impl Drop for Cluster<'_> {
     fn drop(&mut self) {
         self.kill();
     }
+}
+
+/// Creates a temporary folder in `data` for the files of a new cluster. Fails if `data` isn't on a disk.
+pub(super) fn folder_on_disk(data: &Path) -> Result<TempDir> {
+    let folder = TempDir::with_prefix_in("peer-bench-", data)?;
+    if rustix::fs::statfs(data)?.f_type == TMPFS {
+        let advice = "pass --data with a folder on a disk";
+        return Err(format!("{} is in memory; {advice}", data.display()).into());
+    }
+    // These members must not wait for the removal of the previous cluster's files.
+    File::open(folder.path())?.sync_all()?;
+    Ok(folder)
 }
 
 fn free_ports() -> Result<Ports> {

@@ -23,6 +23,8 @@ use crate::peers::machine::Usage;
 
 pub(crate) const KEYS: usize = 10_000;
 pub(crate) const VALUE_BYTES: usize = 256;
+/// In the mixed load, one in this many operations is a write.
+const OPERATIONS_PER_WRITE: usize = 10;
 const WATCHED: &str = "watched-key-0000000000";
 /// Longest wait for dropped clients to close their sessions.
 const CLOSING: Duration = Duration::from_secs(5);
@@ -86,6 +88,18 @@ pub(crate) async fn fill<C: Client>(
         async move { client.insert(&key(number), &value).await }
     };
     for_each(keys, outstanding, insert).await.map(drop)
+}
+
+/// Writes until Atomix reuses the files of its log. Before that, it also fills new files with zeros.
+pub(crate) async fn age<C: Client>(leader: &str, writes: u64) -> Result<()> {
+    let clients = connect::<C>(&[leader.into()], 32).await?;
+    let length = Duration::from_secs(1);
+    let load = ClosedLoop { workers: 256, warm_up: Duration::ZERO, length, servers: Vec::new() };
+    let mut written = 0;
+    while written < writes {
+        written += load.writes(&clients, KEYS, VALUE_BYTES).await?.figures.count().max(1);
+    }
+    Ok(())
 }
 
 /// Reads the last 1,000 keys of a fill, and 1,000 that are spread over all keys.
@@ -190,6 +204,21 @@ impl ClosedLoop {
         self.run(clients, |client, random| async move { read(&*client, random % KEYS).await }).await
     }
 
+    /// Reads or overwrites random keys. Each operation is a write with a probability of 10%.
+    pub(crate) async fn mix<C: Client>(&self, clients: &[Arc<C>]) -> Result<Measurement> {
+        let value = value(VALUE_BYTES);
+        let read_or_write = move |client: Arc<C>, random: usize| {
+            let written = (random / KEYS).is_multiple_of(OPERATIONS_PER_WRITE).then(|| value.clone());
+            async move {
+                match written {
+                    Some(value) => client.put(&key(random % KEYS), &value).await,
+                    None => read(&*client, random % KEYS).await,
+                }
+            }
+        };
+        self.run(clients, read_or_write).await
+    }
+
     /// Acquires and releases one lock. Each worker has its own session.
     pub(crate) async fn locks<C: Client>(&self, addresses: &[String]) -> Result<Measurement> {
         let clients = connect::<C>(addresses, self.workers).await?;
@@ -278,7 +307,6 @@ impl ClosedLoop {
             Usage::now(&self.servers)
         };
         let load = closed_loop(self.workers, start..end, new_worker);
-        // The counters are read before the histograms of the workers are merged.
         let (before, after, figures) = tokio::try_join!(biased; usage_at(start), usage_at(end), load)?;
         Ok(Measurement { cost: after.per_operation(before, figures.count() as f64), figures })
     }

@@ -4,6 +4,7 @@ mod client;
 mod cluster;
 pub(crate) mod comparison;
 pub(crate) mod crowd;
+pub(crate) mod embedded;
 pub(crate) mod floor;
 pub(crate) mod http;
 mod large;

@@ -44,7 +44,11 @@ impl<const IS_SECURE: bool> Atomix<IS_SECURE> {
     }
 
     async fn open(builder: AtomixBuilder, address: &str) -> Result<Self> {
-        let session = builder.connect([address]).await?;
+        Self::using(builder.connect([address]).await?).await
+    }
+
+    /// Wraps an existing client, such as that of an embedded server.
+    pub(crate) async fn using(session: atomix::Atomix) -> Result<Self> {
         Ok(Atomix { map: session.map("/pb").await?, session, lock: OnceCell::new(), topic: OnceCell::new() })
     }
 

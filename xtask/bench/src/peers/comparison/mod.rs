@@ -37,6 +37,10 @@ pub(crate) struct Options {
     /// Rows to measure, separated by commas [default: all]
     #[arg(long, value_delimiter = ',')]
     rows: Vec<Row>,
+    /// Connections over which a load of reads or writes is spread [default: one for every 8 outstanding
+    /// operations, but at most 32]
+    #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
+    connections: Option<u16>,
     /// Writes with which Atomix warms up its log, after the row `young`
     #[arg(long, default_value_t = 700_000, value_name = "WRITES")]
     warm_writes: u64,
@@ -77,6 +81,12 @@ impl Options {
     fn wants(&self, row: Row) -> bool {
         let is_reference = row == Row::Steady && (self.wants(Row::Snapshot) || self.wants(Row::CatchUp));
         self.rows.is_empty() || self.rows.contains(&row) || is_reference
+    }
+
+    /// Returns the number of connections for a load with this many outstanding operations.
+    fn connections(&self, outstanding: usize) -> usize {
+        let default = outstanding.div_ceil(8).min(32);
+        self.connections.map_or(default, usize::from).min(outstanding)
     }
 
     fn systems(&self) -> Result<Vec<System>> {

@@ -13,7 +13,7 @@ use crate::measure::machine;
 use crate::measure::text::figure;
 use crate::peers::client::Client;
 use crate::peers::cluster::Cluster;
-use crate::peers::load::{Audience, ClosedLoop, KEYS, VALUE_BYTES, and_close, connect, fill, verify};
+use crate::peers::load::{Audience, ClosedLoop, KEYS, VALUE_BYTES, age, and_close, connect, fill, verify};
 use crate::peers::machine::ThreadTimes;
 use crate::peers::outage::{failover, ready};
 use crate::peers::slow;
@@ -124,25 +124,9 @@ impl<'a> Round<'a> {
         Ok(cluster)
     }
 
-    /// Writes until Atomix reuses the files of its log. Before that, it also fills new files with zeros.
-    async fn age<C: Client>(&self, leader: &str) -> Result<()> {
-        let clients = connect::<C>(&[leader.into()], 32).await?;
-        let load = ClosedLoop { workers: 256, warm_up: Duration::ZERO, length: WARM_UP, servers: Vec::new() };
-        let mut written = 0;
-        while written < self.options.warm_writes {
-            written += load.writes(&clients, KEYS, VALUE_BYTES).await?.figures.count().max(1);
-        }
-        Ok(())
-    }
-
     /// Measures a load on the shared cluster. After a failure, the next load gets a fresh cluster.
     async fn load<C: Client>(&mut self, shared: &mut Option<Cluster<'a>>, row: Row) -> Result<()> {
-        let workers = match row {
-            Row::Young | Row::Write256 | Row::Set256 | Row::Slow256 | Row::Read => 256,
-            Row::Write64 | Row::Read64 | Row::Txn => 64,
-            Row::Lock => 8,
-            _ => 1,
-        };
+        let workers = row.outstanding();
         let kept = shared.take().filter(|cluster| cluster.is_slow() == row.is_slow());
         let delays = if row.is_slow() { Some(slow::describe(&self.options.data).await?) } else { None };
         let mut cluster = match kept {
@@ -152,14 +136,14 @@ impl<'a> Round<'a> {
         let leader = ready::<C>(&mut cluster).await?;
         let all = cluster.addresses();
         if self.system.kind.is_native() && !row.is_slow() && row != Row::Young && !cluster.is_aged {
-            and_close(self.age::<C>(&all[leader])).await?;
+            and_close(age::<C>(&all[leader], self.options.warm_writes)).await?;
             cluster.is_aged = true;
         }
         let length = self.options.seconds;
         // A warm-up would hide the first stalls of a young log.
         let warm_up = if row == Row::Young { Duration::ZERO } else { WARM_UP.min(length) };
         let load = ClosedLoop { workers, warm_up, length, servers: cluster.pids() };
-        let at_leader = || connect::<C>(&all[leader..=leader], workers.div_ceil(8));
+        let at_leader = || connect::<C>(&all[leader..=leader], self.options.connections(workers));
         let measure = async {
             match row {
                 Row::Lock => load.locks::<C>(&all).await,
@@ -168,6 +152,7 @@ impl<'a> Round<'a> {
                 Row::Txn => load.transactions(&at_leader().await?).await,
                 Row::Set256 => load.sets(&at_leader().await?).await,
                 Row::Read64 | Row::Read => load.reads(&at_leader().await?).await,
+                Row::Mix => load.mix(&at_leader().await?).await,
                 _ => load.writes(&at_leader().await?, KEYS, VALUE_BYTES).await,
             }
         };
@@ -184,11 +169,12 @@ impl<'a> Round<'a> {
             None => measured.to_string(),
         };
         self.record(row, Some(value), &details);
-        if row == Row::Young {
-            self.record(Row::YoungP99, Some(measured.figures.milliseconds(0.99)), "ms");
+        for &further in row.further() {
+            if let Some(quantile) = further.quantile() {
+                self.record(further, Some(measured.figures.milliseconds(quantile)), "ms");
+            }
         }
         if row == Row::Write256 {
-            self.record(Row::WarmP99, Some(measured.figures.milliseconds(0.99)), "ms");
             self.record(Row::ServersTime, Some(measured.cost.servers_micros), "µs");
             self.record(Row::MachineTime, Some(measured.cost.busy_micros), "µs");
             self.record(

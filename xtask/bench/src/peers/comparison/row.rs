@@ -12,10 +12,12 @@ pub(super) enum Row {
     Write1,
     Write64,
     Write256,
+    Write4096,
     Set256,
     Txn,
     Read64,
     Read,
+    Mix,
     Lock,
     Watch,
     Topic,
@@ -70,6 +72,18 @@ pub(super) enum Row {
     YoungP99,
     #[value(skip)]
     WarmP99,
+    #[value(skip)]
+    WarmP50,
+    #[value(skip)]
+    Write1P99,
+    #[value(skip)]
+    Write4096P50,
+    #[value(skip)]
+    Write4096P99,
+    #[value(skip)]
+    MixP50,
+    #[value(skip)]
+    MixP99,
 }
 
 impl Row {
@@ -82,6 +96,8 @@ impl Row {
             Row::Write1 => "write, 1 outstanding, p50 ms",
             Row::Write64 => "writes, 64 outstanding, /s",
             Row::Write256 => "writes, 256 outstanding, /s",
+            Row::Write4096 => "writes, 4,096 outstanding, /s",
+            Row::Mix => "90% reads and 10% writes, 256 outstanding, /s",
             Row::Young => "writes, 256 outstanding, in a young log, /s",
             Row::Set256 => "writes without the previous value, 256 outstanding, /s",
             Row::BusiestThread => "busiest thread's share of the leader's processor time, 256 outstanding, %",
@@ -122,8 +138,34 @@ impl Row {
             }
             Row::YoungP99 => "writes, 256 outstanding, in a young log, p99 ms",
             Row::WarmP99 => "writes, 256 outstanding, p99 ms",
+            Row::WarmP50 => "writes, 256 outstanding, p50 ms",
+            Row::Write1P99 => "write, 1 outstanding, p99 ms",
+            Row::Write4096P50 => "writes, 4,096 outstanding, p50 ms",
+            Row::Write4096P99 => "writes, 4,096 outstanding, p99 ms",
+            Row::MixP50 => "90% reads and 10% writes, 256 outstanding, p50 ms",
+            Row::MixP99 => "90% reads and 10% writes, 256 outstanding, p99 ms",
         };
         title.into()
+    }
+
+    /// Returns how many operations this row's load keeps outstanding.
+    pub(super) fn outstanding(self) -> usize {
+        match self {
+            Row::Write4096 => 4_096,
+            Row::Young | Row::Write256 | Row::Set256 | Row::Slow256 | Row::Read | Row::Mix => 256,
+            Row::Write64 | Row::Read64 | Row::Txn => 64,
+            Row::Lock => 8,
+            _ => 1,
+        }
+    }
+
+    /// If this row reports a latency percentile of another row's load, returns that percentile as a fraction.
+    pub(super) fn quantile(self) -> Option<f64> {
+        match self {
+            Row::WarmP50 | Row::Write4096P50 | Row::MixP50 => Some(0.5),
+            Row::Write1P99 | Row::YoungP99 | Row::WarmP99 | Row::Write4096P99 | Row::MixP99 => Some(0.99),
+            _ => None,
+        }
     }
 
     /// Whether the figure is operations per second.
@@ -133,23 +175,25 @@ impl Row {
             Row::Young
                 | Row::Write64
                 | Row::Write256
+                | Row::Write4096
                 | Row::Set256
                 | Row::Slow256
                 | Row::Txn
                 | Row::Read64
                 | Row::Read
+                | Row::Mix
                 | Row::Lock
         )
     }
 
     /// Whether the floor can run this load. It only writes, reads and watches.
     pub(super) fn has_floor(self) -> bool {
-        self.is_plain_write() || matches!(self, Row::Read | Row::Watch) || self.is_slow()
+        self.is_plain_write() || matches!(self, Row::Read | Row::Mix | Row::Watch) || self.is_slow()
     }
 
     /// Whether the load is one of writes, on a cluster without delays.
     pub(super) fn is_plain_write(self) -> bool {
-        matches!(self, Row::Young | Row::Write1 | Row::Write64 | Row::Write256)
+        matches!(self, Row::Young | Row::Write1 | Row::Write64 | Row::Write256 | Row::Write4096)
     }
 
     /// Whether the row has many clients, each with a session.
@@ -165,7 +209,12 @@ impl Row {
     /// Returns the rows that this row's measurement fills too.
     pub(super) fn further(self) -> &'static [Row] {
         match self {
-            Row::Write256 => &[Row::WarmP99, Row::ServersTime, Row::MachineTime, Row::BusiestThread],
+            Row::Write1 => &[Row::Write1P99],
+            Row::Write256 => {
+                &[Row::WarmP50, Row::WarmP99, Row::ServersTime, Row::MachineTime, Row::BusiestThread]
+            }
+            Row::Write4096 => &[Row::Write4096P50, Row::Write4096P99],
+            Row::Mix => &[Row::MixP50, Row::MixP99],
             Row::Members => &[Row::AtThreeMembers, Row::AtFiveMembers],
             Row::Million => &[Row::ColdStart],
             Row::Crowd => &[Row::CrowdMemory, Row::CrowdKill, Row::CrowdLost, Row::CrowdLapsed],
