@@ -144,3 +144,17 @@ fn other_requests_keep_waiting_for_the_session_to_be_confirmed() {
         assert_eq!(poll(&mut request), Poll::Ready(Ok(true)), "{row}");
     }
 }
+
+/// A paused process can outlast its session's validity, and then find a confirmation before it notices.
+#[test]
+fn a_request_notices_a_confirmation_that_does_not_change_the_state() {
+    let loopback = loopback();
+    let client = Client::new(&loopback);
+    client.state.send_replace(SessionState::Connected);
+    let request = lock(&client.session).lock();
+    let mut request = attempt(async { request.await.map(Some) });
+    stays_pending(&loopback, &mut request, Duration::from_secs(1), "before the confirmation");
+    *client.disturbed.valid_until.lock().unwrap() = None;
+    loopback.advance(Duration::from_secs(1));
+    assert_eq!(poll(&mut request), Poll::Ready(Ok(true)));
+}

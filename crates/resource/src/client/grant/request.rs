@@ -4,9 +4,10 @@ use std::future::pending;
 use std::panic::Location;
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use atomix_protocol::{LocalTime, Sequence};
-use atomix_session::{NotDone, Session};
+use atomix_session::{NotDone, Session, SessionState};
 use futures_lite::future::or;
 use tokio::sync::oneshot;
 
@@ -18,6 +19,9 @@ use super::waiters::Decision;
 use crate::client::waiting::{before, sleep_until};
 use crate::error::ResourceError;
 use crate::wire::grant::{Refusal, Wait};
+
+/// How often a granted request checks a session that is connected but whose validity has run out.
+const RECHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A request that is waiting for its verdict.
 ///
@@ -163,7 +167,17 @@ async fn until_usable(requests: &dyn AnyRequests, wait: Wait) -> Result<(), Reso
 async fn is_valid(session: &dyn Session) -> bool {
     let mut states = session.states();
     while session.valid_until() <= session.now() {
-        if session.state().is_final() || states.changed().await.is_err() {
+        let state = session.state();
+        // After the process was paused, the session still counts as connected until its driver runs. If the driver
+        // then finds a confirmation first, the session becomes valid again without any change of state.
+        let recheck = (state == SessionState::Connected).then(|| session.now() + RECHECK_INTERVAL);
+        let rechecks = async {
+            match recheck {
+                Some(at) => session.sleep_until(at).await,
+                None => pending().await,
+            }
+        };
+        if state.is_final() || matches!(before(states.changed(), rechecks).await, Some(Err(_))) {
             return false;
         }
     }
