@@ -151,3 +151,13 @@ async fn a_bare_token_is_checked_against_the_locks_of_the_cluster_that_receives_
     let rejected = here.map.fenced(&current.fencing_token()).put(&1, &2).await;
     assert_eq!(rejected, Err(MapError::Fenced(FenceRefusal::NotAToken)));
 }
+
+/// A guard from before a restore also has another cluster's ID. Applications expect the usual rejection for it.
+#[tokio::test(start_paused = true)]
+async fn a_guard_whose_session_has_ended_is_left_to_the_servers() {
+    let (here, there) = twins().await;
+    let stale = there.client.lock("/other").await.unwrap().lock().await.unwrap();
+    there.client.close().await.unwrap();
+    let error: Error = here.map.fenced(&stale).put(&1, &1).await.unwrap_err().into();
+    assert!(error.is_fenced(), "{error}");
+}

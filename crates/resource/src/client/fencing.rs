@@ -21,6 +21,9 @@ pub trait Fencing {
 
     /// Returns the cluster that issued the token, if it is known. A guard knows its cluster, but a bare token
     /// doesn't.
+    ///
+    /// A guard whose session has ended returns `None`. A restore gives the cluster a new ID, and a guard from
+    /// before the restore must be rejected like any other stale guard, not reported as a mistake.
     #[doc(hidden)]
     fn issuing_cluster(&self) -> Option<ClusterId> {
         None

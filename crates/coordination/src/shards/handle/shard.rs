@@ -38,7 +38,6 @@ struct Inner {
     id: ShardId,
     count: Option<u32>,
     token: FencingToken,
-    cluster: Option<ClusterId>,
     /// A weak reference, so that a clone that outlives the handler doesn't delay the shard's release.
     hold: Weak<Hold>,
     /// A second reference to the same `Hold`, which lets us wait until the shard is lost.
@@ -56,10 +55,9 @@ impl Shard {
         signals: watch::Sender<Signals>,
     ) -> Self {
         let token = hold.fencing_token();
-        let cluster = hold.issuing_cluster();
         let grant = hold.downgrade();
         let runs = watch::Sender::new(());
-        Shard(Arc::new(Inner { id, count, token, cluster, hold: Arc::downgrade(hold), grant, signals, runs }))
+        Shard(Arc::new(Inner { id, count, token, hold: Arc::downgrade(hold), grant, signals, runs }))
     }
 
     /// Waits until no call to [`Shard::run`] is in progress, and every value that `keep` returned was
@@ -171,7 +169,7 @@ impl Fencing for Shard {
     }
 
     fn issuing_cluster(&self) -> Option<ClusterId> {
-        self.0.cluster
+        self.0.hold.upgrade()?.issuing_cluster()
     }
 }
 

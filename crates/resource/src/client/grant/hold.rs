@@ -366,7 +366,7 @@ impl Fencing for Hold {
     }
 
     fn issuing_cluster(&self) -> Option<ClusterId> {
-        self.session().cluster()
+        self.session().cluster().filter(|_| !self.session().state().is_final())
     }
 }
 

@@ -200,7 +200,8 @@ impl Fencing for Attempt {
     }
 
     fn issuing_cluster(&self) -> Option<ClusterId> {
-        self.0.queue.session().cluster()
+        let session = self.0.queue.session();
+        session.cluster().filter(|_| !session.state().is_final())
     }
 }
 
