@@ -12,8 +12,11 @@ use std::time::Duration;
 
 use atomix_protocol::client::ClientResponse;
 use atomix_protocol::codec::Frame;
+use atomix_protocol::expulsion::Expelled;
+use atomix_protocol::missing_right::MissingRight;
 use atomix_protocol::spares::{self, Announcement, Invitation};
 use atomix_protocol::{Address, LinkId, LocalTime, ServerId, Term, limits};
+use bytes::Bytes;
 
 use self::failover::Wait;
 use super::handshake::{self, HandshakeOutcome};
@@ -255,6 +258,7 @@ impl Core {
                 Err(_) if let Some(announcement) = Announcement::decode(bytes) => {
                     self.on_announcement(now, position, announcement);
                 }
+                Err(_) if !is_for_main_link(bytes) => self.on_spare_failed(now, position),
                 // A former main connection may still deliver frames that the server had already sent or
                 // queued.
                 _ => {}
@@ -262,4 +266,12 @@ impl Core {
             _ => self.on_spare_failed(now, position),
         }
     }
+}
+
+/// Returns whether this is one of the frames that a main connection accepts even though [`Frame`] has no
+/// variant for them.
+fn is_for_main_link(bytes: &Bytes) -> bool {
+    Invitation::decode(bytes).is_some()
+        || Expelled::decode(bytes).is_some()
+        || MissingRight::decode(bytes).is_some()
 }

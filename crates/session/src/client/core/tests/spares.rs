@@ -99,6 +99,18 @@ fn s18_a_client_follows_only_a_later_leader() {
 }
 
 #[test]
+fn s18_a_corrupt_frame_closes_a_spare_but_a_late_invitation_does_not() {
+    let (mut rig, spare) = Rig::with_spare(1_000);
+    let mut closes = |frame| {
+        rig.core.step(rig.now, Input::Frame(spare, frame));
+        rig.drain().contains(&Output::Close(spare))
+    };
+    assert!(!closes(Invitation::default().encode()));
+    let announcement = Announcement { term: Term(TERM + 1) }.encode();
+    assert!(closes(announcement.slice(..announcement.len() - 1)), "the client keeps a corrupt spare");
+}
+
+#[test]
 fn s18_one_round_trip_renews_the_validity() {
     let (mut rig, spare) = Rig::with_spare(1_000);
     rig.now = rig.now + 500 * MS;
