@@ -1,7 +1,7 @@
 //! Tries to catch the mutant that is active in this process, by running ordinary simulator seeds and the
 //! scenario named in its patch.
 
-use atomix_testkit::sim::{self, Options, Profile};
+use atomix_testkit::sim::{self, Invariant, Options, Profile};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -44,14 +44,25 @@ pub(super) fn search(mutant: &Mutant, effort: Effort) -> Result<Found> {
     Ok(found)
 }
 
+/// Runs a seed, and returns the invariant that it violates, if any.
+///
+/// A single run can't violate [`Invariant::Determinism`], so the seed runs twice if the mutant names it.
+pub(super) fn violated(mutant: &Mutant, profile: Profile, seed: u64) -> Option<Invariant> {
+    let options = Options { explain: false, ..Options::new(profile) };
+    let report = sim::run(seed, &options);
+    if mutant.names(Invariant::Determinism) && sim::run(seed, &options).hash != report.hash {
+        return Some(Invariant::Determinism);
+    }
+    report.violation.map(|violation| violation.invariant)
+}
+
 /// Runs seeds until the mutant is caught.
 fn seeds(mutant: &Mutant, profile: Profile, effort: Effort) -> Result<Found> {
-    let options = Options { explain: false, ..Options::new(profile) };
     let mut found = Found::default();
-    let run = |seed| sim::run(seed, &options).violation;
-    each_seed(0..effort.seeds, effort.jobs, run, |seed, violation| {
+    let run = |seed| violated(mutant, profile, seed);
+    each_seed(0..effort.seeds, effort.jobs, run, |seed, invariant| {
         found.seeds += 1;
-        let Some(name) = violation.map(|violation| violation.invariant.to_string()) else { return true };
+        let Some(name) = invariant.map(|invariant| invariant.to_string()) else { return true };
         if !mutant.checkers.contains(&name) {
             found.others.insert(name);
             return true;

@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use atomix_testkit::sim::{self, Profile};
+use atomix_testkit::sim::{self, Invariant, Profile};
 
 use super::patch::{self, Hunk};
 use crate::copy;
@@ -116,6 +116,11 @@ impl Mutant {
     /// Whether the simulator must catch it.
     pub(super) fn is_simulated(&self) -> bool {
         self.seeds.is_some() || self.directed.is_some()
+    }
+
+    /// Returns whether a violation of `invariant` counts as catching the bug.
+    pub(super) fn names(&self, invariant: Invariant) -> bool {
+        self.checkers.iter().any(|checker| checker == invariant.name())
     }
 
     /// Describes what must catch it.
@@ -263,6 +268,16 @@ mod tests {
             let exists = files.values().any(|bytes| String::from_utf8_lossy(bytes).contains(&function));
             assert!(exists, "{}: {} has no test {}", mutant.name, test.package, test.name);
         }
+    }
+
+    /// A checker that no bug has to trigger might be unable to fail. A panic never counts as catching a bug.
+    #[test]
+    fn every_invariant_has_a_planted_bug() {
+        let mutants = Mutant::all(crate::task::root()).expect("readable");
+        let has_bug =
+            |invariant| mutants.iter().any(|mutant| mutant.is_simulated() && mutant.names(invariant));
+        let without = Vec::from_iter(Invariant::ALL.into_iter().filter(|invariant| !has_bug(*invariant)));
+        assert_eq!(without, [Invariant::NoPanic]);
     }
 
     /// Finds patches that no longer apply without a build.

@@ -17,8 +17,6 @@ use std::collections::BTreeSet;
 use std::io::Write as _;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
-use atomix_testkit::sim::{self, Options};
-
 use crate::task::{End, Result};
 
 use hunt::{Effort, Found};
@@ -169,7 +167,7 @@ fn describe(mutant: &Mutant, found: &Found, passes_without_bug: bool) -> (&'stat
 /// Whether the seed and the scenario that caught a mutant pass without it.
 fn passes_without(mutant: &Mutant, found: &Found) -> bool {
     if let (Some((_, seed)), Some(profile)) = (&found.by_seed, mutant.seeds)
-        && sim::run(*seed, &Options::new(profile)).violation.is_some()
+        && hunt::violated(mutant, profile, *seed).is_some()
     {
         return false;
     }

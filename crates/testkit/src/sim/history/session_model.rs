@@ -157,7 +157,7 @@ impl Model {
         let effect = self.sessions.get(&session).and_then(|record| record.effect(sequence));
         self.not_done.insert((session, sequence));
         check!(
-            Invariant::AtMostOnce,
+            Invariant::NotDoneIsFinal,
             effect.is_none_or(|effect| effect.reply.is_none()),
             "the command has {effect:?}"
         )
