@@ -129,6 +129,10 @@ invariants! {
         "Without faults, the validity of a session never runs out.";
     SessionExpiry
         "The session of a client that has gone expires in time.";
+    PostponedExpiry
+        "An overloaded leader postpones the expiry of sessions while their clients wait to reconnect.";
+    SpareConnections
+        "In a cluster with many sessions, clients connect to every voter and reach a new leader immediately.";
     RevocationLiveness
         "A holder that ignores a revocation loses its session, and an expelled session ends in time.";
     /// A restore ends no session that was opened after it.

@@ -274,6 +274,11 @@ impl Network {
         (!connection.dead && connection.ends.iter().all(whole)).then_some((other.node, other.link?))
     }
 
+    /// Returns whether two nodes have a working connection.
+    pub(crate) fn connects(&self, node: Node, to: Node) -> bool {
+        self.links[node].keys().any(|link| self.stands(node, *link).is_some_and(|(other, _)| other == to))
+    }
+
     /// The connection that a link is one end of.
     pub(crate) fn connection_of(&self, node: Node, link: LinkId) -> Option<ConnectionId> {
         self.links[node].get(&link).map(|(id, _)| *id)

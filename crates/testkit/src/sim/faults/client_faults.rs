@@ -100,7 +100,7 @@ impl World {
 
     /// A user begins an operation. Its client may fail now.
     pub(crate) fn may_fail_client(&mut self, number: usize) -> Check {
-        if !self.faults.enabled || !self.randoms.side.chance(CLIENT_FAULT) {
+        if !self.faults.enabled || self.clients[number].is_idle || !self.randoms.side.chance(CLIENT_FAULT) {
             return Ok(());
         }
         let election = self.settings.longest_election();

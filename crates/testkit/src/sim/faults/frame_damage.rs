@@ -13,6 +13,7 @@ use atomix_protocol::introduction::{Introduction, QueryCount};
 use atomix_protocol::nameplate::Nameplate;
 use atomix_protocol::read_index::{ReadIndexReply, ReadIndexRequest};
 use atomix_protocol::relay::RelayFrame;
+use atomix_protocol::spares::{Announcement, Invitation};
 use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::sim::checks::{Check, Invariant, Subject};
@@ -106,8 +107,14 @@ fn damaged(random: &mut Random, bytes: &Bytes) -> Option<Bytes> {
     let is_valid = Frame::decode(&damaged).is_ok()
         || RelayFrame::decode(&damaged).is_some()
         || Nameplate::decode(&damaged).is_some()
-        || is_later_frame(&damaged);
+        || is_later_frame(&damaged)
+        || (is_about_spares(bytes) && is_about_spares(&damaged));
     (!is_valid).then_some(damaged)
+}
+
+/// Returns whether this is an intact frame with which a leader directs a client's spare connections.
+fn is_about_spares(frame: &Bytes) -> bool {
+    Invitation::decode(frame).is_some() || Announcement::decode(frame).is_some()
 }
 
 /// Whether this is an intact frame for which [`Frame`] has no variant, and after which its link goes on as before.

@@ -10,7 +10,9 @@ use std::time::Duration;
 use atomix_coordination::legacy::lock::op::Acquire;
 use atomix_protocol::client::Consistency;
 use atomix_protocol::introduction::Introduction;
-use atomix_protocol::{Address, ClientId, Index, InstanceId, LocalTime, Sequence, SessionId, SessionKey};
+use atomix_protocol::{
+    Address, ClientId, Index, InstanceId, LinkId, LocalTime, Sequence, SessionId, SessionKey,
+};
 use atomix_resource::{Operation, Session};
 use atomix_session::core::{Core, Input, Options};
 use atomix_session::{SessionEnd, SharedCore};
@@ -26,6 +28,7 @@ use crate::sim::run::random::{Component, Random};
 use crate::sim::run::settings::{ClientRole, DRIFT, Settings, Time};
 use crate::sim::workload::application::{self, Application, ClientClock, RecordingSession};
 use crate::sim::workload::contender::Contender;
+use crate::sim::workload::crowd;
 use crate::sim::workload::operation::{Command, Handle, Purpose, SharedResource};
 use crate::sim::workload::programs::SharedResults;
 use crate::sim::workload::watcher::Watcher;
@@ -78,6 +81,8 @@ pub(crate) struct ClientSession {
     pub(crate) ahead: bool,
     /// The server that the client reads from, if it has chosen one.
     pub(crate) reads_from: Option<usize>,
+    /// The connections that the client marked as spares, and hasn't used yet.
+    pub(crate) spares: BTreeSet<LinkId>,
 }
 
 impl ClientSession {
@@ -118,6 +123,8 @@ pub(crate) struct Client {
     /// Whether the client takes a new id at each start.
     pub(crate) renames: bool,
     pub(crate) role: ClientRole,
+    /// Whether the client belongs to the [`crowd`].
+    pub(crate) is_idle: bool,
     /// Tag of the last written value.
     pub(crate) tag: u64,
     pub(crate) random: Random,
@@ -140,7 +147,8 @@ pub(crate) struct ClientContext<'a> {
 impl Client {
     pub(crate) fn new(seed: u64, number: usize, clock: Clock, settings: &Settings) -> Self {
         let mut random = Random::stream(seed, Component::Client, number as u64);
-        let role = settings.demand.role(number);
+        let is_idle = settings.crowd().contains(&number);
+        let role = if is_idle { ClientRole::default() } else { settings.demand.role(number) };
         Client {
             number,
             core: None,
@@ -159,6 +167,7 @@ impl Client {
             name: ClientId(random.token()),
             renames: random.chance(0.5),
             role,
+            is_idle,
             tag: (number as u64) << 32,
             random,
         }
@@ -188,8 +197,10 @@ impl Client {
         if self.renames {
             self.name = ClientId(self.random.token());
         }
-        let (low, high) = settings.session_timeout;
+        let (low, high) =
+            if self.is_idle { (crowd::TIMEOUT, crowd::TIMEOUT) } else { settings.session_timeout };
         let read_from = servers.get(self.random.below(2 * servers.len() as u64) as usize).cloned();
+        let read_from = read_from.filter(|_| !self.is_idle);
         self.session.reads_from = read_from.as_ref().and_then(server_at);
         let options = Options {
             client: self.name,
@@ -283,7 +294,7 @@ impl Client {
 
     /// Draws the pause until the next operation.
     pub(crate) fn think(&mut self, settings: &Settings) -> Time {
-        self.random.exponential(settings.think) + 1
+        self.random.exponential(if self.is_idle { crowd::THINK } else { settings.think }) + 1
     }
 
     /// The session is open. Starts the workloads or continues them.

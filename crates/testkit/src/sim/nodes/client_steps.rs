@@ -107,6 +107,7 @@ impl World {
             Output::Dial(link, address) => self.dial(node, link, &address),
             Output::Send(link, frame) => {
                 let frame = if self.clients[number].is_earlier() { as_earlier(frame) } else { frame };
+                self.count_spare_use(number, link, &frame);
                 self.send_frame(node, link, frame.clone());
                 self.after_client_frame(number, link, frame.first().copied());
             }

@@ -40,6 +40,7 @@ impl World {
                 let Some(Machine::Full(engine)) = self.servers[server].machine_mut() else { return Ok(()) };
                 let link = engine.accept();
                 self.network.accepted(connection, link);
+                self.report_handshake(server);
                 EngineInput::Accepted(link)
             }
         };

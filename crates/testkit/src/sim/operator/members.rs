@@ -20,7 +20,7 @@ impl World {
         self.member(server).is_some()
     }
 
-    fn member(&self, server: Node) -> Option<&Member> {
+    pub(crate) fn member(&self, server: Node) -> Option<&Member> {
         let directory = self.history.directory_of(server);
         let at = |member: &&Member| self.history.membership.directory(member.incarnation) == directory;
         self.history.membership.latest()?.members.iter().find(at)

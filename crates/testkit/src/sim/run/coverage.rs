@@ -263,6 +263,14 @@ situations! {
     StrangerStopped "directory of another cluster refused" FULL;
     /// Busy clients kept their sessions valid for several timeouts.
     BusySessionsValid "busy sessions stayed valid" FULL;
+    /// While faults were occurring, a client attached its session to a spare connection.
+    SpareUsed "spare connection used during faults" FULL;
+    /// After a leader failed, every client with spare connections reached the new leader in time.
+    CrowdFailedOver "crowd failed over on spare connections" FULL;
+    /// A new leader postponed the expiry of sessions while their clients waited to reconnect.
+    ExpiryPostponedAfterElection "expiry postponed after an election" FULL;
+    /// A leader did the same during a reconnect storm that no election had caused.
+    ExpiryPostponedByStorm "expiry postponed by a reconnect storm" FULL;
     /// A program with real handles dropped all guards, and no lock was left behind.
     HandlesLeft "program with handles gone, nothing left" FULL;
 }

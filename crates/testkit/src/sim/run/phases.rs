@@ -29,7 +29,7 @@ impl World {
     pub(crate) fn run_phases(&mut self, options: &Options) -> Check {
         self.begin();
         if options.plan.is_none() {
-            self.run(LONGEST, |world| world.scheduler.events >= options.events / 4 * 3)?;
+            self.run(LONGEST, |world| world.has_had_faults(options.events / 4 * 3))?;
         }
         // A drawn run completes the events of this moment, so that its plan can name the time.
         self.run(options.plan.as_ref().map_or(self.now, |plan| plan.until), |_| false)?;
@@ -48,6 +48,7 @@ impl World {
         }
         self.expect_progress(self.settings.clients)?;
         self.expect_repairs()?;
+        self.expect_crowd_served()?;
         self.expect_progress_with_bad_disks(self.settings.clients)?;
         self.expect_progress_beside_hung_call(self.settings.clients)?;
         self.expect_lasting_validity()?;
@@ -111,7 +112,7 @@ impl World {
             self.after(wait, Event::Boot(server));
             self.coverage.faults_of(Class::LateStart, u64::from(late));
         }
-        for client in 0..self.settings.clients {
+        for client in (0..self.settings.clients).chain(self.settings.crowd()) {
             let wait = Random::stream(self.seed, Component::Client, client as u64).below(SECOND);
             self.start_client_after(wait, client);
         }

@@ -113,7 +113,11 @@ pub(crate) fn begin(seed: u64, options: &Options) -> (Settings, Swarm, Vec<Sourc
         settings.election_timeout.1 = settings.election_timeout.0 * 11 / 10;
     }
     settings.program = options.program.clone();
-    settings.demand.handles |= options.program.is_some();
+    if options.program.is_some() {
+        settings.demand.handles = true;
+        // A crowd doesn't use the custom resource, so it would only make the run slower.
+        settings.additions.crowd = 0;
+    }
     (settings, swarm, sources)
 }
 

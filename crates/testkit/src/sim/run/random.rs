@@ -37,6 +37,7 @@ pub(crate) enum Component {
     Fence,
     Waiting,
     Additions,
+    Crowd,
 }
 
 /// Mixes two numbers with the finaliser of SplitMix64.

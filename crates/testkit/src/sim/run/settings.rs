@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::sim::nodes::versions::InitialVersions;
 use crate::sim::run::profile::Profile;
 use crate::sim::run::random::{Component, Random};
+use crate::sim::workload::crowd;
 use crate::sim::workload::kinds::Kinds;
 use crate::sim::workload::programs::Program;
 
@@ -101,6 +102,12 @@ pub(crate) struct Additions {
     /// Bytes of events that a leader sends in one turn. Zero for the default.
     #[serde(default)]
     pub(crate) event_bytes_per_turn: usize,
+    /// The number of idle clients in the [`crowd`]. Has its own random stream.
+    #[serde(default)]
+    pub(crate) crowd: usize,
+    /// How long the task workload waits before it asks for a task's outcome again. Zero if it asks only once.
+    #[serde(default)]
+    pub(crate) outcome_wait: Time,
 }
 
 impl Additions {
@@ -113,6 +120,8 @@ impl Additions {
             upgrade_hold: if r.chance(0.5) { r.scale(100, 5_000) * MILLISECOND } else { 0 },
             compare_interval: r.scale(200, 3_000) * MILLISECOND,
             event_bytes_per_turn: r.pick(&[0, 0, 1, 200]).unwrap_or(0),
+            crowd: 0,
+            outcome_wait: if r.chance(0.3) { r.range(500, 5_000) * MILLISECOND } else { 0 },
         }
     }
 }
@@ -218,7 +227,7 @@ impl Settings {
         let versions = InitialVersions::draw(seed, profile);
         let mut grants = Random::stream(seed, Component::Grant, 0);
         let limit = (grants.chance(0.4) && !calm).then(|| grants.scale(MIN_GRANTED, shortest_session));
-        Settings {
+        let mut settings = Settings {
             servers,
             clients,
             heartbeat: Duration::from_micros(heartbeat),
@@ -254,7 +263,9 @@ impl Settings {
             demand,
             operator: OperatorSettings::draw(seed),
             program: None,
-        }
+        };
+        settings.additions.crowd = crowd::draw(seed, &settings);
+        settings
     }
 
     /// The kinds of the shared map and locks.

@@ -33,6 +33,9 @@ impl Search<'_> {
         for classes in std::iter::once(&constant[..]).chain(before.classes().chunks(1)) {
             self.attempt(|plan| *plan = plan.clone().without(classes))?;
         }
+        if before.settings().is_ok_and(|settings| !settings.crowd().is_empty()) {
+            self.attempt(|plan| drop(plan.settings.insert("crowd".into(), 0_u8.into())))?;
+        }
         self.drop_faults()?;
         let last = self.best.faults.last().map_or(0, |fault| fault.at) + MILLISECOND;
         for until in [last, before.until / 2, before.until / 4 * 3] {

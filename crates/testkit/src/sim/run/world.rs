@@ -77,8 +77,8 @@ impl World {
         let all = settings.servers + settings.operator.spares;
         let servers = (0..all).map(|n| Server::new(seed, n, clock(), &settings)).collect();
         // Three additional clients check the cluster: after the faults, at the end, and while a majority
-        // works alone.
-        let clients = if profile == Profile::Full { settings.clients + 3 } else { 0 };
+        // works alone. The crowd comes last.
+        let clients = if profile == Profile::Full { settings.crowd().end } else { 0 };
         let clients: Vec<Client> = (0..clients).map(|n| Client::new(seed, n, clock(), &settings)).collect();
         // Plus the operator's console and the node with false identities.
         let nodes = all + clients.len() + 2;

@@ -13,6 +13,7 @@ use atomix_protocol::election::Resignation;
 use atomix_protocol::introduction::{Introduction, QueryCount};
 use atomix_protocol::peer::{AppendEntries, AppendOutcome, InstallSnapshot, PeerMessage};
 use atomix_protocol::relay::RelayFrame;
+use atomix_protocol::spares::{self, Announcement, Invitation};
 use atomix_protocol::{
     Address, Configuration, Entry, HardState, LinkId, Member, MemberKind, ServerId, WriteBatch,
 };
@@ -59,6 +60,8 @@ pub(crate) fn settings(settings: &Settings) -> String {
         settings;
     let nodes =
         format!("servers: {servers}, spare servers: {}, clients: {clients}", settings.operator.spares);
+    let crowd = settings.additions.crowd;
+    let nodes = if crowd == 0 { nodes } else { format!("{nodes} and a crowd of {crowd}") };
     let lease = if promise.is_zero() { "no lease".into() } else { format!("lease {promise:?}") };
     format!("{nodes}; heartbeat {heartbeat:?}, election timeout {shortest:?} to {longest:?}, {lease}")
 }
@@ -140,6 +143,9 @@ fn frame(bytes: &Bytes) -> String {
         Err(_) if let Some(frame) = RelayFrame::decode(bytes) => brief(&frame),
         Err(_) if let Some(request) = ChecksumRequest::decode(bytes) => brief(&request),
         Err(_) if let Some(report) = ChecksumReport::decode(bytes) => brief(&report),
+        Err(_) if let Some(invitation) = Invitation::decode(bytes) => brief(&invitation),
+        Err(_) if let Some(announcement) = Announcement::decode(bytes) => brief(&announcement),
+        Err(_) if spares::is_mark(bytes) => "the mark of a spare connection".into(),
         Err(_) => format!("a corrupt frame of {} bytes", bytes.len()),
     }
 }

@@ -6,6 +6,7 @@
 
 pub(crate) mod application;
 pub(crate) mod contender;
+pub(crate) mod crowd;
 pub(crate) mod guarded_file;
 pub(crate) mod kinds;
 pub(crate) mod operation;

@@ -13,6 +13,7 @@ use atomix_collections::queue::op::{
 };
 use atomix_collections::queue::{Failure, Queue, TakenTask, TaskOptions, TaskState};
 use atomix_collections::{DistributedQueue, DistributedTaskQueue};
+use atomix_protocol::LocalTime;
 use atomix_resource::encoding::encode_value;
 use atomix_resource::fencing::Fencing;
 use atomix_resource::{Consistency, Handle, Index, Sharing, management};
@@ -26,6 +27,8 @@ const TOKENS: &str = "the fencing of the task queue";
 const TICKS: &str = "the schedule of the task queue";
 /// Number of different ticks. It is small, so that clients often send the same.
 const TICK_COUNT: u64 = 24;
+/// How long a queue must keep an outcome after the task leaves the queue, as documented for [`Tracking`].
+const OUTCOME_RETENTION: Duration = Duration::from_mins(10);
 
 type Tasks = DistributedTaskQueue<u64>;
 
@@ -147,7 +150,7 @@ impl User {
         queue.command(&ImportOnce { records: vec![(origin, imported_task(3)); 2] }).await?.1?;
         let known = queue.query(&HasOrigins { origins: vec![origin] }, Consistency::Linearizable).await?.1;
         let tasks = queue.query(&Survey {}, Consistency::Linearizable).await?.1.tasks;
-        Self::track(&queue).await?;
+        self.track(&queue).await?;
         management::delete(&self.session, &path, false).await?;
         let is_right = totals == [2, 2, 3, 3] && known == [true] && tasks == [3, 0, 1];
         Ok(check!(
@@ -157,15 +160,30 @@ impl User {
         )?)
     }
 
-    /// Cancels a tracked task, in a queue without workers.
-    async fn track(queue: &Handle<Queue>) -> Pass {
+    /// Cancels a tracked task in a queue without workers, and checks that the queue keeps the task's outcome.
+    async fn track(&self, queue: &Handle<Queue>) -> Pass {
         let task = NewTask { value: vec![0].into(), delay_ms: 0, priority: 0, key: None };
         let id = queue.command(&AddTracked { task, extras: Extras::default() }).await?.1?.id;
+        let canceled = self.session.now();
         queue.command(&Cancel { task: Selector::Id(id) }).await?;
-        let found = queue.query(&Track { task: id }, Consistency::Linearizable).await?.1;
-        // A long fault may outlast the outcome.
-        let is_right = matches!(found, Tracking::Ended(Outcome::Removed) | Tracking::Untracked);
-        Ok(check!(Invariant::ResourceGuarantees, is_right, "a cancelled task is {found:?}")?)
+        self.check_outcome(queue, id, canceled).await?;
+        let wait = self.settings.additions.outcome_wait;
+        if wait > 0 {
+            self.sleep(wait).await;
+            self.check_outcome(queue, id, canceled).await?;
+        }
+        Ok(())
+    }
+
+    /// Checks the outcome of a task that the client canceled no earlier than `canceled`.
+    async fn check_outcome(&self, queue: &Handle<Queue>, task: Index, canceled: LocalTime) -> Pass {
+        Ok(match queue.query(&Track { task }, Consistency::Linearizable).await?.1 {
+            Tracking::Ended(Outcome::Removed) => Ok(()),
+            Tracking::Untracked => {
+                self.check_not_early("an outcome's retention", OUTCOME_RETENTION, canceled)
+            }
+            other => fail!(Invariant::ResourceGuarantees, "a canceled task is {other:?}"),
+        }?)
     }
 
     async fn survey(&mut self, tasks: &Tasks) -> Pass {
