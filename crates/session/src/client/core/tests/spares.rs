@@ -247,6 +247,25 @@ fn s18_a_voter_that_refuses_spares_is_dialled_ever_less() {
     assert_eq!(rig.core.state(), SessionState::Connected);
 }
 
+#[test]
+fn s18_a_former_leader_that_closes_its_spare_right_away_is_redialed_later() {
+    // The time that the connection served as the main connection doesn't count.
+    for (time_as_spare, pause) in [(4_999 * MS, 10_000 * MS), (5_000 * MS, 5_000 * MS)] {
+        let (mut rig, spare) = Rig::with_spare(0);
+        assert!(rig.follows(spare, TERM + 1));
+        rig.respond(spare, attached());
+        let voters = vec![(ServerId(1), "leader".into()), (ServerId(2), "successor".into())];
+        let invitation = Invitation { term: Term(TERM + 1), sessions: 0, voters };
+        rig.core.step(rig.now, Input::Frame(spare, invitation.encode()));
+        rig.serve(time_as_spare, leader::healthy);
+
+        rig.core.step(rig.now, Input::Closed(MAIN));
+        let closed = rig.now;
+        rig.serve_until(60_000 * MS, leader::healthy, |output| matches!(output, Output::Dial(..)));
+        assert_eq!(rig.now.since(closed), pause, "closed after {time_as_spare:?}");
+    }
+}
+
 impl Rig {
     /// Submits a command, and lets time pass until the client dials because the leader is silent. Returns the dial,
     /// the time until then, and whether the link to the leader is still open.

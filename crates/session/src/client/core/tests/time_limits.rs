@@ -2,6 +2,7 @@
 
 use atomix_protocol::Term;
 use atomix_protocol::relay::{Destination, RelayFrame};
+use atomix_protocol::spares::{Announcement, Invitation};
 
 use super::*;
 
@@ -56,22 +57,84 @@ impl Rig {
 
 #[test]
 fn a_client_leaves_a_silent_leader_sooner_if_it_is_near_and_later_if_it_was_slow() {
-    // Times of the handshake and of a keep-alive, which waits for the next heartbeat.
-    for (handshake, keep_alive, expected) in [(1, 45, 364), (20, 20, 440), (200, 200, 800), (1, 350, 700)] {
+    // The session timeout, the times that the leader takes for the handshake, for opening the session and for
+    // confirming a keep-alive, and how long the client then waits for a response.
+    let table = [
+        // The client waits for 360 ms plus four round trips. Only the handshake is a pure round trip.
+        (TIMEOUT_MS, [1, 0, 45], 364),
+        (TIMEOUT_MS, [1, 30, 45], 364),
+        (TIMEOUT_MS, [20, 0, 20], 440),
+        // That wait is capped at a quarter of the session timeout, but the cap is at least 200 ms.
+        (1_000, [1, 0, 45], 250),
+        (600, [1, 0, 45], 200),
+        // A slow leader gets more time, up to half of the session timeout.
+        (TIMEOUT_MS, [200, 0, 200], 800),
+        (TIMEOUT_MS, [1, 0, 350], 700),
+        (TIMEOUT_MS, [1, 0, 900], 1_500),
+    ];
+    for (timeout_ms, times, expected) in table {
+        let [handshake, open, keep_alive] = times.map(millis);
         let mut rig = Rig::new(None);
-        rig.greet_after(MAIN, millis(handshake));
-        let opened = Opened { attempt: 4, session: SESSION, timeout_ms: TIMEOUT_MS };
-        rig.respond(MAIN, ClientResponse::Opened(opened));
-        rig.now = rig.now + millis(keep_alive);
+        rig.greet_after(MAIN, handshake);
+        rig.now = rig.now + open;
+        rig.respond(MAIN, ClientResponse::Opened(Opened { attempt: 4, session: SESSION, timeout_ms }));
+        rig.now = rig.now + keep_alive;
         rig.respond(MAIN, ClientResponse::Confirmed { contact: 1 });
         rig.submit(1);
-        assert_eq!(rig.wait_for_close(MAIN), expected);
+        assert_eq!(rig.wait_for_close(MAIN), expected, "session timeout {timeout_ms}, times {times:?}");
     }
 }
 
 #[test]
+fn consecutive_timeouts_of_the_main_connection_double_the_wait_on_both_connections() {
+    let mut rig = Rig::with_reader();
+    let mut link = MAIN;
+    rig.submit(1);
+    for expected in [(360, 500), (1_000, 1_000), (2_000, 2_000), (4_000, 4_000), (4_000, 4_000)] {
+        let for_reader = rig.core.response_timeout(connection::LinkRole::Reader).as_millis();
+        assert_eq!((rig.wait_for_close(link), for_reader), expected);
+        rig.serve_until(millis(1_000), leader::only_attaches, |output| {
+            matches!(request(output.clone()), Some(ClientRequest::KeepAlive(_)))
+        });
+        link = rig.core.bound_link().expect("the session is attached again");
+    }
+}
+
+#[test]
+fn s18_a_client_remembers_the_round_trip_to_a_leader_that_is_elected_again() {
+    let round_trip = millis(20);
+    let mut rig = Rig::new(None);
+    rig.greet_after(MAIN, round_trip);
+    let opened = Opened { attempt: 4, session: SESSION, timeout_ms: TIMEOUT_MS };
+    rig.respond(MAIN, ClientResponse::Opened(opened));
+    rig.respond(MAIN, ClientResponse::Confirmed { contact: 1 });
+    let invitation = Invitation { term: Term(1), sessions: 64, voters: vec![(ServerId(1), "leader".into())] };
+    rig.core.step(rig.now, Input::Frame(MAIN, invitation.encode()));
+    rig.refer(MAIN, None);
+    rig.core.step(rig.now, Input::Frame(MAIN, Announcement { term: Term(3) }.encode()));
+    rig.respond(MAIN, attached());
+    assert_eq!(rig.core.bound_link(), Some(MAIN), "the client returns to its former main connection");
+
+    // Wait until the extra time for a new leader no longer applies.
+    let end = rig.now + millis(2 * TIMEOUT_MS);
+    loop {
+        for request in rig.requests() {
+            let ClientRequest::KeepAlive(alive) = request else { continue };
+            rig.now = rig.now + round_trip;
+            rig.respond(MAIN, ClientResponse::Confirmed { contact: alive.contact });
+        }
+        if rig.now >= end {
+            break;
+        }
+        rig.pass();
+    }
+    rig.submit(1);
+    assert_eq!(rig.wait_for_close(MAIN), 360 + 4 * round_trip.as_millis());
+}
+
+#[test]
 fn after_a_slow_search_a_client_stays_patient_for_a_session_timeout() {
-    for (later, expected) in [(0, 800), (TIMEOUT_MS, 500)] {
+    for (later, expected) in [(0, 800), (TIMEOUT_MS / 2, 800), (TIMEOUT_MS, 500)] {
         let mut rig = Rig::new(None);
         rig.greet_after(MAIN, millis(200));
         rig.respond(
@@ -88,7 +151,7 @@ fn after_a_slow_search_a_client_stays_patient_for_a_session_timeout() {
             rig.pass();
         }
         rig.submit(1);
-        assert_eq!(rig.wait_for_close(MAIN), expected);
+        assert_eq!(rig.wait_for_close(MAIN), expected, "{later} ms after the search");
     }
 }
 

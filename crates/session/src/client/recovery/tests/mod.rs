@@ -98,7 +98,7 @@ impl Session for ScriptedSession {
     }
 }
 
-/// A recovering client that has room for exactly one waiting call.
+/// A recovering client and its current session.
 struct Rig {
     runtime: Arc<Runtime>,
     session: Arc<ScriptedSession>,
@@ -106,13 +106,18 @@ struct Rig {
 }
 
 impl Rig {
+    /// Creates a client that has room for exactly one waiting call.
     fn new() -> Self {
+        Rig::with_room_for(1)
+    }
+
+    fn with_room_for(waiting_calls: usize) -> Self {
         let runtime = Arc::default();
         let session = ScriptedSession::open(&runtime);
         let policy = RecoveryPolicy {
             ignores_guards: false,
             calls: Some(LIMIT),
-            waiting_bytes: waiting_size(CALL_BYTES),
+            waiting_bytes: waiting_calls * waiting_size(CALL_BYTES),
         };
         Rig { runtime, client: RecoveringSession::with_policy(session.clone(), policy), session }
     }

@@ -28,6 +28,25 @@ fn a_second_recovery_works_like_the_first() {
     }
 }
 
+// Rule: S14
+#[test]
+fn each_recovery_has_room_for_the_configured_number_of_waiting_calls() {
+    for room in [0, 1, 3] {
+        let mut rig = Rig::with_room_for(room);
+        for recovery in ["first", "second"] {
+            let row = format!("room for {room} calls, {recovery} recovery");
+            rig.expire();
+            let callers: Vec<_> = (0..room).map(|_| waiting_call(&rig, CallKind::Command, &row)).collect();
+            assert_eq!(rig.call(CallKind::Command).poll(), Some(not_done(NotDone::Busy)), "{row}");
+            rig.recover();
+            rig.session.complete_calls(&Ok(outcome()));
+            for mut caller in callers {
+                assert_eq!(caller.poll(), Some(Ok(outcome())), "{row}");
+            }
+        }
+    }
+}
+
 /// Checks that the call was submitted in the current session, and that its caller gets the response.
 fn finish(rig: &Rig, caller: &mut Caller<Completion>, row: &str) {
     assert_eq!((rig.submitted(), caller.poll()), (1, None), "{row}: the call should be in the new session");
