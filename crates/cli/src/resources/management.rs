@@ -77,19 +77,24 @@ pub(super) async fn delete_one(atomix: &Atomix, path: &str, force: bool, timeout
     }
     let begin = Instant::now();
     let release = async {
-        let problem = loop {
+        loop {
             match atomix.exists(path).await {
                 Ok(None) => return Ok(()),
                 Ok(Some(_)) if begin.elapsed() <= timeout => tokio::time::sleep(POLL).await,
-                Ok(Some(_)) => break "its holder has not released it",
-                // The revocation already took effect, so don't report the query's own error, which says that
-                // nothing was done.
-                Err(_) => break "this command couldn't check whether its holder released it",
+                Ok(Some(_)) => bail!(
+                    OutcomeUnknown,
+                    "{path} was revoked, but its holder has not released it: the resource will be deleted when \
+                     the holder's session ends. To force the session to end, run `atomix revoke`"
+                ),
+                // The revocation already took effect, so the query's own exit code, which says that nothing
+                // was done, would be wrong.
+                Err(error) => bail!(
+                    OutcomeUnknown,
+                    "{path} was revoked and will be deleted when its holder releases it, but the query that \
+                     checks for that failed ({error})"
+                ),
             }
-        };
-        let end = "the resource will be deleted when the holder's session ends. To force the session to end, \
-             run `atomix revoke`";
-        bail!(OutcomeUnknown, "{path} was revoked, but {problem}: {end}")
+        }
     };
     Awaited::Release.announced(atomix, path, release).await.map(|()| true)
 }

@@ -33,7 +33,7 @@ fn operator(fixture: &Fixture, first: usize) -> Operator {
     let mut options = fixture.options.clone();
     options.cluster.swap(0, first);
     let network = Arc::new(fixture.proxy.network.clone());
-    Operator::over(network.clone(), network, &options)
+    Operator::over(network.clone(), move || Ok(network.clone()), &options)
 }
 
 async fn leader(fixture: &Fixture) -> atomix::Status {

@@ -38,9 +38,11 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 /// Sends the requests of one `atomix member` command, which all share one deadline.
 pub(super) struct Operator {
     transport: Arc<dyn Transport>,
-    /// A transport that doesn't present the access token. A server that isn't a member yet doesn't know any
-    /// tokens, and rejects them all.
-    without_token: Arc<dyn Transport>,
+    /// Creates a transport that doesn't present the access token. A server that isn't a member yet doesn't know
+    /// any tokens, and rejects them all.
+    ///
+    /// This reads the TLS files again, which fails if they are pipes, so it is only called when needed.
+    without_token: Box<dyn Fn() -> Result<Arc<dyn Transport>> + Send + Sync>,
     /// A wrapper around `transport` that can reach a server through another server if a direct connection
     /// fails. The wrapper remembers which cluster responds at the addresses in `--cluster`.
     with_relays: Arc<dyn Transport>,
@@ -59,13 +61,14 @@ pub(super) struct Operator {
 impl Operator {
     /// Creates an operator and starts the `--timeout` deadline.
     pub(super) fn new(cluster: &Cluster) -> Result<Self> {
-        Ok(Operator::over(cluster.identity.transport()?, cluster.identity.transport_with(None)?, cluster))
+        let identity = cluster.identity.clone();
+        Ok(Operator::over(cluster.identity.transport()?, move || identity.transport_with(None), cluster))
     }
 
     /// Like [`Operator::new`], but uses the given transports.
     pub(super) fn over(
         transport: Arc<dyn Transport>,
-        without_token: Arc<dyn Transport>,
+        without_token: impl Fn() -> Result<Arc<dyn Transport>> + Send + Sync + 'static,
         cluster: &Cluster,
     ) -> Self {
         let addresses = cluster.cluster.clone();
@@ -73,7 +76,7 @@ impl Operator {
         let with_relays = atomix::with_relays(transport.clone(), &cluster.cluster);
         Operator {
             transport,
-            without_token,
+            without_token: Box::new(without_token),
             with_relays,
             cluster: cluster.clone(),
             cluster_id: None,
@@ -108,7 +111,7 @@ impl Operator {
     async fn ask_newcomer(&self, address: &str) -> Result<Status> {
         let with_token = status::query_one(&self.transport, address, STATUS_TIMEOUT).await;
         let Err(failure) = with_token else { return with_token };
-        status::query_one(&self.without_token, address, STATUS_TIMEOUT).await.or(Err(failure))
+        status::query_one(&(self.without_token)()?, address, STATUS_TIMEOUT).await.or(Err(failure))
     }
 
     /// Rejects a new server whose version is too old for the features that the cluster uses. Servers from
@@ -121,8 +124,9 @@ impl Operator {
                 timeout(STATUS_TIMEOUT, cluster_counters_over(transport, address)).await.ok()?.ok()?;
             Some(counters.into_iter().find(|(name, _)| name == wanted).map_or(V0_1_2, |(_, number)| number))
         };
+        let without_token = (self.without_token)()?;
         let numbers = tokio::join!(
-            counter(self.without_token.clone(), address, "version_number"),
+            counter(without_token, address, "version_number"),
             counter(self.with_relays.clone(), view.status.client_address.as_str(), "needed_version_number"),
         );
         if let (Some(version), Some(needed)) = numbers

@@ -62,11 +62,15 @@ pub(super) async fn revive(DeadTasks { at, id, .. }: &DeadTasks) -> Result {
     let Some(id) = id else {
         let (revived, dead) = at.find(async |tasks: AnyTasks| revive_all(&tasks).await).await?;
         say!("{revived}");
-        if dead > 0 {
-            note(&format!(
+        match dead {
+            Some(0) => {}
+            Some(dead) => note(&format!(
                 "tasks that are still dead: {dead}. Either other tasks are using their keys, or they failed \
                  in the meantime"
-            ));
+            )),
+            None => {
+                note("couldn't check whether any tasks are still dead; run `atomix tasks status` to find out")
+            }
         }
         return Ok(());
     };
@@ -86,12 +90,12 @@ pub(super) async fn revive(DeadTasks { at, id, .. }: &DeadTasks) -> Result {
     ensure(is_there.await?, format!("{} has no dead task {id}", at.path))
 }
 
-/// Revives all dead tasks. Returns how many were revived, and how many are known to still be dead.
-pub(super) async fn revive_all(tasks: &AnyTasks) -> Result<(u64, u64)> {
+/// Revives all dead tasks. Returns how many were revived, and how many are still dead, if that is known.
+pub(super) async fn revive_all(tasks: &AnyTasks) -> Result<(u64, Option<u64>)> {
     let revived = tasks.revive_all().await?;
     // The second number is only a hint. If the query fails, its error would wrongly say that nothing was
     // done.
-    Ok((revived, tasks.inspect().await.map_or(0, |found| found.dead)))
+    Ok((revived, tasks.inspect().await.ok().map(|found| found.dead)))
 }
 
 /// Runs `atomix tasks discard`.
