@@ -278,7 +278,8 @@ fn u2_probes_keep_passing_during_each_election_for_a_limited_time() {
 
 #[test]
 fn u3_a_stopping_server_waits_for_a_leader_for_as_long_as_its_role_requires() {
-    let (stop, leave): (fn() -> Input, fn() -> Input) = (|| Input::HandOver, || Input::Leave);
+    let stop: fn() -> Input = || Input::HandOver;
+    let leave: fn() -> Input = || Input::Leave;
     let election = ELECTION_TIMEOUT.1;
     for (row, is_voter, is_ephemeral, input, wait) in [
         ("a voter stops", true, false, stop, 5 * election),
