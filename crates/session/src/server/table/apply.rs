@@ -5,7 +5,7 @@ use atomix_protocol::session::{CommandHeader, Open, SessionEntry};
 use atomix_protocol::{Entry, EntryKind, Sequence, SessionId, Term};
 use bytes::Bytes;
 
-use super::record::{KeptReply, Record, SequenceOrder};
+use super::record::{Record, SequenceOrder};
 use super::{Effect, State, Table};
 use crate::server::interventions::Intervention;
 use crate::server::levels::LEADERSHIPS;
@@ -234,24 +234,9 @@ impl Table {
         let holds_reply = self.published.holds_reply;
         let has_receivers = self.fill_outboxes(atomic, effects);
         let is_held = has_receivers && holds_reply;
-        effects.push(self.keep(session, header.sequence, outcome, reply, is_held));
-    }
-
-    fn keep(
-        &mut self,
-        session: SessionId,
-        sequence: Sequence,
-        outcome: ReplyOutcome,
-        body: Bytes,
-        atomic: bool,
-    ) -> Effect {
-        let index = self.state.index;
         let record = self.state.sessions.get_mut(&session).expect("a command does not end its own session");
-        let event_index = record.outbox.last();
-        let reply = KeptReply { index, event_index, outcome, atomic, body: body.clone() };
-        let header = record.header(sequence, &reply);
-        record.keep(sequence, reply);
-        Effect::Reply { session, header, body, kept: false, atomic }
+        let header = record.keep(self.state.index, outcome, &reply, is_held);
+        effects.push(Effect::Reply { session, header, body: reply, kept: false, atomic: is_held });
     }
 
     /// Ends a delegated session (one that the cluster keeps for a gateway's caller) if the state machine asks

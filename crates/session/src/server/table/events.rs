@@ -1,6 +1,7 @@
 //! Adds published events to the sessions' outboxes, and removes them once they are acknowledged.
 
 use std::mem;
+use std::sync::Arc;
 use std::time::Duration;
 
 use atomix_protocol::overview::ClientInfo;
@@ -108,6 +109,10 @@ impl Table {
         for Acknowledged { session, event, lowest_unanswered } in list {
             if self.state.acknowledge(*session, *event, *lowest_unanswered) {
                 sessions += 1;
+                // A busy client acknowledges responses in its commands, so this one is probably idle.
+                if let Some(record) = self.state.sessions.get_mut(session) {
+                    Arc::make_mut(&mut record.replies).release_capacity();
+                }
             }
         }
         if sessions > 0 {

@@ -13,6 +13,7 @@ mod leaderships;
 mod outbox;
 mod parts;
 mod record;
+mod replies;
 mod snapshot;
 mod stored_event;
 mod timeline;

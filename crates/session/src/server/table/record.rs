@@ -1,6 +1,5 @@
 //! The table's record of one open session.
 
-use std::collections::VecDeque;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,6 +12,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::outbox::Outbox;
+use super::replies::{KeptReply, Replies};
 
 /// The replicated state of an open session (S4).
 ///
@@ -56,32 +56,11 @@ pub(super) struct Record {
     /// A snapshot shares this queue until the session next changes it, which copies at most `Limits::window`
     /// responses.
     #[serde(skip)]
-    pub(super) replies: Arc<VecDeque<KeptReply>>,
+    pub(super) replies: Arc<Replies>,
 }
 
 /// An event index that is never reached, so a client that waits for it waits forever.
 const NEVER: Index = Index(u64::MAX);
-/// A session's queue of responses is shrunk only if it has capacity for more than `4 * FEW_REPLIES`
-/// responses.
-const FEW_REPLIES: usize = 4;
-
-/// A response that is stored until the client acknowledges it, so that a retried command gets the same
-/// result.
-///
-/// The order of the fields is part of the snapshot format.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct KeptReply {
-    /// The log index at which the command was applied or skipped.
-    pub(super) index: Index,
-    /// The index of the session's last event at or before `index`.
-    pub(super) event_index: Index,
-    /// Whether the response must be held back until clients have acknowledged the events at `index`.
-    pub(super) atomic: bool,
-    /// Whether the command was applied or skipped.
-    pub(super) outcome: ReplyOutcome,
-    /// The state machine's response.
-    pub(super) body: Bytes,
-}
 
 /// How a command's sequence number relates to those that its session has already used (S3).
 #[derive(Debug, PartialEq, Eq)]
@@ -141,12 +120,7 @@ impl Record {
         }
         self.lowest_unanswered = lowest;
         let answered = self.position(lowest).unwrap_or(0);
-        let replies = Arc::make_mut(&mut self.replies);
-        replies.drain(..answered);
-        // Release the memory from a burst of commands, so that idle sessions stay small.
-        if replies.capacity() > 4 * replies.len().max(FEW_REPLIES) {
-            replies.shrink_to(2 * replies.len());
-        }
+        Arc::make_mut(&mut self.replies).discard(answered);
         true
     }
 
@@ -157,10 +131,20 @@ impl Record {
         self.replies.len().checked_sub(from_end)
     }
 
-    /// Uses up the next sequence number and stores its response.
-    pub(super) fn keep(&mut self, sequence: Sequence, reply: KeptReply) {
-        self.last_sequence = sequence;
-        Arc::make_mut(&mut self.replies).push_back(reply);
+    /// Uses up the next sequence number, stores the response of the command at `index`, and returns the
+    /// header to send with it.
+    pub(super) fn keep(
+        &mut self,
+        index: Index,
+        outcome: ReplyOutcome,
+        body: &Bytes,
+        atomic: bool,
+    ) -> ReplyHeader {
+        self.last_sequence = self.last_sequence.next();
+        let event_index = self.outbox.last();
+        let reply = |body| KeptReply { index, event_index, atomic, outcome, body };
+        Arc::make_mut(&mut self.replies).push(body, reply);
+        ReplyHeader { sequence: self.last_sequence, index, event_index: self.needed(event_index), outcome }
     }
 
     /// Returns the index of the event that the client must receive before it can deliver a response. This is
@@ -172,7 +156,7 @@ impl Record {
         if self.given_up { NEVER } else { event }
     }
 
-    pub(super) fn header(&self, sequence: Sequence, reply: &KeptReply) -> ReplyHeader {
+    fn header(&self, sequence: Sequence, reply: &KeptReply) -> ReplyHeader {
         let KeptReply { index, event_index, outcome, .. } = *reply;
         ReplyHeader { sequence, index, event_index: self.needed(event_index), outcome }
     }
@@ -225,16 +209,8 @@ mod tests {
             timeout_ms: 1,
         };
         let mut record = Record::new(open, None);
-        for sequence in 1..=4 {
-            let body = Bytes::new();
-            let reply = KeptReply {
-                index: Index(sequence),
-                event_index: Index::ZERO,
-                atomic: false,
-                outcome: ReplyOutcome::Applied,
-                body,
-            };
-            record.keep(Sequence(sequence), reply);
+        for index in 1..=4 {
+            record.keep(Index(index), ReplyOutcome::Applied, &Bytes::new(), false);
         }
         record
     }
@@ -268,15 +244,6 @@ mod tests {
             |record: &Record| [0, 1, 2, 3, 4].map(|sequence| record.answer(Sequence(sequence)).0.index.0);
         assert_eq!(found(&record), [0, 0, 0, 3, 4]);
         assert_eq!(found(&clone), [0, 1, 2, 3, 4]);
-    }
-
-    #[test]
-    fn a_burst_of_commands_leaves_no_large_queue() {
-        let mut record = record();
-        let reply = record.replies[0].clone();
-        (5..=1_000).for_each(|sequence| record.keep(Sequence(sequence), reply.clone()));
-        record.trim(Sequence(1_000));
-        assert!(record.replies.len() == 1 && record.replies.capacity() <= 4 * FEW_REPLIES);
     }
 
     #[test]

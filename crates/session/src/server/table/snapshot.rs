@@ -33,7 +33,8 @@ use super::outbox::Outbox;
 use super::parts::{
     LastPart, Parts, TRAILER_BYTES, begin_part, check_trailer, truncated, write_optional_part,
 };
-use super::record::{KeptReply, Record};
+use super::record::Record;
+use super::replies::KeptReply;
 use super::stored_event::{Content, Draft, StoredEvent, largest_size};
 use super::{State, Table};
 use crate::server::levels::KindLevel;
