@@ -16,7 +16,7 @@ use serde::de::{Error, MapAccess, Visitor};
 use serde::ser::SerializeMap;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::tree::{Tree, TreeBuilder};
+use super::tree::{MAX_KEY_BYTES, Tree, TreeBuilder};
 use crate::map::table::op::Entry;
 use crate::map::table::span::Span;
 
@@ -241,6 +241,9 @@ impl<'de> Visitor<'de> for Ascending {
         let mut large = OrdMap::new();
         let mut totals = Totals::default();
         while let Some((key, entry)) = map.next_entry::<Bytes, Entry>()? {
+            if key.len() > MAX_KEY_BYTES {
+                return Err(A::Error::custom("a key is too long"));
+            }
             let version = entry.version.0.to_le_bytes();
             let is_large = entry.value.len() > PACKED_BYTES;
             if !builder.push(&key, if is_large { [&[], &[]] } else { [&version, &entry.value] }) {

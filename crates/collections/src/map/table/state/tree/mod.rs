@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::{iter, mem};
 
 use self::leaf::Leaf;
+pub(super) use self::leaf::MAX_KEY_BYTES;
 
 /// The maximum number of children of a branch. It is small because every transaction copies the branches on
 /// the paths to the keys that it writes.
@@ -97,7 +98,7 @@ impl Tree {
         loop {
             match node {
                 Node::Branch(children) => node = &children[child_for(children, sought)].node,
-                Node::Leaf(leaf) => return leaf.find(key).ok().map(|place| leaf.value(place)),
+                Node::Leaf(leaf) => return leaf.place_of(key).map(|place| leaf.value(place)),
             }
         }
     }
@@ -171,12 +172,12 @@ impl Node {
     /// Inserts or replaces a record in this subtree. The caller must split this node if it becomes overfull.
     fn insert(&mut self, sought: &SearchKey<'_>, value: [&[u8]; 2], replaced: &mut dyn FnMut(&[u8])) {
         match self {
-            Node::Leaf(leaf) => match leaf.find(sought.key) {
-                Ok(place) => {
+            Node::Leaf(leaf) => match leaf.place_of(sought.key) {
+                Some(place) => {
                     replaced(leaf.value(place));
                     leaf.replace(place, value);
                 }
-                Err(place) => leaf.insert(place, sought.key, value),
+                None => leaf.insert(leaf.count_before(sought.key), sought.key, value),
             },
             Node::Branch(children) => {
                 let place = child_for(children, sought);
@@ -192,7 +193,7 @@ impl Node {
     fn remove(&mut self, sought: &SearchKey<'_>) {
         match self {
             Node::Leaf(leaf) => {
-                if let Ok(place) = leaf.find(sought.key) {
+                if let Some(place) = leaf.place_of(sought.key) {
                     leaf.remove(place);
                 }
             }
@@ -214,7 +215,7 @@ impl Node {
     fn places(&self, from: &[u8], to: Option<&[u8]>) -> Range<usize> {
         match self {
             Node::Leaf(leaf) => {
-                let place = |key| leaf.find(key).unwrap_or_else(|place| place);
+                let place = |key| leaf.count_before(key);
                 let first = if from.is_empty() { 0 } else { place(from) };
                 first..to.map_or(leaf.len(), place)
             }
