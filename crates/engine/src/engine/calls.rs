@@ -31,6 +31,8 @@ pub(super) struct Calls {
     pub(super) scheduler: CallScheduler,
     /// The call that currently has the replicated state.
     running: Option<Running>,
+    /// The query that the running call answers, unless its client has been told that the query is hung.
+    query: Option<Query>,
     /// The start time for measuring the duration of the current or next call.
     since: LocalTime,
     /// The time spent on calls since the last [`Engine::drain`].
@@ -43,14 +45,13 @@ pub(super) struct Calls {
 
 enum Running {
     Entry(Entry),
-    /// The query becomes `None` once its client has been told that the query is hung.
-    Query(Caller, Option<Query>),
+    Query(Caller),
 }
 
 impl Running {
     fn caller(&self, leader: Option<&Leader>) -> Caller {
         let entry = match self {
-            Running::Query(caller, _) => return *caller,
+            Running::Query(caller) => return *caller,
             Running::Entry(entry) => entry,
         };
         let session = match SessionEntry::decode(&entry.payload) {
@@ -79,12 +80,11 @@ impl Engine {
         while !self.node.stopped && !self.node.is_lent() && self.calls.slice < SLICE {
             self.reads
                 .take_ready(|link| self.calls.scheduler.enter(&mut self.node.links, Source::Link(link)));
-            let call = match self.calls.scheduler.next(&mut self.node.links)? {
+            let work = match self.calls.scheduler.next(&mut self.node.links)? {
                 Source::Log => self.next_entry(),
                 Source::Link(link) => self.next_query(link, clock),
             };
-            if let Some((running, work)) = call {
-                self.calls.running = Some(running);
+            if let Some(work) = work {
                 self.node.call_watch.begin(self.calls.since);
                 return Some(StateMachineCall { state: self.node.lend(), work });
             }
@@ -105,7 +105,7 @@ impl Engine {
             (Running::Entry(entry), Outcome::Applied(effects)) => {
                 self.on_applied(entry.id.index, effects, took, clock)
             }
-            (Running::Query(_, Some(query)), Outcome::Answered(body)) => {
+            (Running::Query(_), Outcome::Answered(body)) if let Some(query) = self.calls.query.take() => {
                 let body = ReplyTooLarge::limit(body, self.node.options.reply_bytes);
                 query.answer(&mut self.node, body);
             }
@@ -147,7 +147,7 @@ impl Engine {
         took
     }
 
-    fn next_entry(&mut self) -> Option<(Running, Work)> {
+    fn next_entry(&mut self) -> Option<Work> {
         let Some(entry) = self.calls.backlog.pop_front() else {
             self.calls.scheduler.end_quantum(&mut self.node.links);
             self.report_applied();
@@ -156,10 +156,11 @@ impl Engine {
         if self.node.stop_if_unsupported(&entry) {
             return None;
         }
-        Some((Running::Entry(entry.clone()), Work::Apply(entry, core::mem::take(&mut self.calls.effects))))
+        self.calls.running = Some(Running::Entry(entry.clone()));
+        Some(Work::Apply(entry, core::mem::take(&mut self.calls.effects)))
     }
 
-    fn next_query(&mut self, link: LinkId, clock: &dyn Fn() -> LocalTime) -> Option<(Running, Work)> {
+    fn next_query(&mut self, link: LinkId, clock: &dyn Fn() -> LocalTime) -> Option<Work> {
         // A query must be checked against the ACL rules of the state that it reads.
         self.report_applied();
         let Some(read) = self.reads.next_ready(&self.node, link) else {
@@ -173,7 +174,9 @@ impl Engine {
         };
         let (session, body) = (query.read.session, query.read.query.clone());
         let caller = Caller { index: self.node.applied().0, session: Some(session), link: Some(link) };
-        Some((Running::Query(caller, Some(query)), Work::Answer(session, body)))
+        self.calls.running = Some(Running::Query(caller));
+        self.calls.query = Some(query);
+        Some(Work::Answer(session, body))
     }
 
     /// Handles the effects of an applied entry. Every server applies the entry, but only the leader sends
@@ -263,10 +266,10 @@ impl Engine {
 
     /// Checks whether the running call is slow or hung, and keeps a query's client informed (W2).
     pub(super) fn watch_call(&mut self) {
-        let Some(running) = &mut self.calls.running else { return };
+        let Some(running) = &self.calls.running else { return };
         let has_begun_to_hang = watch::look(&mut self.node, || running.caller(self.leader.as_ref()));
         let is_progress_report_due = self.node.call_watch.is_progress_report_due();
-        let Running::Query(_, query) = running else { return };
+        let query = &mut self.calls.query;
         // Fail a hung query. Otherwise, the client would retry it elsewhere and hang one server after
         // another.
         if let Some(query) = query.take_if(|_| has_begun_to_hang) {

@@ -51,7 +51,10 @@ impl Leader {
 
     /// Sends a response, preceded by any events that the client must receive first (E5).
     fn reply(&mut self, node: &mut Node, session: SessionId, header: ReplyHeader, body: Bytes) {
-        self.push_events(node, session, header.event_index);
+        // Zero means that no event precedes the response, so there is no need to look for any.
+        if header.event_index > Index::ZERO {
+            self.push_events(node, session, header.event_index);
+        }
         let Some(attachment) = self.attachments.get_mut(&session) else { return };
         let is_confined = attachment.confined.remove(&header.sequence);
         let Some(id) = attachment.link else { return };

@@ -237,7 +237,9 @@ impl Shared {
 
 /// Returns the driver and its runtime, or an error if the standby thread has already shut the server down.
 fn running<'a>(guard: &'a mut Guard<'_>) -> Result<&'a mut Running, ServerError> {
-    guard.as_mut().ok_or(ServerError::ShutDown)
+    // This runs twice per call, and `ok_or` would build and drop an error every time.
+    let Some(running) = guard.as_mut() else { return Err(ServerError::ShutDown) };
+    Ok(running)
 }
 
 /// Closes the driver and its runtime, unless the other thread already did.

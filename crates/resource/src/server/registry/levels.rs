@@ -30,6 +30,11 @@ impl Registry {
         if let Some(kind) = self.kinds.get_mut(kind) {
             kind.level = level.min(kind.level);
         }
+        let resources = self.state.resources.iter().filter(|(_, slot)| slot.kind == kind);
+        for resource in Vec::from_iter(resources.map(|(resource, _)| *resource)) {
+            let known = &mut self.state.resources[&resource].known;
+            known.highest = level.min(known.highest);
+        }
         self
     }
 
@@ -117,20 +122,18 @@ impl Registry {
         known < operation.number && operation.number <= cx.level(slot.kind)
     }
 
-    /// Looks up the resource type `kind`, and checks that this binary supports its operation `number`, which
-    /// the cluster has enabled.
+    /// Checks that this binary supports operation `number` of the resource type `kind`, which the cluster has
+    /// enabled.
     ///
     /// Panics if it doesn't, because continuing would make this server's state diverge. The engine normally
     /// stops before it gets to such an entry (M2).
-    pub(super) fn expect_known(&self, index: Index, kind: &str, level: u16, number: u16) -> Option<&Kind> {
-        let found = self.kinds.get(kind);
-        let known = found.map_or(0, |kind| kind.level);
+    pub(super) fn expect_known(&self, index: Index, kind: &str, level: u16, number: u16) {
+        let known = self.kinds.get(kind).map_or(0, |kind| kind.level);
         assert!(
             number <= known,
             "log entry {index} uses operation {number} of a {kind}. The cluster has enabled {level} \
              operations for that type, but this binary supports only {known}; start this server with a \
              newer release"
         );
-        found
     }
 }

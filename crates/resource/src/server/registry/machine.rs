@@ -297,7 +297,21 @@ pub(crate) struct Kind {
     pub(crate) without_new_fields: fn(&Bytes) -> Option<Bytes>,
 }
 
+/// The two properties of a [`Kind`] that every operation needs. Each resource has a copy, which saves looking
+/// up its type by name.
+#[derive(Clone, Copy)]
+pub(crate) struct KnownOperations {
+    /// See [`Kind::level`].
+    pub(crate) highest: u16,
+    /// See [`Kind::close`].
+    pub(crate) close: Option<u16>,
+}
+
 impl Kind {
+    pub(crate) fn known_operations(&self) -> KnownOperations {
+        KnownOperations { highest: self.level, close: self.close }
+    }
+
     /// Returns whether a command needs only read permission.
     pub(crate) fn is_for_readers(&self, number: u16) -> bool {
         self.close == Some(number) || self.for_readers.contains(&number)

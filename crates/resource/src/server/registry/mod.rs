@@ -147,8 +147,8 @@ impl Registry {
                 if has_digests(cx, kind.name) {
                     self.state.digester.begin(cx.index(), id, &*machine);
                 }
-                self.state
-                    .add_resource(id, Slot { path, kind: kind.name, machine, size: StateSize::default() })
+                let (known, size) = (kind.known_operations(), StateSize::default());
+                self.state.add_resource(id, Slot { path, kind: kind.name, known, machine, size })
             }
         };
         if let Some(found) = self.state.resources.get(&resource).filter(|found| found.kind != kind.name) {
@@ -200,14 +200,18 @@ impl Registry {
         let Some(resource) = self.state.instance_of(session, instance) else {
             return Reply::refused(OperationStatus::UnknownInstance);
         };
-        if let Some(slot) = self.state.resources.get(&resource) {
+        let slot = self.state.resources.get(&resource);
+        let is_digested = slot.is_some_and(|slot| has_digests(cx, slot.kind));
+        if let Some(slot) = slot {
             self.state.last_call.note_at(cx.index(), slot, EntryPoint::Command(number));
             let level = cx.level(slot.kind);
             if number > level {
                 return Reply::refused(OperationStatus::UnknownOperation);
             }
-            let kind = self.expect_known(cx.index(), slot.kind, level, number);
-            if kind.is_some_and(|kind| kind.close == Some(number)) {
+            if number > slot.known.highest {
+                self.expect_known(cx.index(), slot.kind, level, number);
+            }
+            if slot.known.close == Some(number) {
                 self.state.close(instance);
                 return Reply::ok(&());
             }
@@ -228,13 +232,13 @@ impl Registry {
             CallOutcome::Missing => return Reply::refused(OperationStatus::Deleted),
         };
         self.state.totals.note_command(resource, body.len());
-        let slot = self.state.resources.get(&resource);
+        // The command may have removed the resource.
         let is_first_write = self.state.unwritten.contains(resource)
-            && slot.is_some_and(|slot| slot.machine.has_written(number));
+            && self.state.resources.get(&resource).is_some_and(|slot| slot.machine.has_written(number));
         if is_first_write {
             self.state.unwritten.forget(resource);
         }
-        if slot.is_some_and(|slot| has_digests(cx, slot.kind)) {
+        if is_digested && self.state.resources.contains_key(&resource) {
             self.state.digester.note_effects(cx.index(), resource, reply.as_bytes());
         }
         reply
@@ -277,7 +281,7 @@ impl Registry {
         if number > level {
             return Reply::refused(OperationStatus::UnknownOperation);
         }
-        if self.kinds.get(slot.kind).is_none_or(|kind| kind.level < number) {
+        if number > slot.known.highest {
             return lacking(slot.kind, level);
         }
         if let Some(stopped) = self.state.stopped.get(&resource) {

@@ -240,7 +240,8 @@ impl State {
             return Err(found.misplaced());
         }
         let size = StateSize::new(0, usize::try_from(found.length).unwrap_or(usize::MAX));
-        self.add_resource(found.id, Slot { path: found.path.into(), kind: found.kind.name, machine, size });
+        let (kind, known) = (found.kind.name, found.kind.known_operations());
+        self.add_resource(found.id, Slot { path: found.path.into(), kind, known, machine, size });
         Ok(())
     }
 }

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::digest::Digester;
 use super::journal::Journals;
-use super::machine::AnyMachine;
+use super::machine::{AnyMachine, KnownOperations};
 use super::releases::Releases;
 use super::sizes::Totals;
 use super::stand_in::LastCall;
@@ -113,6 +113,7 @@ pub(crate) struct State {
 pub(crate) struct Slot {
     pub(crate) path: Arc<str>,
     pub(crate) kind: &'static str,
+    pub(crate) known: KnownOperations,
     pub(crate) machine: AnyMachine,
     /// The size of the resource's state, as currently counted or last measured. Not replicated.
     pub(crate) size: StateSize,

@@ -6,12 +6,12 @@ use std::io::Read;
 use std::time::Duration;
 
 use atomix_protocol::client::EndReason;
-use atomix_protocol::envelope::{self, OperationStatus};
+use atomix_protocol::envelope::{self, Envelope, OperationStatus};
 use atomix_protocol::expulsion::Expulsion;
 use atomix_protocol::feature::Feature;
 use atomix_protocol::overview::ListParticipants;
 use atomix_protocol::question::List;
-use atomix_protocol::{ClusterTime, Index, SessionId, codec};
+use atomix_protocol::{ClusterTime, Index, InstanceId, SessionId, codec};
 use atomix_session::{
     Access, Context as EntryContext, KindLevel, QueryContext as EntryQueryContext, ResourceParticipants,
     RestoreError, Sizes, Slice, SnapshotSource, StandIn, StateMachine, TimerId, Traced,
@@ -19,6 +19,7 @@ use atomix_session::{
 use bytes::Bytes;
 
 use super::Registry;
+use super::machine::Kind;
 use super::stand_in::RegistryStandIn;
 use super::state::State;
 use super::stopped::Notification;
@@ -40,6 +41,12 @@ fn malformed() -> Bytes {
 }
 
 impl Registry {
+    /// Returns the type of the resource that an instance refers to, if that is a custom type.
+    fn custom_kind_of(&self, session: SessionId, instance: InstanceId) -> Option<&Kind> {
+        let slot = self.state.resources.get(&self.state.instance_of(session, instance)?)?;
+        is_user_defined(slot.kind).then(|| self.kinds.get(slot.kind))?
+    }
+
     /// Does a bounded amount (a *slice*) of the cleanup for an ended session. Returns `Slice::More` if the
     /// cleanup must continue in another slice.
     fn clean_up(&mut self, cx: &mut EntryContext<'_>, session: SessionId) -> Slice {
@@ -159,18 +166,17 @@ impl StateMachine for Registry {
     }
 
     fn admits(&self, session: SessionId, command: &Bytes) -> bool {
+        // Built-in types admit every operation, so don't spend time decoding those.
+        let instance = Envelope::instance(command);
+        let custom_kind = instance.and_then(|instance| self.custom_kind_of(session, instance));
+        if instance.is_some() && custom_kind.is_none() {
+            return true;
+        }
         match Request::decode(command) {
-            Request::Operation { operation, body, .. } => {
-                let resource = self.state.instance_of(session, operation.instance);
-                let slot = resource.and_then(|resource| self.state.resources.get(&resource));
-                // Only commands for custom resources need checking. Built-in types admit every command.
-                let kind =
-                    slot.filter(|slot| is_user_defined(slot.kind)).and_then(|slot| self.kinds.get(slot.kind));
-                kind.is_none_or(|kind| {
-                    let (number, body) = wire::innermost(operation.number, body);
-                    (kind.admits)(Some(number), &body)
-                })
-            }
+            Request::Operation { operation, body, .. } => custom_kind.is_none_or(|kind| {
+                let (number, body) = wire::innermost(operation.number, body);
+                (kind.admits)(Some(number), &body)
+            }),
             Request::Open { open, .. } => match self.kinds.get(open.kind.as_str()) {
                 Some(kind) => (kind.admits)(None, &open.configuration),
                 None => !self.is_only_a_level(&open.kind),

@@ -6,6 +6,7 @@ use atomix_protocol::ResourceId;
 use atomix_session::Context as EntryContext;
 
 use super::journal::Journal;
+use super::machine::KnownOperations;
 use super::state::{Slot, State};
 use super::stopped::NOT_REPEATABLE;
 use crate::state::size::StateSize;
@@ -18,6 +19,7 @@ pub(crate) struct Savepoint {
     resource: ResourceId,
     path: Arc<str>,
     kind: &'static str,
+    known: KnownOperations,
     size: StateSize,
     journal: Journal,
     was_unwritten: bool,
@@ -26,10 +28,18 @@ pub(crate) struct Savepoint {
 impl State {
     /// Returns a savepoint for [`State::return_to`], or `None` if the resource doesn't exist.
     pub(crate) fn savepoint(&self, resource: ResourceId) -> Option<Savepoint> {
-        let Slot { path, kind, machine, size } = self.resources.get(&resource)?;
+        let Slot { path, kind, known, machine, size } = self.resources.get(&resource)?;
         let journal = self.journals.present(resource, machine);
         let was_unwritten = self.unwritten.contains(resource);
-        Some(Savepoint { resource, path: path.clone(), kind, size: *size, journal, was_unwritten })
+        Some(Savepoint {
+            resource,
+            path: path.clone(),
+            kind,
+            known: *known,
+            size: *size,
+            journal,
+            was_unwritten,
+        })
     }
 
     /// Undoes all changes to a resource since a savepoint.
@@ -37,7 +47,7 @@ impl State {
     /// A resource that was stopped in the meantime remains stopped. A resource whose journal fails to replay
     /// is stopped too (M9).
     pub(crate) fn return_to(&mut self, entry: &EntryContext<'_>, savepoint: Savepoint) {
-        let Savepoint { resource, path, kind, size, journal, was_unwritten } = savepoint;
+        let Savepoint { resource, path, kind, known, size, journal, was_unwritten } = savepoint;
         let is_restored = match self.resources.get(&resource) {
             Some(slot) if self.journals.is_unchanged(resource, &slot.machine, &journal) => true,
             Some(_) => self.restore(resource, journal),
@@ -47,7 +57,7 @@ impl State {
                 let is_restored = replayed.is_ok();
                 let (Ok(machine) | Err(machine)) = replayed;
                 self.deleted_kinds.remove(&resource);
-                self.add_resource(resource, Slot { path, kind, machine, size });
+                self.add_resource(resource, Slot { path, kind, known, machine, size });
                 is_restored
             }
         };
