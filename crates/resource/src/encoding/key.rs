@@ -68,11 +68,10 @@ impl Write for Key {
             Token::F64(value) => float(out, value)?,
             Token::Text(text) => {
                 out.push(code::TEXT);
-                for part in text.as_bytes().split_inclusive(|byte| *byte == END) {
-                    out.extend_from_slice(part);
-                    if part.ends_with(&[END]) {
-                        out.push(ESCAPED);
-                    }
+                if text.as_bytes().contains(&END) {
+                    escape(out, text.as_bytes());
+                } else {
+                    out.extend_from_slice(text.as_bytes());
                 }
                 out.push(END);
             }
@@ -98,6 +97,16 @@ impl Write for Key {
 
     fn end(out: &mut Vec<u8>, _: Group, _: usize) {
         out.push(END);
+    }
+}
+
+/// Writes a string that contains zero bytes, and marks each of them as part of the string.
+fn escape(out: &mut Vec<u8>, text: &[u8]) {
+    for part in text.split_inclusive(|byte| *byte == END) {
+        out.extend_from_slice(part);
+        if part.ends_with(&[END]) {
+            out.push(ESCAPED);
+        }
     }
 }
 

@@ -4,6 +4,7 @@
 use std::future::ready;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 
 use atomix_resource::fencing::{Fenceable, Fenced, Fencing, FencingToken};
 use atomix_resource::turns::{Update, Updates};
@@ -35,10 +36,39 @@ pub(crate) type WriteFuture<T> = Pin<Box<dyn Future<Output = Result<(Index, T), 
 
 /// A single-key write that was submitted and is waiting for its response.
 pub(crate) struct PendingWrite {
-    /// Resolves to the write's log index, whether the write took effect, and the key's previous entry.
-    pub(crate) reply: WriteFuture<Written>,
+    pub(crate) reply: WriteReply,
     key: Bytes,
     encoding: Encoding,
+}
+
+/// Resolves to a write's log index, whether the write took effect, and the key's previous entry.
+pub(crate) enum WriteReply {
+    /// An ordinary write to a table. This is by far the most common case, so it isn't boxed.
+    Plain(Call<Result<Written, MapRefusal>>),
+    Other(WriteFuture<Written>),
+}
+
+impl WriteReply {
+    pub(super) fn boxed(self) -> WriteFuture<Written> {
+        match self {
+            WriteReply::Plain(_) => Box::pin(self),
+            WriteReply::Other(write) => write,
+        }
+    }
+}
+
+impl Future for WriteReply {
+    type Output = Result<(Index, Written), MapError>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        match &mut *self {
+            WriteReply::Plain(call) => Pin::new(call).poll(cx).map(|result| {
+                let (index, written) = result?;
+                Ok((index, written.map_err(MapError::Refused)?))
+            }),
+            WriteReply::Other(write) => write.as_mut().poll(cx),
+        }
+    }
 }
 
 impl PendingWrite {
@@ -94,9 +124,9 @@ impl MapBackend {
             // In the common case, move the key instead of cloning it, which would allocate.
             MapBackend::Table(table) if fence.is_none() && !keeps_deadline => {
                 let call = table.command(&write);
-                (write.key, unfenced(call, |written| written))
+                (write.key, WriteReply::Plain(call))
             }
-            _ => (write.key.clone(), self.write(fence, write, keeps_deadline)),
+            _ => (write.key.clone(), WriteReply::Other(self.write(fence, write, keeps_deadline))),
         };
         PendingWrite { key, encoding: self.encoding(), reply }
     }

@@ -96,6 +96,6 @@ assert_eq!(map.get_and_put("a", &2).await?, Some(1));
             return sent(table, self.fence, Set { key, value, keep_ms: self.lifetime.keep_ms }, |done| done);
         }
         let write = self.submit(key, Some(value), When::Always).reply;
-        self.set_support.clone().probe_after(write, table)
+        self.set_support.clone().probe_after(write.boxed(), table)
     }
 }
