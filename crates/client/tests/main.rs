@@ -1,5 +1,6 @@
 //! Tests the client's driver against scripted servers.
 
+mod batching;
 mod cancel;
 mod client;
 mod clusters;

@@ -6,10 +6,10 @@ use core::ops::Deref;
 use bytes::{Bytes, BytesMut};
 use serde::Serialize;
 
-use crate::client::ClientResponse;
+use crate::client::{ClientResponse, QueryHeader};
 use crate::frame::{FIXED, Frame, encode_response};
 use crate::ids::{GroupId, LinkId};
-use crate::kinds::COMMAND;
+use crate::kinds::{COMMAND, QUERY};
 use crate::session::CommandHeader;
 
 /// The maximum size of an allocation that several frames share, in bytes.
@@ -46,6 +46,11 @@ impl FrameBuffer {
     pub fn command(&mut self, link: LinkId, header: &CommandHeader, body: Option<&[u8]>) -> Bytes {
         let tail = [&header.head(body.is_some())[..], body.unwrap_or_default()];
         self.of(link).frame(COMMAND, GroupId::DEFAULT, &(), &tail)
+    }
+
+    /// Encodes a query frame from a borrowed body.
+    pub fn query(&mut self, link: LinkId, header: &QueryHeader, body: &[u8]) -> Bytes {
+        self.of(link).frame(QUERY, GroupId::DEFAULT, header, &[body])
     }
 
     #[inline]

@@ -6,10 +6,10 @@
 //! this module decides when to read it.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
+use std::{fmt, vec};
 
 use async_trait::async_trait;
 use atomix_protocol::client::Consistency;
@@ -20,7 +20,7 @@ use tokio::sync::{Notify, oneshot, watch};
 
 use crate::client::ascending::Ascending;
 use crate::client::completion::Completion;
-use crate::client::core::{Core, Input, Output};
+use crate::client::core::{CompactOutput, Core, Input, Output};
 use crate::client::marks;
 use crate::client::outcome::{NotDone, Outcome, SessionError};
 use crate::client::session::{EventSink, Session, SessionEnd, SessionState, Subscription};
@@ -85,6 +85,17 @@ impl Inner {
     }
 }
 
+/// Removes and returns the events at the front of `outputs` that were published by the log entry at `index`.
+fn take_events_at(index: Index, outputs: &mut vec::IntoIter<CompactOutput>) -> Vec<(InstanceId, Bytes)> {
+    let mut events = Vec::new();
+    while matches!(outputs.as_slice(), [CompactOutput::Event { index: of, .. }, ..] if *of == index)
+        && let Some(CompactOutput::Event { instance, body, .. }) = outputs.next()
+    {
+        events.push((instance, body));
+    }
+    events
+}
+
 /// The time at which the driver must run its next loop iteration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Due {
@@ -134,6 +145,12 @@ impl SharedCore {
     ///
     /// You must pass the returned outputs to [`SharedCore::complete`].
     pub fn turn(&self, next: &mut dyn FnMut() -> Option<Input>) -> Vec<Output> {
+        self.turn_compact(next).into_iter().map(Output::from).collect()
+    }
+
+    /// Like [`SharedCore::turn`], but returns the outputs in a form that is cheaper to move.
+    #[doc(hidden)]
+    pub fn turn_compact(&self, next: &mut dyn FnMut() -> Option<Input>) -> Vec<CompactOutput> {
         let mut inner = self.lock();
         // Read the clock before taking the inputs. Processing them may send a keep-alive, and the session's
         // validity is counted from this reading.
@@ -144,7 +161,7 @@ impl SharedCore {
         if inner.core.next_deadline().is_some_and(|deadline| deadline <= now) {
             inner.core.step(now, Input::Tick);
         }
-        inner.core.drain(now)
+        inner.core.drain_compact(now)
     }
 
     /// Completes the commands and queries in `outputs` and delivers the events to their sinks. Returns the
@@ -154,54 +171,61 @@ impl SharedCore {
     /// submit their next commands together, once the lock is released. Otherwise, the driver and the tasks
     /// would alternate, at the cost of a thread switch for each command.
     pub fn complete(&self, outputs: Vec<Output>) -> Vec<Output> {
+        let rest = self.complete_compact(outputs.into_iter().map(CompactOutput::from).collect());
+        rest.into_iter().map(Output::from).collect()
+    }
+
+    /// Like [`SharedCore::complete`], but for the outputs of [`SharedCore::turn_compact`].
+    #[doc(hidden)]
+    pub fn complete_compact(&self, outputs: Vec<CompactOutput>) -> Vec<CompactOutput> {
         // Dropping a sink may call the session, which takes the lock. Declaring this variable before the lock
         // guard ensures that the sinks are dropped after the lock is released.
         let mut panicked = Vec::new();
         let mut inner = self.lock();
-        let sends = outputs.iter().filter(|output| matches!(output, Output::Send(..))).count();
+        let sends = outputs.iter().filter(|output| matches!(output, CompactOutput::Send(..))).count();
         let mut rest = Vec::with_capacity(sends);
-        let mut outputs = outputs.into_iter().peekable();
+        let mut outputs = outputs.into_iter();
         while let Some(output) = outputs.next() {
             match output {
-                Output::Completed(sequence, result) => {
+                CompactOutput::Send(..) => rest.push(output),
+                CompactOutput::Completed(sequence, result) => {
                     if let Some(completer) = inner.commands.remove(sequence) {
                         let _ = completer.send(result);
                     }
                 }
-                Output::Answered(query, result) => {
+                CompactOutput::Answered(query, result) => {
                     if let Some(completer) = inner.queries.remove(query) {
                         let _ = completer.send(result);
                     }
                 }
-                Output::Event { instance, index, body } => {
-                    let is_of_entry =
-                        |next: &Output| matches!(next, Output::Event { index: of, .. } if *of == index);
-                    if !outputs.peek().is_some_and(is_of_entry) {
+                CompactOutput::Event { instance, index, body } => {
+                    let more = take_events_at(index, &mut outputs);
+                    if more.is_empty() {
                         inner.deliver(instance, index, &body, &mut panicked);
                         continue;
                     }
-                    let mut events = vec![(instance, body)];
-                    while let Some(Output::Event { instance, body, .. }) = outputs.next_if(is_of_entry) {
-                        events.push((instance, body));
-                    }
-                    for (instance, body) in marks::around(events) {
+                    for (instance, body) in
+                        marks::around([(instance, body)].into_iter().chain(more).collect())
+                    {
                         inner.deliver(instance, index, &body, &mut panicked);
                     }
                 }
-                // Publish the session's ID and state without holding the core's lock. A task may call the
-                // session while it has borrowed the watch channel's value, which would otherwise deadlock.
-                Output::Opened(session) => {
-                    drop(inner);
-                    self.opened.send_replace(Some(session));
-                    inner = self.lock();
-                }
-                Output::State(state) => {
-                    drop(inner);
-                    self.states.send_replace(state);
-                    inner = self.lock();
-                }
-                Output::Refused(why) => inner.last_failure = why,
-                of_links => rest.push(of_links),
+                CompactOutput::Rare(rare) => match *rare {
+                    // Publish the session's ID and state without holding the core's lock. A task may call the
+                    // session while it has borrowed the watch channel's value, which would otherwise deadlock.
+                    Output::Opened(session) => {
+                        drop(inner);
+                        self.opened.send_replace(Some(session));
+                        inner = self.lock();
+                    }
+                    Output::State(state) => {
+                        drop(inner);
+                        self.states.send_replace(state);
+                        inner = self.lock();
+                    }
+                    Output::Refused(why) => inner.last_failure = why,
+                    _ => rest.push(CompactOutput::Rare(rare)),
+                },
             }
         }
         rest

@@ -29,6 +29,7 @@ mod interface;
 mod introducing;
 mod keep_alive;
 mod link;
+mod outputs;
 mod queries;
 mod reach;
 mod relay;
@@ -57,6 +58,9 @@ use self::events::Sequencer;
 pub use self::interface::{Input, Options, Output};
 use self::keep_alive::Contacts;
 use self::link::Link;
+#[doc(hidden)]
+pub use self::outputs::CompactOutput;
+use self::outputs::Outputs;
 use self::queries::{Queries, QueryRequest};
 use self::relay::SideLinks;
 use self::router::Router;
@@ -143,7 +147,7 @@ pub struct Core {
     /// The highest log index of any result or event that was passed to the driver. No older query result may
     /// be reported after it (Q2).
     delivered: Index,
-    outputs: Vec<Output>,
+    outputs: Outputs,
 }
 
 /// The schedule for resending commands on the current main connection, after the server reported a gap or
@@ -211,7 +215,7 @@ impl Core {
             seen: Index::ZERO,
             leadership: None,
             delivered: Index::ZERO,
-            outputs: Vec::new(),
+            outputs: Outputs::default(),
             options,
         };
         core.advance(now);
@@ -354,9 +358,14 @@ impl Core {
 
     /// Removes and returns the accumulated outputs, in order.
     pub fn drain(&mut self, now: LocalTime) -> Vec<Output> {
+        self.drain_compact(now).into_iter().map(Output::from).collect()
+    }
+
+    /// Like [`Core::drain`], but returns the outputs in a form that is cheaper to move.
+    pub(crate) fn drain_compact(&mut self, now: LocalTime) -> Vec<CompactOutput> {
         self.advance(now);
         self.acknowledge_events();
-        std::mem::take(&mut self.outputs)
+        self.outputs.take()
     }
 
     /// Returns the time by which the driver must call [`Core::step`] with [`Input::Tick`].

@@ -5,8 +5,7 @@
 
 use std::time::Duration;
 
-use atomix_protocol::client::ClientRequest;
-use atomix_protocol::codec::{Frame, FrameBuffer};
+use atomix_protocol::codec::FrameBuffer;
 use atomix_protocol::{LocalTime, Sequence};
 
 use super::connection::LinkRole;
@@ -123,8 +122,7 @@ impl Core {
             let before = self.outputs.len();
             let mut buffer = FrameBuffer::default();
             self.queries.send(now, link, seen, accepts, |header, body| {
-                let frame = Frame::Request(ClientRequest::Query(header, body.clone()));
-                self.outputs.push(Output::Send(link, buffer.encode(link, &frame)));
+                self.outputs.push(Output::Send(link, buffer.query(link, &header, body)));
             });
             if self.outputs.len() > before {
                 self.note_request(now, link);
