@@ -5,6 +5,7 @@ mod alarm;
 pub(crate) mod machine;
 pub(crate) mod pace;
 pub(crate) mod proxy;
+pub(crate) mod quiet_disk;
 pub(crate) mod rounds;
 pub(crate) mod text;
 pub(crate) mod workers;

@@ -26,8 +26,6 @@ const CONNECTIONS: usize = 8;
 const WARM_UP: Duration = Duration::from_secs(1);
 /// Length of the values that make the state large.
 const BALLAST_BYTES: usize = 4 << 10;
-/// Pause after the fill, in which the members remove old files.
-const SETTLE: Duration = Duration::from_secs(3);
 /// Pause before a failed write is repeated.
 const RETRY: Duration = Duration::from_millis(25);
 /// Time between two questions to a new member.
@@ -55,7 +53,6 @@ impl<'a> Large<'a> {
         fill::<C>(&members[leader..=leader], ballast, BALLAST_BYTES, 256).await?;
         // After this snapshot, the fill's log causes no further one.
         C::snapshot(&members, leader).await?;
-        sleep(SETTLE).await;
         Ok(Large { cluster, state_bytes: (state_mib as u64) << 20 })
     }
 

@@ -7,6 +7,7 @@ use harness::task::Result;
 
 use super::round::Round;
 use super::row::Row;
+use crate::measure::quiet_disk;
 use crate::peers::client::Operator;
 use crate::peers::crowd::{Change, Crowd};
 use crate::peers::large::Large;
@@ -15,7 +16,7 @@ use crate::peers::large::Large;
 const PACED_LENGTHS: u32 = 3;
 /// Time between two keep-alives of etcd's clients. Runs with loads of less than 2 s idle for less.
 const IDLE: Duration = Duration::from_secs(20);
-/// Time without a new connection after which a crowd has settled.
+/// How long the connections or the disk must be quiet before a measurement starts.
 const QUIET: Duration = Duration::from_secs(8);
 
 impl<'a> Round<'a> {
@@ -38,12 +39,19 @@ impl<'a> Round<'a> {
         }
     }
 
+    fn quiet_period(&self) -> Duration {
+        // Short runs only show that the rows work.
+        QUIET.min(4 * self.options.seconds)
+    }
+
     /// Measures on the shared cluster. After a failure, the next row gets a fresh cluster.
     async fn paced<C: Operator>(&mut self, shared: &mut Option<Large<'a>>, row: Row) -> Result<()> {
         let mut large = match shared.take() {
             Some(large) => large,
             None => Large::fill::<C>(self.filled::<C>(false).await?, self.options.state_mib).await?,
         };
+        // The fill and the `snapshot` row both delete gigabytes of old snapshots.
+        quiet_disk::wait(&self.options.data, self.quiet_period()).await?;
         let length = PACED_LENGTHS * self.options.seconds;
         let (figures, details) = if row == Row::CatchUp {
             large.catch_up::<C>().await?
@@ -62,15 +70,13 @@ impl<'a> Round<'a> {
     async fn crowd<C: Operator>(&mut self, row: Row) -> Result<()> {
         let options = self.options;
         let mut cluster = self.fresh::<C>(3).await?;
-        // Short runs only show that the rows work.
-        let quiet = QUIET.min(4 * options.seconds);
         let clients = options.crowd_clients.into();
         let mut crowd = Crowd::<C>::gather(
             &mut cluster,
             clients,
             options.crowd_processes.into(),
             options.crowd_timeout,
-            quiet,
+            self.quiet_period(),
         )
         .await?;
         let (failover, [pause, lost, lapsed]) = match row {
