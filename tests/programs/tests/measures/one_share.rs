@@ -108,6 +108,13 @@ impl Plan {
     fn wait(&self) -> Duration {
         2 * self.timeouts[1].max(self.timeouts[2])
     }
+
+    /// Returns how long a process that was killed can keep its shards.
+    fn vacancy(&self, timeout: Duration) -> Duration {
+        // Timers are up to a tick late in each heartbeat of three ticks. The leader takes that for stalls,
+        // which don't count as the silence of a session.
+        timeout * 4 / 3 + self.grace
+    }
 }
 
 #[derive(Default)]
@@ -169,6 +176,10 @@ struct Service<'a> {
     min_served: usize,
     /// Time at which fewer are a violation. A shard that moves has no owner for a moment.
     due: Duration,
+    /// The time when the cluster and its clients will have recovered from the latest fault.
+    recovered: Duration,
+    /// The time until which a handoff that was lost in an outage may cost a second share.
+    excused_until: Duration,
 }
 
 fn served(instances: &[Rc<Instance>]) -> usize {
@@ -189,8 +200,16 @@ impl<'a> Service<'a> {
         });
         world.leader();
         world.run_for(SECOND + 4 * plan.tick);
-        let mut service =
-            Service { world, plan, sound: Vec::new(), failing: Rc::default(), min_served: 0, due: now() };
+        let mut service = Service {
+            world,
+            plan,
+            sound: Vec::new(),
+            failing: Rc::default(),
+            min_served: 0,
+            due: now(),
+            recovered: Duration::ZERO,
+            excused_until: Duration::ZERO,
+        };
         (0..plan.sound).for_each(|_| service.add(0, plan.timeouts[0]));
         service.expect_even("the start", 0, plan.handler);
         service
@@ -212,17 +231,31 @@ impl<'a> Service<'a> {
             self.world.run_for(self.plan.tick);
             if self.failing.has_ended.take() {
                 self.world.inject(FAILING, Fault::Crash, self.plan.restart);
+                if self.plan.departure == Some(Departure::HandOver) && now() < self.recovered {
+                    self.excuse_lost_handoff();
+                }
             }
             for (number, _) in self.sound.iter().enumerate().filter(|(_, it)| it.has_ended.take()) {
                 self.world.inject(&format!("sound-{number}"), Fault::Crash, FOR_GOOD);
             }
             let served = served(&self.sound);
-            if served >= self.min_served {
+            if served >= self.min_served || now() < self.excused_until {
                 self.due = self.due.max(now() + self.plan.slack());
             }
             assert!(now() < self.due, "{TOO_COSTLY}: {served} are served in {:?}", self.plan);
         }
         goal(&self.sound)
+    }
+
+    /// Suspends the limit of one share until the effects of a lost handoff are over.
+    ///
+    /// A process that can't reach a leader exits without its handoff, which the servers see as a crash.
+    /// Handoffs don't start a crash loop, so the instance's next name gets a share while the dead name still
+    /// has one. If the instance runs a new release, it then inherits the dead name's shards, and keeps them
+    /// until it exits again. L32 allows all this, because its limit applies only to a detected crash loop.
+    fn excuse_lost_handoff(&mut self) {
+        let plan = self.plan;
+        self.excused_until = self.recovered + plan.vacancy(plan.timeouts[2]) + plan.life + plan.handler;
     }
 
     fn pass(&mut self, time: Duration) {
@@ -254,7 +287,12 @@ impl<'a> Service<'a> {
                 dice.pick([Fault::ChangeLeader, Fault::Crash, Fault::PowerCut]),
                 SECOND,
             );
-            self.due = now() + self.plan.recovery();
+            self.recovered = now() + self.plan.recovery();
+            self.due = self.recovered;
+            if now() < self.excused_until {
+                // The new leader resets the timeout of the dead process's session.
+                self.excuse_lost_handoff();
+            }
             self.pass(self.plan.recovery());
         }
     }
@@ -274,9 +312,14 @@ impl<'a> Service<'a> {
             self.pass((plan.period() + timeout) / 2);
         }
 
-        self.add(dice.below(2).min(plan.releases), later_timeout);
+        let release = dice.below(2).min(plan.releases);
+        self.add(release, later_timeout);
+        // A restart under a new label can overtake a waiting member, which at most doubles that member's wait
+        // (L32). That can't happen to a member of release 0, which has healthy peers.
+        let may_be_overtaken = release != 0 && plan.releases > 1;
+        let wait = if may_be_overtaken { 2 * plan.wait() } else { plan.wait() };
         // Some of its shards may have to come from a dead process.
-        self.expect("the share of a newcomer", plan.wait() + plan.hold() + timeout, |sound| {
+        self.expect("the share of a newcomer", wait + plan.hold() + timeout, |sound| {
             sound[plan.sound].shards() >= plan.shards / (plan.sound + 2)
         });
     }
@@ -297,9 +340,7 @@ impl<'a> Service<'a> {
             batch.iter().for_each(|instance| instance.stop.notify_one());
         }
         let vacancy = match plan.departure {
-            // Timers are up to a tick late in each heartbeat of three ticks. The leader takes that for stalls, which
-            // don't count as the silence of a session.
-            None => timeout * 4 / 3 + plan.grace,
+            None => plan.vacancy(timeout),
             Some(Departure::Restart) => plan.grace,
             Some(_) => Duration::ZERO,
         };
