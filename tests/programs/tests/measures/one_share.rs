@@ -1,7 +1,8 @@
 //! Checks that an instance in a crash loop costs the service at most one member's share of the shards.
 //!
 //! The limit applies once the grace periods of the instance's first names have expired, no matter which
-//! member names and application versions it restarts with.
+//! member names and application versions it restarts with. A handoff that is lost during an election may
+//! temporarily cost another share (see `Service::excuse_lost_handoffs`).
 //!
 //! The tests also check that this protection does no harm. A healthy new member must still get its share, and
 //! no member may be held back during a normal start, scale-out or deployment.
@@ -25,6 +26,8 @@ use super::{MS, SECOND};
 /// The cost of a run grows with its ticks, so a slow service gets a long tick.
 const TICKS_MS: [u32; 4] = [25, 100, 400, 1_600];
 const DEPLOYMENT_PAUSE: Duration = Duration::from_secs(120);
+/// How long a member that stops waits for the cluster before it exits anyway.
+const LEAVE_LIMIT: Duration = Duration::from_secs(6);
 const FOR_GOOD: Duration = Duration::from_secs(1 << 20);
 const FAILING: &str = "failing";
 const TOO_COSTLY: &str = "the failing instance costs more than one share";
@@ -93,6 +96,11 @@ impl Plan {
         if self.releases == 0 { Duration::ZERO } else { DEPLOYMENT_PAUSE }
     }
 
+    /// Returns the number of shards that the failing instance may have.
+    fn share(&self) -> usize {
+        self.shards.div_ceil(self.sound + 1)
+    }
+
     fn period(&self) -> Duration {
         self.life + self.restart
     }
@@ -124,6 +132,8 @@ struct Instance {
     stop: Notify,
     /// Whether its process waits to be killed.
     has_ended: Cell<bool>,
+    /// The time when its latest process began to stop.
+    stopped_at: Cell<Duration>,
 }
 
 impl Instance {
@@ -141,6 +151,7 @@ impl Instance {
             } else {
                 self.stop.notified().await;
             }
+            self.stopped_at.set(now());
             match plan.departure {
                 Some(departure) => departure,
                 None => self.end().await,
@@ -178,7 +189,9 @@ struct Service<'a> {
     due: Duration,
     /// The time when the cluster and its clients will have recovered from the latest fault.
     recovered: Duration,
-    /// The time until which a handoff that was lost in an outage may cost a second share.
+    /// The number of recent handoffs that were lost in an outage. Each may cost another share.
+    lost_handoffs: usize,
+    /// The time when those handoffs must no longer have any effect.
     excused_until: Duration,
 }
 
@@ -208,6 +221,7 @@ impl<'a> Service<'a> {
             min_served: 0,
             due: now(),
             recovered: Duration::ZERO,
+            lost_handoffs: 0,
             excused_until: Duration::ZERO,
         };
         (0..plan.sound).for_each(|_| service.add(0, plan.timeouts[0]));
@@ -231,15 +245,20 @@ impl<'a> Service<'a> {
             self.world.run_for(self.plan.tick);
             if self.failing.has_ended.take() {
                 self.world.inject(FAILING, Fault::Crash, self.plan.restart);
-                if self.plan.departure == Some(Departure::HandOver) && now() < self.recovered {
-                    self.excuse_lost_handoff();
+                let gave_up = now() < self.recovered && now() >= self.failing.stopped_at.get() + LEAVE_LIMIT;
+                if gave_up && self.plan.departure == Some(Departure::HandOver) {
+                    self.lost_handoffs += 1;
+                    self.excuse_lost_handoffs();
                 }
+            }
+            if now() >= self.excused_until {
+                self.lost_handoffs = 0;
             }
             for (number, _) in self.sound.iter().enumerate().filter(|(_, it)| it.has_ended.take()) {
                 self.world.inject(&format!("sound-{number}"), Fault::Crash, FOR_GOOD);
             }
             let served = served(&self.sound);
-            if served >= self.min_served || now() < self.excused_until {
+            if served + self.lost_handoffs * self.plan.share() >= self.min_served {
                 self.due = self.due.max(now() + self.plan.slack());
             }
             assert!(now() < self.due, "{TOO_COSTLY}: {served} are served in {:?}", self.plan);
@@ -247,13 +266,14 @@ impl<'a> Service<'a> {
         goal(&self.sound)
     }
 
-    /// Suspends the limit of one share until the effects of a lost handoff are over.
+    /// Sets the time until which the lost handoffs may cost extra shares.
     ///
     /// A process that can't reach a leader exits without its handoff, which the servers see as a crash.
     /// Handoffs don't start a crash loop, so the instance's next name gets a share while the dead name still
-    /// has one. If the instance runs a new release, it then inherits the dead name's shards, and keeps them
-    /// until it exits again. L32 allows all this, because its limit applies only to a detected crash loop.
-    fn excuse_lost_handoff(&mut self) {
+    /// has one. If the instance's release differs from that of the healthy members, the next name then
+    /// inherits the dead name's shards, and keeps them until it exits too. L32 allows this, because it
+    /// doesn't limit the names that joined before a crash loop was detected.
+    fn excuse_lost_handoffs(&mut self) {
         let plan = self.plan;
         self.excused_until = self.recovered + plan.vacancy(plan.timeouts[2]) + plan.life + plan.handler;
     }
@@ -289,9 +309,9 @@ impl<'a> Service<'a> {
             );
             self.recovered = now() + self.plan.recovery();
             self.due = self.recovered;
-            if now() < self.excused_until {
+            if self.lost_handoffs > 0 {
                 // The new leader resets the timeout of the dead process's session.
-                self.excuse_lost_handoff();
+                self.excuse_lost_handoffs();
             }
             self.pass(self.plan.recovery());
         }
@@ -306,7 +326,7 @@ impl<'a> Service<'a> {
             failing.serve(&process, plan, release, timeout).await
         });
         self.pass(plan.first_names());
-        self.min_served = plan.shards - plan.shards.div_ceil(plan.sound + 1);
+        self.min_served = plan.shards - plan.share();
         for _ in 0..3 {
             self.upset(dice);
             self.pass((plan.period() + timeout) / 2);
@@ -315,7 +335,8 @@ impl<'a> Service<'a> {
         let release = dice.below(2).min(plan.releases);
         self.add(release, later_timeout);
         // A restart under a new label can overtake a waiting member, which at most doubles that member's wait
-        // (L32). That can't happen to a member of release 0, which has healthy peers.
+        // (L32). A newcomer with release 0 is never overtaken, because other members already run that clean
+        // release, so it doesn't wait at all.
         let may_be_overtaken = release != 0 && plan.releases > 1;
         let wait = if may_be_overtaken { 2 * plan.wait() } else { plan.wait() };
         // Some of its shards may have to come from a dead process.
