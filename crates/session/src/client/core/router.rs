@@ -52,6 +52,9 @@ pub(super) struct Router {
     reported: usize,
     /// The log index of the cluster configuration that the reported addresses came from.
     configuration: Index,
+    /// Whether the reported addresses are known to be incomplete, because another server reported a different
+    /// address for the same configuration. A server that has just moved may report only itself (U8).
+    is_partial: bool,
     /// The position in `servers` of the next server in the rotation.
     cursor: usize,
     hint: Option<Address>,
@@ -93,6 +96,7 @@ impl Router {
             servers,
             reported: 0,
             configuration: Index::ZERO,
+            is_partial: false,
             cursor,
             hint: None,
             free_hint: true,
@@ -121,8 +125,11 @@ impl Router {
         // cluster at the time.
         let is_outdated = (configuration, addresses.len()) <= (self.configuration, self.reported);
         if addresses.is_empty() || is_outdated {
+            let has_unknown = addresses.iter().any(|server| !self.reported().contains(server));
+            self.is_partial |= has_unknown && configuration == self.configuration;
             return;
         }
+        self.is_partial = false;
         self.reported = addresses.len();
         self.configuration = configuration;
         let others = self.named.iter().filter(|server| !addresses.contains(server));
@@ -352,8 +359,12 @@ impl Router {
         // Count only the cluster's current addresses, because its former ones may now belong to any other
         // server.
         let current = if self.reported > 0 { &self.servers[..self.reported] } else { &self.servers[..] };
-        let foreign = current.iter().filter(|server| self.foreign.contains(server)).count();
-        foreign * 2 > current.len()
+        let is_mostly_foreign = |servers: &[Address]| {
+            servers.iter().filter(|server| self.foreign.contains(server)).count() * 2 > servers.len()
+        };
+        // Most of a partial list may be only a minority of the cluster, so the configured addresses must
+        // confirm the result.
+        is_mostly_foreign(current) && (!self.is_partial || is_mostly_foreign(&self.servers))
     }
 
     /// Records how long an attempt waited for a server that may just be busy.
@@ -549,6 +560,32 @@ mod tests {
         assert!(router.is_lost(&"b".into()));
         router.found();
         assert!(!router.is_lost(&"b".into()));
+    }
+
+    fn report(router: &mut Router, configuration: u64, addresses: &[&str]) {
+        let addresses = addresses.iter().copied().map(Address::from).collect();
+        router.learn(Servers { configuration: Index(configuration), addresses });
+    }
+
+    #[test]
+    fn one_foreign_server_is_not_the_cluster_even_if_it_reported_only_itself() {
+        let mut router = router();
+        report(&mut router, 7, &["a"]);
+        report(&mut router, 7, &["b"]);
+        assert!(!router.is_lost(&"a".into()));
+        assert!(router.is_lost(&"b".into()));
+    }
+
+    #[test]
+    fn a_cluster_that_shrank_to_one_server_is_lost_with_that_server() {
+        let mut router = router();
+        report(&mut router, 7, &["a"]);
+        report(&mut router, 7, &["b"]);
+        report(&mut router, 9, &["a"]);
+        // Neither a lagging server nor a repetition makes the list partial.
+        report(&mut router, 7, &["a", "b", "c"]);
+        report(&mut router, 9, &["a"]);
+        assert!(router.is_lost(&"a".into()));
     }
 
     /// Found by a test of the binary: another cluster at former addresses of this one ended the session.
