@@ -236,7 +236,7 @@ pub enum ClientResponse {
     /// The result of a [`Manage`] request.
     Managed(Managed),
     /// The current addresses of the cluster's servers. A server sends them after the handshake, and again
-    /// whenever they change.
+    /// when a new configuration is committed.
     Servers(Servers),
     /// Identifies the history of the server's log. A server only sends this to clients that sent [`Seen`].
     History(History),

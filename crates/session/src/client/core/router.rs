@@ -52,9 +52,9 @@ pub(super) struct Router {
     reported: usize,
     /// The log index of the cluster configuration that the reported addresses came from.
     configuration: Index,
-    /// Whether the reported addresses are known to be incomplete, because another server reported a different
-    /// address for the same configuration. A server that has just moved may report only itself (U8).
-    is_partial: bool,
+    /// Whether the cluster reported only one address, and then a different one for the same configuration.
+    /// That suggests a larger cluster, because a server that has just moved may report only itself (U8).
+    may_be_partial: bool,
     /// The position in `servers` of the next server in the rotation.
     cursor: usize,
     hint: Option<Address>,
@@ -96,7 +96,7 @@ impl Router {
             servers,
             reported: 0,
             configuration: Index::ZERO,
-            is_partial: false,
+            may_be_partial: false,
             cursor,
             hint: None,
             free_hint: true,
@@ -126,10 +126,10 @@ impl Router {
         let is_outdated = (configuration, addresses.len()) <= (self.configuration, self.reported);
         if addresses.is_empty() || is_outdated {
             let has_unknown = addresses.iter().any(|server| !self.reported().contains(server));
-            self.is_partial |= has_unknown && configuration == self.configuration;
+            self.may_be_partial |= has_unknown && self.reported == 1 && configuration == self.configuration;
             return;
         }
-        self.is_partial = false;
+        self.may_be_partial = false;
         self.reported = addresses.len();
         self.configuration = configuration;
         let others = self.named.iter().filter(|server| !addresses.contains(server));
@@ -362,9 +362,8 @@ impl Router {
         let is_mostly_foreign = |servers: &[Address]| {
             servers.iter().filter(|server| self.foreign.contains(server)).count() * 2 > servers.len()
         };
-        // Most of a partial list may be only a minority of the cluster, so the configured addresses must
-        // confirm the result.
-        is_mostly_foreign(current) && (!self.is_partial || is_mostly_foreign(&self.servers))
+        // If the one reported address may be just one of several members, count the configured addresses too.
+        is_mostly_foreign(current) && (!self.may_be_partial || is_mostly_foreign(&self.servers))
     }
 
     /// Records how long an attempt waited for a server that may just be busy.
@@ -586,6 +585,14 @@ mod tests {
         report(&mut router, 7, &["a", "b", "c"]);
         report(&mut router, 9, &["a"]);
         assert!(router.is_lost(&"a".into()));
+    }
+
+    #[test]
+    fn a_move_does_not_let_dead_configured_addresses_hide_a_replaced_cluster() {
+        let mut router = router();
+        report(&mut router, 7, &["d", "e", "f"]);
+        report(&mut router, 7, &["moved", "e", "f"]);
+        assert!(!router.is_lost(&"e".into()) && router.is_lost(&"f".into()));
     }
 
     /// Found by a test of the binary: another cluster at former addresses of this one ended the session.
