@@ -141,6 +141,12 @@ impl Instance {
         Rc::strong_count(&self.handlers) - 1
     }
 
+    /// Returns whether a process that just exited gave up on telling the cluster, because of an outage that
+    /// lasts until `recovered`. The servers see such an exit as a crash.
+    fn gave_up(&self, recovered: Duration) -> bool {
+        (self.stopped_at.get() + LEAVE_LIMIT..recovered).contains(&now())
+    }
+
     async fn serve(&self, process: &Process, plan: Plan, release: u32, timeout: Duration) -> Result {
         let atomix = process.client().session_timeout(timeout).connect(process.servers()).await?;
         let shards = atomix.shards::<()>("/orders", plan.shards as u32).await?;
@@ -193,6 +199,8 @@ struct Service<'a> {
     lost_handoffs: usize,
     /// The time when those handoffs must no longer have any effect.
     excused_until: Duration,
+    /// Whether a healthy instance exited during an outage, without the cluster learning of it.
+    has_lost_departure: bool,
 }
 
 fn served(instances: &[Rc<Instance>]) -> usize {
@@ -223,6 +231,7 @@ impl<'a> Service<'a> {
             recovered: Duration::ZERO,
             lost_handoffs: 0,
             excused_until: Duration::ZERO,
+            has_lost_departure: false,
         };
         (0..plan.sound).for_each(|_| service.add(0, plan.timeouts[0]));
         service.expect_even("the start", 0, plan.handler);
@@ -245,8 +254,7 @@ impl<'a> Service<'a> {
             self.world.run_for(self.plan.tick);
             if self.failing.has_ended.take() {
                 self.world.inject(FAILING, Fault::Crash, self.plan.restart);
-                let gave_up = now() < self.recovered && now() >= self.failing.stopped_at.get() + LEAVE_LIMIT;
-                if gave_up && self.plan.departure == Some(Departure::HandOver) {
+                if self.failing.gave_up(self.recovered) && self.plan.departure == Some(Departure::HandOver) {
                     self.lost_handoffs += 1;
                     self.excuse_lost_handoffs();
                 }
@@ -254,7 +262,8 @@ impl<'a> Service<'a> {
             if now() >= self.excused_until {
                 self.lost_handoffs = 0;
             }
-            for (number, _) in self.sound.iter().enumerate().filter(|(_, it)| it.has_ended.take()) {
+            for (number, instance) in self.sound.iter().enumerate().filter(|(_, it)| it.has_ended.take()) {
+                self.has_lost_departure |= instance.gave_up(self.recovered);
                 self.world.inject(&format!("sound-{number}"), Fault::Crash, FOR_GOOD);
             }
             let served = served(&self.sound);
@@ -360,7 +369,7 @@ impl<'a> Service<'a> {
             self.pass(plan.restart);
             batch.iter().for_each(|instance| instance.stop.notify_one());
         }
-        let vacancy = match plan.departure {
+        let vacancy = match plan.departure.filter(|_| !self.has_lost_departure) {
             None => plan.vacancy(timeout),
             Some(Departure::Restart) => plan.grace,
             Some(_) => Duration::ZERO,
