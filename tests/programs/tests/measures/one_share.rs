@@ -26,7 +26,7 @@ use super::{MS, SECOND};
 /// The cost of a run grows with its ticks, so a slow service gets a long tick.
 const TICKS_MS: [u32; 4] = [25, 100, 400, 1_600];
 const DEPLOYMENT_PAUSE: Duration = Duration::from_secs(120);
-/// How long a member that stops waits for the cluster before it exits anyway.
+/// How long a stopping member waits for the cluster before it exits anyway.
 const LEAVE_LIMIT: Duration = Duration::from_secs(6);
 const FOR_GOOD: Duration = Duration::from_secs(1 << 20);
 const FAILING: &str = "failing";
