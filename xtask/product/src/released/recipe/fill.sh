@@ -89,6 +89,15 @@ tasks() {
     until_it_prints tasks work $at/once --stop-timeout 100ms -- sh -c 'echo; sleep 600'
     for task in outdated latest; do atomix tasks submit $at/once $task --key report --rerun 2>/dev/null; done
 
+    # In 0.1.6, a rerun keeps the due time and the priority of the waiting task.
+    atomix tasks submit $at/rerun routine --key sync --rerun --delay $century
+    atomix tasks submit $at/rerun urgent --key sync --rerun --priority 5 2>/dev/null
+
+    # A later version may reject these settings and this cron step, but must still load them.
+    http PUT tasks/settings$at/zero --fail -d '{"patience_ms": 0, "time_limit_ms": 0}'
+    command atomix tasks schedule $at/zero rare report --cron '* */90,0-59 * * * *' --time-zone UTC --key rare >/dev/null 2>&1 & local rare=$!
+    await atomix tasks show $at/zero --key rare; kill $rare; wait $rare || true
+
     has_task() { atomix tasks show $at/jobs --key $1; }
     command atomix tasks schedule $at/jobs often digest --every 1s --key often >/dev/null 2>&1 & local often=$!
     command atomix tasks schedule $at/jobs cron report --cron '* * * * * *' --time-zone Europe/Berlin --key cron >/dev/null 2>&1 &
@@ -174,13 +183,13 @@ last_attempts() {
     begin_long_task() { atomix tasks submit $queue long-$HALF --priority 2; long=$(take_task busy $queue); }
     finish_next() { task=$(take_task $1 $queue); [ -z "$task" ] || complete_task $queue "$task"; }
 
-    # After a single failure, the worker asks again while its peer is busy. In 0.1.5, the last attempt waits for the peer.
+    # After a single failure, the worker asks again while its peer is busy. In 0.1.6, it gets the last attempt.
     queue=$under/waited
     submit retried; begin_long_task
     fail_task failing $queue; fail_task failing $queue
     complete_task $queue "$long"; finish_next busy
 
-    # The same, but there is a newer task. In 0.1.5, the worker gets that one, and the last attempt stays in the queue.
+    # The same, but there is a newer task.
     queue=$under/passed-over
     submit retried; begin_long_task
     fail_task failing $queue; submit newer; finish_next failing
@@ -193,6 +202,14 @@ last_attempts() {
     atomix tasks submit $queue short --priority 2; finish_next busy
     begin_long_task; submit newer; fail_task failing $queue
     complete_task $queue "$long"
+
+    # A worker that keeps failing asks again after a few seconds. In 0.1.6, the last attempts still wait for its busy peer.
+    queue=$under/long-wait
+    begin_long_task
+    for task in 1 2 3; do submit failed-$task; done
+    for task in 1 2 3 4; do fail_task failing $queue; done
+    sleep 5; fail_task failing $queue
+    complete_task $queue "$long"; finish_next busy
 
     # These entries of the log depend on the failures and the workers that the snapshot has recorded.
     if [ $HALF = late ]; then
@@ -230,7 +247,10 @@ absent_caller() {
 # The cluster keeps an ended hold, and the time of the last backup. A backup takes a snapshot, so only the early half has one.
 records() {
     atomix upgrade hold --for 7d; atomix upgrade finish
-    if [ $HALF = early ]; then atomix backup early.backup 2>/dev/null; fi
+    if [ $HALF = early ]; then
+        atomix backup early.backup 2>/dev/null
+        command atomix export /early --from early.backup >"$OWN_DATA/export.jsonl" 2>/dev/null
+    fi
 }
 
 # A member of shards fails until its shard has passed a trial at the other member. Both members run on after this script.
@@ -283,7 +303,7 @@ crash_twice() {
 # A new name waits for two session timeouts during a crash loop. These options make that wait short or long.
 short_wait=(--session-timeout 8s --restart-grace 7d) long_wait=(--session-timeout 30s --restart-grace 7d)
 
-# The whole fleet returns under new names. In 0.1.5, the first member whose wait ends takes the shards that the second one serves.
+# The whole fleet returns under new names. In 0.1.6, each member keeps the shards that it serves.
 recovered_fleet() {
     crash_twice --restart-grace 0s
     join_shards first "${short_wait[@]}"; join_shards second "${long_wait[@]}"
@@ -291,7 +311,7 @@ recovered_fleet() {
     leave_shards second first
 }
 
-# A fix is deployed after a canary crashed. In 0.1.5, the fix waits, so an old member gets all shards and the fix has no grace period.
+# A fix is deployed after a canary crashed.
 deployed_fix() {
     join_shards old-1 --release v1 "${long_wait[@]}"; join_shards old-2 --release v1 --hand-over --session-timeout 30s
     crash_twice --release v2 --restart-grace 0s
@@ -306,6 +326,13 @@ replaced_names() {
     join_shards successor "${short_wait[@]}"
     await member_matches successor '"suspension":null'; settle_shards
     leave_shards successor steady
+}
+
+# An instance of the old version is added next to a canary. In 0.1.6, it waits for the deployment's pause to end.
+added_beside_canary() {
+    join_shards old-1 --release v1 "${long_wait[@]}"; join_shards canary --release v2 "${long_wait[@]}"
+    join_shards old-2 --release v1 "${long_wait[@]}"
+    leave_shards old-2 canary old-1
 }
 
 # A member is still waiting when the half ends. Both members run on after this script.
@@ -386,12 +413,13 @@ passing_state() {
 await_gateways
 rules; members; collections; coordination; tasks; imported_tasks; transactions; etcd_store; ended_session
 http_session; http_worker; absent_caller; records
-outcomes; last_attempts; odd_tokens; crash_loops recovered_fleet deployed_fix replaced_names
+outcomes; last_attempts; odd_tokens; crash_loops recovered_fleet deployed_fix replaced_names added_beside_canary
 compat-fleet write-stored "$OWN_DATA/fleet" $at
 compat-orders write-stored "$OWN_DATA/halls" $at
 if [ $HALF = late ]; then
     atomix map put /early/text user-10 "changed after the snapshot"; atomix map remove /early/text user-11
     etcd kv/put '{"key": "'$(b64 early/one)'", "value": "'$(b64 changed)'"}' --fail
+    compat-kiosk write-stored "$OWN_DATA/kiosk"
     next_token /more/lock >"$RELEASE/token"
 fi
 sick_member; crash_loops waiting_member; passing_state

@@ -49,11 +49,22 @@ coordination() {
 queues() {
     # The queue has these tasks already.
     atomix import "$OWN_DATA$at.jsonl" --append >/dev/null 2>&1
-    for queue in mails ordered once invoices imported jobs to-ship tasks; do
+    for queue in mails ordered once rerun zero invoices imported jobs to-ship tasks; do
         show tasks status $at/$queue --json | stable
         show tasks list $at/$queue --json | stable
     done
     for queue in items queue outbox mails; do drain $at/$queue; done
+}
+
+# The release's export of /early imports in full.
+imported_export() {
+    local at=/copy
+    atomix import "$OWN_DATA/export.jsonl" --to $at >/dev/null 2>&1
+    collections | sed -E 's/"version":[0-9]+/"version":"new"/g'
+    for queue in mails ordered once rerun; do
+        echo "tasks of $at/$queue:"; atomix tasks list $at/$queue --json | grep -oE '"(task|key|state)":"[^"]*"'
+    done
+    drain $at/items
 }
 
 # A repeat gets the first answer, and changes nothing.
@@ -75,7 +86,7 @@ outcomes() {
 # Prints the tasks that are left in a queue, and those that were completed.
 show_history() { show tasks list $1 --json | stable; show set list $1-done; }
 
-last_attempts() { for queue in waited passed-over keeps-failing; do show_history /last-attempts$at/$queue; done; }
+last_attempts() { for queue in waited passed-over keeps-failing long-wait; do show_history /last-attempts$at/$queue; done; }
 
 odd_tokens() (
     start_restored_cluster
@@ -83,10 +94,14 @@ odd_tokens() (
     stop_restored_cluster
 )
 
-# The members of the first three histories are absent, so their shards stay put. Those of the last one are still to time out.
+# The members of the first four histories are absent, so their shards stay put. Those of the last one are still to time out.
 crash_loops() {
-    for shards in /crash-loops$at/{recovered_fleet,deployed_fix,replaced_names}; do show shards status $shards --json | stable; done
-    for shards in /crash-loops$at/{recovered_fleet,deployed_fix,replaced_names,waiting_member}; do show map list $shards-grants --json; done
+    for shards in /crash-loops$at/{recovered_fleet,deployed_fix,replaced_names,added_beside_canary}; do
+        show shards status $shards --json | stable
+    done
+    for shards in /crash-loops$at/{recovered_fleet,deployed_fix,replaced_names,added_beside_canary,waiting_member}; do
+        show map list $shards-grants --json
+    done
 }
 
 # The session of the caller over HTTP still has its grants, unless a restore has ended it.
@@ -155,6 +170,7 @@ for at in /early /late; do
     outcomes; last_attempts; crash_loops
     check_id $at/ids
 done
+imported_export
 etcd_store early 10
 etcd_store late 20
 show permit list --json
@@ -164,6 +180,7 @@ if ! is_restored; then
     echo "members:"; atomix member list --json | grep -E '"(server|kind|address|priority|configuration)"'
     compat-orders read-stored "$OWN_DATA/halls"
     compat-fleet read-stored "$OWN_DATA/fleet"
+    compat-kiosk read-stored "$OWN_DATA/kiosk"
     odd_tokens
     atomix status --json | grep backup_age_seconds >/dev/null || fail "the time of the last backup is lost"
 fi
