@@ -1,4 +1,4 @@
-# From the root of the repository: docker build -f docs/operations/deploy/Dockerfile -t atomix:0.1.6 .
+# From the root of the repository: docker build -f docs/operations/deploy/Dockerfile -t atomix:0.2.0 .
 FROM rust:1.95-bookworm AS build
 WORKDIR /src
 COPY . .

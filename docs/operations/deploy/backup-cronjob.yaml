@@ -47,7 +47,7 @@ spec:
             seccompProfile: { type: RuntimeDefault }
           containers:
             - name: backup
-              image: atomix:0.1.6
+              image: atomix:0.2.0
               securityContext:
                 allowPrivilegeEscalation: false
                 readOnlyRootFilesystem: true

@@ -85,7 +85,7 @@ spec:
           whenUnsatisfiable: ScheduleAnyway
       containers:
         - name: atomix
-          image: atomix:0.1.6
+          image: atomix:0.2.0
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
