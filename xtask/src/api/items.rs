@@ -19,7 +19,7 @@ pub(super) const TOOLCHAIN: &str = "Rust 1.95";
 const INTERNAL_CRATE: &str = "atomix-engine";
 const INTERNAL_MODULE: &str = "atomix_testkit::sim::";
 
-const FLAGS: &str = "-Z unstable-options --output-format json --document-hidden-items --cap-lints allow";
+const FLAGS: &str = "-Z unstable-options --output-format json --cap-lints allow";
 
 /// Stands in for rustdoc, and skips the crates that are not listed. Only rustdoc may see `RUSTC_BOOTSTRAP`:
 /// the build script of `proc-macro2` watches it, so cargo would compile nearly everything again.

@@ -2,17 +2,16 @@
 //! a diff.
 //!
 //! Each crate has a file that lists its items with all features enabled. A re-export from another crate takes
-//! only one line, and its members appear in the other crate's file. Hidden items are [listed
-//! separately](hidden).
+//! only one line, and its members appear in the other crate's file. Hidden items aren't public API, so they
+//! aren't listed.
 
-mod hidden;
 mod items;
 mod sizes;
 
 use std::collections::BTreeSet;
 
 use crate::copy::{self, Files};
-use crate::task::{Context as _, End, Result, root};
+use crate::task::{End, Result, root};
 
 const FOLDER: &str = "xtask/api";
 const SIZES: &str = "sizes.txt";
@@ -25,16 +24,8 @@ pub(crate) fn run(check: bool) -> Result<End> {
     }
     let folder = root().join(FOLDER);
     let recorded = if folder.exists() { copy::read(&folder)? } else { Files::new() };
-    let mut current = Files::new();
-    for (name, listing) in items::list()? {
-        let (documented, hidden_items) = hidden::split(&listing);
-        let path = format!("hidden/{name}");
-        let hidden_file = hidden::file(text(&recorded, &path), &documented, &hidden_items).context(&path)?;
-        if !hidden_file.is_empty() {
-            current.insert(path, hidden_file.into_bytes());
-        }
-        current.insert(name, documented.into_bytes());
-    }
+    let mut current =
+        Files::from_iter(items::list()?.into_iter().map(|(name, text)| (name, text.into_bytes())));
     current.insert(SIZES.into(), sizes::table(text(&recorded, SIZES))?.into_bytes());
 
     print!("{}", difference(&recorded, &current));

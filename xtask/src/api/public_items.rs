@@ -1,41 +1,18 @@
 //! The `public-items` binary, which prints the public items in a rustdoc JSON file for `cargo xtask api`.
-//!
-//! If an item is hidden from the documentation, its line starts with `#[doc(hidden)]`. Items inside a hidden
-//! module, type or `impl` block also count as hidden.
 
 use std::collections::HashSet;
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use public_api::{Builder, PublicItem};
-use serde_json::Value;
-
-const HIDDEN: &str = "#[doc(hidden)]";
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
 fn main() -> Result<()> {
     let json = PathBuf::from(std::env::args_os().nth(1).ok_or("usage: public-items FILE")?);
-    let documented: HashSet<String> = lines(&copy_without_hidden_items(&json)?)?.into_iter().collect();
     for line in lines(&json)? {
-        if documented.contains(&line) {
-            println!("{line}");
-        } else {
-            println!("{HIDDEN} {line}");
-        }
+        println!("{line}");
     }
     Ok(())
-}
-
-/// Writes a copy of the file without the items that are marked as hidden, and returns its path. `public-api`
-/// skips an item that is missing, along with everything that can only be reached through it.
-fn copy_without_hidden_items(json: &Path) -> Result<PathBuf> {
-    let mut description: Value = serde_json::from_slice(&fs::read(json)?)?;
-    let items = description["index"].as_object_mut().ok_or("the file has no index of items")?;
-    items.retain(|_, item| !item["attrs"].to_string().contains(HIDDEN));
-    let copy = json.with_extension("documented.json");
-    fs::write(&copy, serde_json::to_vec(&description)?)?;
-    Ok(copy)
 }
 
 fn lines(json: &Path) -> Result<Vec<String>> {
