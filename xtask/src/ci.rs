@@ -48,7 +48,7 @@ const FOREGROUND: &[(&str, &str)] = &[
     ("old data", "xtask released data"),
     ("old users", "xtask released programs"),
     ("old API", "xtask released interfaces"),
-    ("upgrade", "xtask released upgrade --newest"),
+    ("upgrade", "xtask released upgrade"),
     ("kills", "xtask killpoints --points 30"),
     ("eio", "xtask killpoints --eio"),
     ("powercuts", "xtask powercut --cuts 40"),

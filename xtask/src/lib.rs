@@ -8,6 +8,7 @@ extern crate harness;
 
 mod api;
 mod bench;
+pub mod breaks;
 mod campaign;
 mod chart;
 mod check;
@@ -45,7 +46,7 @@ enum Task {
     Check(check::Arguments),
     /// Check everything that must hold before a change goes in; write nothing
     Ci(ci::Arguments),
-    /// Run what takes too long for CI: the tests at their full size, new seeds, all upgrades and planted bugs
+    /// Run what takes too long for CI: the tests at their full size, new seeds, old releases and planted bugs
     Campaign(campaign::Arguments),
     /// Run the tests that `cargo test` ignores because they need a tool, if this machine has it
     Ignored(ignored::Arguments),

@@ -36,14 +36,12 @@ pub(crate) fn run() -> Result<End> {
     let folder = root().join(FOLDER);
     let chart = copy::read(&folder.join("chart"))?;
     lint(&folder.join("chart"))?;
-    for released in released_charts()? {
-        // `helm upgrade --reuse-values` uses the old chart's defaults, so newer values are unset.
-        let mut upgraded = chart.clone();
-        upgraded.insert("values.yaml".into(), fs::read(released.join("values.yaml"))?);
-        let copy = Metadata::load()?.target_directory.join("released/chart");
-        copy::write(&copy, &upgraded)?;
-        lint(&copy).context(format!("with the values in {}", released.display()))?;
-    }
+    // `helm upgrade --reuse-values` uses the old chart's defaults, so newer values are unset.
+    let mut upgraded = chart.clone();
+    upgraded.insert("values.yaml".into(), fs::read(released_chart()?.join("values.yaml"))?);
+    let copy = Metadata::load()?.target_directory.join("released/chart");
+    copy::write(&copy, &upgraded)?;
+    lint(&copy).context("with the released values")?;
 
     for (name, arguments) in MANIFESTS {
         let rendered = output(helm(&["template", "atomix", "chart"]).args(arguments))?;
@@ -61,13 +59,14 @@ fn lint(chart: &Path) -> Result<()> {
     pass(helm(&["lint", "--strict", "--quiet"]).arg(chart).args(ALL_PARTS))
 }
 
-/// Returns the folders that hold the values and the schema of each released chart.
-fn released_charts() -> Result<Vec<PathBuf>> {
+/// Returns the folder with the released chart's values and schema. Only the latest release has one.
+fn released_chart() -> Result<PathBuf> {
     let mut charts = Vec::new();
     for release in fs::read_dir(root().join("tests/released"))? {
         charts.extend(Some(release?.path().join("chart")).filter(|chart| chart.is_dir()));
     }
-    Ok(charts)
+    ensure!(charts.len() == 1, "exactly one release must have a chart, but found {charts:?}");
+    Ok(charts.remove(0))
 }
 
 fn helm(arguments: &[&str]) -> Command {
@@ -91,6 +90,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
+    use crate::breaks;
 
     /// Returns the values of a released schema that the present one has dropped, or accepts with fewer types.
     fn lost_values(released: &Value, present: &Value) -> Vec<String> {
@@ -112,17 +112,15 @@ mod tests {
         let schema = |chart: &Path| -> Value {
             serde_json::from_slice(&fs::read(chart.join("values.schema.json")).unwrap()).unwrap()
         };
-        let (charts, present) = (released_charts().unwrap(), schema(&root().join(FOLDER).join("chart")));
-        assert!(!charts.is_empty());
-        for chart in charts {
-            let released = schema(&chart);
-            assert_eq!(lost_values(&released, &present), [""; 0], "lost since {}", chart.display());
+        let released = schema(&released_chart().unwrap());
+        let breaks = breaks::load().unwrap();
+        let lost = lost_values(&released, &schema(&root().join(FOLDER).join("chart")));
+        breaks::expect_listed(&lost, breaks.iter().flat_map(|entry| &entry.chart_values)).unwrap();
 
-            let mut broken = present.clone();
-            broken["properties"]["tls"]["properties"].as_object_mut().unwrap().remove("secret");
-            broken["properties"]["user"]["type"] = json!("integer");
-            assert_eq!(lost_values(&released, &broken), ["tls.secret", "user"]);
-        }
+        let mut broken = released.clone();
+        broken["properties"]["tls"]["properties"].as_object_mut().unwrap().remove("secret");
+        broken["properties"]["user"]["type"] = json!("integer");
+        assert_eq!(lost_values(&released, &broken), ["tls.secret", "user"]);
     }
 
     /// Returns the dotted names of all values in a schema.

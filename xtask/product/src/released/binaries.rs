@@ -1,8 +1,9 @@
-//! Builds the test programs of all releases as additional members of a [`Mirror`] of this workspace.
+//! Builds the test programs of the latest release as additional members of a [`Mirror`] of this workspace.
 
-use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
+
+use xtask::breaks;
 
 use super::release::{PROGRAMS, Release};
 use crate::command::{cargo, output, pass, words};
@@ -14,18 +15,17 @@ use crate::task::{Context as _, Result};
 /// Outside crates that the programs get as this workspace declares them. With other features, cargo would
 /// compile their users again.
 const SHARED: [&str; 4] = ["bytes", "serde", "thiserror", "tokio"];
-/// Default features of the crate `atomix` in all releases.
+/// Default features of the crate `atomix` in the release.
 const DEFAULT_FEATURES: [&str; 6] = ["collections", "coordination", "file", "messaging", "tcp", "variables"];
 
 /// All programs, built.
 pub(super) struct Binaries {
     mirror: Mirror,
-    programs: Vec<Program>,
+    pub(super) programs: Vec<Program>,
 }
 
-/// One package of a release.
+/// One package of the release.
 pub(super) struct Program {
-    release: String,
     /// Name of the package and of its binary.
     pub(super) name: String,
     /// Its folder in the release.
@@ -35,22 +35,14 @@ pub(super) struct Program {
 
 impl Binaries {
     /// Updates the mirror, and builds all programs.
-    pub(super) fn build(releases: &[Release]) -> Result<Binaries> {
+    pub(super) fn build(release: &Release) -> Result<Binaries> {
         let mirror = Mirror::new(&Metadata::load()?.target_directory, "released/mirror");
         let mut binaries = Binaries { mirror, programs: Vec::new() };
-        for release in releases.iter().filter(|release| release.has(PROGRAMS)) {
-            binaries.add(release).context(&release.name)?;
-        }
-        binaries.remove_others(releases)?;
-        binaries.mirror.write_root("programs/*/*")?;
+        binaries.add(release).context(&release.name)?;
+        binaries.mirror.write_root("programs/*")?;
         let mut build = binaries.cargo("build --quiet", &binaries.programs);
         pass(build.args(binaries.programs.iter().flat_map(|program| ["--bin", &program.name])))?;
         Ok(binaries)
-    }
-
-    /// Returns the programs of a release.
-    pub(super) fn programs(&self, release: &Release) -> impl Iterator<Item = &Program> {
-        self.programs.iter().filter(|program| program.release == release.name)
     }
 
     /// Returns the folder with the binaries of all programs.
@@ -85,24 +77,14 @@ impl Binaries {
         command
     }
 
-    /// Removes the copies of folders that are gone, as on another branch. They would stay members.
-    fn remove_others(&self, releases: &[Release]) -> Result<()> {
-        for entry in fs::read_dir(self.mirror.folder().join("programs"))? {
-            let copy = entry?.path();
-            if !releases.iter().any(|release| release.has(PROGRAMS) && copy.ends_with(&release.name)) {
-                fs::remove_dir_all(copy)?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Copies the programs of a release. Their sources stay as they are. Their manifests get the declarations
-    /// of their own workspace.
+    /// Copies the programs, and makes the upgrade steps of the deliberate breaks in the copy. The manifests
+    /// get the declarations of their own workspace.
     fn add(&mut self, release: &Release) -> Result<()> {
         let mut files: Files = copy::read(&release.folder.join(PROGRAMS))?;
+        breaks::edit_programs(&breaks::load()?, &mut files)?;
         let workspace = String::from_utf8(files.remove("Cargo.toml").ok_or("no programs/Cargo.toml")?)?;
-        // From `programs/RELEASE/PROGRAM` to the root of the mirror.
-        let workspace = workspace.replace("ATOMIX/", "../../../");
+        // From `programs/PROGRAM` to the root of the mirror.
+        let workspace = workspace.replace("ATOMIX/", "../../");
         let folders = files.keys().filter_map(|path| path.strip_suffix("/Cargo.toml"));
         for folder in Vec::from_iter(folders.map(str::to_owned)) {
             let path = format!("{folder}/Cargo.toml");
@@ -110,10 +92,10 @@ impl Binaries {
             let name = manifest.lines().find_map(|line| line.strip_prefix("name = ")).ok_or("no name")?;
             let has_tests = files.keys().any(|path| path.starts_with(&format!("{folder}/tests/")));
             let (name, folder) = (name.replace('"', ""), format!("{PROGRAMS}/{folder}"));
-            self.programs.push(Program { release: release.name.clone(), name, folder, has_tests });
+            self.programs.push(Program { name, folder, has_tests });
             files.insert(path, manifest.into_bytes());
         }
-        Ok(copy::write(&self.mirror.folder().join("programs").join(&release.name), &files)?)
+        Ok(copy::write(&self.mirror.folder().join("programs"), &files)?)
     }
 }
 

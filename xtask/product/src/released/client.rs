@@ -3,10 +3,12 @@
 use std::path::Path;
 use std::process::{Output, Stdio};
 
+use atomix_cli::cluster::until;
+use serde_json::Value;
 use tokio::io::AsyncReadExt;
 use tokio::process::{Child, Command};
 
-use super::release::WAIT;
+use super::release::{Release, WAIT};
 use crate::server::atomix;
 use crate::task::{Context as _, Result};
 
@@ -46,6 +48,33 @@ impl Client<'_> {
         unconfigured(&mut command);
         command.args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         command.kill_on_drop(true).spawn().context(self.executable.display())
+    }
+
+    /// Waits until the upgrade has one of these states, and waits for no server. Returns that state.
+    pub(super) async fn expect_upgrade(&self, states: &[&str]) -> Result<String> {
+        let has_state = async || {
+            let status: Value =
+                serde_json::from_str(&self.run("upgrade status", &["--json"]).await.ok()?).ok()?;
+            let state = status["state"].as_str()?;
+            (states.contains(&state) && status["waiting_for"].as_array()?.is_empty())
+                .then(|| state.to_owned())
+        };
+        Ok(until(&format!("the upgrade to be {}", states.join(" or ")), WAIT, has_state).await?)
+    }
+
+    /// Waits until `hold-upgrades` has had its effect on the upgrade from a release. Returns whether the
+    /// upgrade is held.
+    pub(super) async fn expect_hold(&self, release: &Release) -> Result<bool> {
+        // A release with all features may still lack an operation.
+        let states: &[&str] = if release.lacks_a_feature() { &["held"] } else { &["held", "finished"] };
+        Ok(self.expect_upgrade(states).await? == "held")
+    }
+
+    /// Checks that `hold-upgrades` holds the upgrade from a release, and then finishes the upgrade.
+    pub(super) async fn finish_held_upgrade(&self, release: &Release) -> Result<()> {
+        self.expect_hold(release).await?;
+        self.run("upgrade finish", &[]).await?;
+        self.expect_upgrade(&["finished"]).await.map(drop)
     }
 
     /// Runs a job under a grant, and returns the number that the job finds in a variable.

@@ -39,7 +39,8 @@ const NEW_MAP: &str = "/more/entries";
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Case {
     FirstStart,
-    /// They have taken new writes and new snapshots, and were restarted.
+    /// They first started under an upgrade hold. After the upgrade was finished, they took new writes and new
+    /// snapshots, and were restarted.
     NewSnapshots,
     RestoredBackup,
     RestoredDirectory,
@@ -80,7 +81,7 @@ pub(super) async fn check(release: &Release, shell: &Shell) -> Result<String> {
     restores.extend(release.has(BACKUP).then_some(Case::RestoredBackup));
     tokio::try_join!(directories, try_join_all(restores.into_iter().map(check)))?;
     let restored = if release.has(BACKUP) { "its backup and a directory are" } else { "a directory is" };
-    Ok(format!("its data opens whole, also after new writes and snapshots; {restored} restored"))
+    Ok(format!("its data opens whole, also after a hold, new writes and snapshots; {restored} restored"))
 }
 
 /// Starts servers with a copy of the data, and returns what the release's script prints.
@@ -91,7 +92,13 @@ pub(super) async fn transcript(release: &Release, shell: &Shell, case: Case) -> 
         let unpacked = servers.cluster.directory(0).with_file_name("unpacked");
         unpack(release, &unpacked).await.context("cannot unpack the data")?;
         install(release, shell, case, &unpacked, &servers).await?;
+        servers.holds_upgrades = case == Case::NewSnapshots;
         servers.start_all().await?;
+        if servers.holds_upgrades {
+            servers.operator(&shell.binary).finish_held_upgrade(release).await.context("under a hold")?;
+        }
+        // Some calls fail until the leader has enabled the features that the data lacks.
+        servers.operator(&shell.binary).expect_upgrade(&["finished"]).await?;
         if case == Case::NewSnapshots {
             write_and_restart(&mut servers, &shell.binary).await?;
         }

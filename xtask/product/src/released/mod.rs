@@ -1,19 +1,8 @@
-//! `cargo xtask released`: checks that the current code is compatible with the data, servers and applications
-//! of released versions.
+//! `cargo xtask released`: checks that the current code opens the data of every release, and works with the
+//! servers and applications of the latest one.
 //!
-//! Each release has a directory in `tests/released`, named after its commit. The files in that directory
-//! determine which checks run, so this code doesn't need a list of releases. `tests/released/README.md`
-//! describes the files.
-//!
-//! The task has four parts:
-//!
-//! - `data`: The release's data directories open without loss and remain usable, and its backup can be
-//!   restored.
-//! - `programs`: Programs written against the release's public API compile unchanged and pass.
-//! - `interfaces`: The release's HTTP routes and metrics still exist.
-//! - `upgrade`: The release's servers can be replaced one at a time, while old and new clients use them,
-//!   without losing data. If the release doesn't support a new feature, it must then reject the upgraded
-//!   data.
+//! Each release has a directory in `tests/released`, named after its commit. `tests/released/README.md`
+//! describes the checks and the files.
 
 mod binaries;
 mod client;
@@ -58,11 +47,7 @@ pub(crate) enum Part {
     /// Check only the OpenAPI description and the metrics
     Interfaces,
     /// Check only the upgrade of a running cluster
-    Upgrade {
-        /// Build and check only the newest release
-        #[arg(long)]
-        newest: bool,
-    },
+    Upgrade,
 }
 
 /// Runs one action. Without an action, checks all parts.
@@ -70,56 +55,33 @@ pub(crate) async fn run(action: Option<Action>) -> Result<End> {
     match action {
         Some(Action::Record { commit }) => record::run(&commit).await,
         Some(Action::Check(part)) => check(&[part]).await,
-        None => check(&[Part::Data, Part::Programs, Part::Interfaces, Part::Upgrade { newest: false }]).await,
+        None => check(&[Part::Data, Part::Programs, Part::Interfaces, Part::Upgrade]).await,
     }
 }
 
 async fn check(parts: &[Part]) -> Result<End> {
     let releases = Release::all()?;
+    let latest = releases.last().ok_or("tests/released has no release")?;
     let mut skipped = Vec::new();
     for part in parts {
         match part {
             Part::Data => {
-                let shell = Shell::new(server::build()?).with_programs(&Binaries::build(&releases)?);
+                let shell = Shell::new(server::build()?).with_programs(&Binaries::build(latest)?);
                 // The checks mostly wait, and the data of each release has its own addresses.
                 let check = async |release| report(release, data::check(release, &shell).await);
                 try_join_all(releases.iter().map(check)).await?;
             }
-            Part::Programs => {
-                let binaries = Binaries::build(&releases)?;
-                for release in releases.iter().filter(|release| release.has(release::PROGRAMS)) {
-                    report(release, programs::check(release, &binaries).await)?;
-                }
-            }
+            Part::Programs => report(latest, programs::check(latest, &Binaries::build(latest)?).await)?,
             Part::Interfaces => {
-                let shell = Shell::new(server::build()?);
-                for release in releases.iter().filter(|release| release.has(interfaces::SCRIPT)) {
-                    report(release, interfaces::check(release, &shell).await)?;
-                }
+                report(latest, interfaces::check(latest, &Shell::new(server::build()?)).await)?;
             }
-            Part::Upgrade { newest } => {
-                let first = if *newest { releases.len().saturating_sub(1) } else { 0 };
-                let mut built = Vec::new();
-                for release in &releases[first..] {
-                    match old::fetch(release) {
-                        Ok(()) => built.push((release, old::build(release)?)),
-                        Err(why) => skipped.push(format!("{why}, for {}", release.name)),
-                    }
+            Part::Upgrade => match old::fetch(latest) {
+                Ok(()) => {
+                    let versions = Versions { old: &old::build(latest)?, new: &server::build()? };
+                    report(latest, upgrade::check(latest, &versions).await)?;
                 }
-                // If the newest release has all features, only an earlier one shows that a hold keeps them off.
-                let taken_back =
-                    [releases.last(), releases.iter().rfind(|release| release.lacks_a_feature())];
-                for (release, old) in &built {
-                    let outdated = built.iter().filter(|(other, _)| other.lacks_a_feature());
-                    let versions = Versions {
-                        old,
-                        new: &server::build()?,
-                        outdated: outdated.map(|(_, binary)| binary.as_path()).collect(),
-                        is_taken_back: taken_back.iter().flatten().any(|other| other.name == release.name),
-                    };
-                    report(release, upgrade::check(release, &versions).await)?;
-                }
-            }
+                Err(why) => skipped.push(format!("{why}, for {}", latest.name)),
+            },
         }
     }
     Ok(if skipped.is_empty() { End::Passed } else { End::Skipped(skipped.join("; ").replace('\n', " ")) })

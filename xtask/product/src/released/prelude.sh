@@ -1,7 +1,7 @@
 # Functions for the scripts of all releases. Released scripts never change, so these keep their meaning.
 #
 # A script runs in an empty directory. It fails at the first command that fails, or if it prints an error. It finds `atomix` and the
-# programs of all releases in its PATH, and these variables:
+# programs of the latest release in its PATH, and these variables:
 #
 #   RELEASE            the folder of its release
 #   ATOMIX_CLUSTER     the addresses of the servers

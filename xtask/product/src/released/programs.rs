@@ -1,4 +1,4 @@
-//! Checks that programs written against a release's public API still compile unchanged and pass.
+//! Checks that programs written against the latest release's public API still compile and pass.
 
 use std::path::Path;
 
@@ -15,10 +15,10 @@ use crate::task::{Context as _, Result};
 const ARGUMENTS: &str = "arguments";
 
 pub(super) async fn check(release: &Release, binaries: &Binaries) -> Result<String> {
-    let programs = Vec::from_iter(binaries.programs(release));
+    let programs = &binaries.programs;
     ensure!(!programs.is_empty(), "it has no programs");
     let scratch = tempfile::tempdir()?;
-    for program in &programs {
+    for program in programs {
         binaries.check_features(program).context(&program.name)?;
         let mut command = call(&binaries.folder().join(&program.name));
         let arguments = format!("{}/{ARGUMENTS}", program.folder);
@@ -29,7 +29,7 @@ pub(super) async fn check(release: &Release, binaries: &Binaries) -> Result<Stri
         run(command.current_dir(&scratch)).await.context(&program.name)?;
     }
     if programs.iter().any(|program| program.has_tests) {
-        binaries.test(programs.iter().copied())?;
+        binaries.test(programs)?;
     }
     Ok(format!("its {} programs pass", programs.len()))
 }

@@ -43,7 +43,7 @@ pub(super) async fn run(revision: &str) -> Result<End> {
     let earlier = Release::find(&release::home(), |other| other != folder)?;
     let release = create(&folder, &commit, &earlier)?;
 
-    let binaries = Binaries::build(&Release::all()?)?;
+    let binaries = Binaries::build(&release)?;
     let shell = Shell::new(server::build()?).with_programs(&binaries);
     let mut servers = Servers::configured(&release, &shell.binary, &release.addresses).await?;
     let filled = record_data(&release, &earlier, &shell, &mut servers).await;
@@ -59,11 +59,7 @@ pub(super) async fn run(revision: &str) -> Result<End> {
     // A second reading shows that the files have nothing that differs from run to run.
     report(&release, data::check(&release, &shell).await)?;
     report(&release, interfaces::check(&release, &shell).await)?;
-    if release.has(release::PROGRAMS) {
-        report(&release, programs::check(&release, &binaries).await)?;
-    } else {
-        println!("released: {}: it has no programs; add some if it has added public items", release.name);
-    }
+    report(&release, programs::check(&release, &binaries).await)?;
     println!("released: recorded {}; read {}, and commit the folder", folder.display(), data::EXPECTED);
     Ok(End::Passed)
 }

@@ -54,7 +54,7 @@ impl Shell {
         Shell { binary, programs: None }
     }
 
-    /// Lets scripts call the programs of all releases.
+    /// Lets scripts call the programs of the latest release.
     pub(super) fn with_programs(self, binaries: &Binaries) -> Shell {
         Shell { programs: Some(binaries.folder()), ..self }
     }

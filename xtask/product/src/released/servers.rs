@@ -27,9 +27,9 @@ pub(super) struct Servers {
     pub(super) gateways: Gateways,
     /// The setting `snapshot-log-bytes` at the next start, unless a flag overrides it.
     pub(super) snapshot_log_bytes: &'static str,
-    /// Whether a server holds upgrades after its next start. Versions before 0.1.3 ignore the variable.
+    /// Whether a server holds upgrades after its next start.
     pub(super) holds_upgrades: bool,
-    /// Whether a server has a cluster name after its next start. Versions before 0.1.4 ignore the variable.
+    /// Whether a server has a cluster name after its next start.
     pub(super) is_named: bool,
     token_file: Option<PathBuf>,
 }

@@ -1,4 +1,4 @@
-//! Checks that the current code still provides a release's HTTP routes and metrics.
+//! Checks that the current code still provides the latest release's HTTP routes and metrics.
 //!
 //! The release's `scrape.sh` script starts servers built from the current code, and saves their OpenAPI
 //! description and metrics.
@@ -11,13 +11,14 @@ use std::fs;
 
 use atomix_cli::cluster::free_addresses;
 use serde_json::Value;
+use xtask::breaks;
 
 use super::release::Release;
 use super::script::Shell;
 use crate::copy;
 use crate::task::{Context as _, Result, root};
 
-pub(super) const SCRIPT: &str = "scrape.sh";
+const SCRIPT: &str = "scrape.sh";
 /// Names of the files that the script saves, and of the release's files that are made from them.
 const OPENAPI: &str = "openapi.json";
 const METRICS: &str = "metrics.txt";
@@ -27,12 +28,15 @@ const ADDRESSES: usize = 8;
 pub(super) async fn check(release: &Release, shell: &Shell) -> Result<String> {
     let (description, scraped) = scrape(release, shell).await?;
     let (released, listed) = (serde_json::from_str(&release.text(OPENAPI)?)?, release.text(METRICS)?);
-    let mut breaks = openapi::breaks(&released, &description);
-    breaks.extend(metrics::breaks(&listed, &scraped, &fs::read(&shell.binary)?));
-    ensure!(breaks.is_empty(), "this tree breaks its interfaces:\n{}", breaks.join("\n"));
+    let mut found = openapi::breaks(&released, &description);
+    found.extend(metrics::breaks(&listed, &scraped, &fs::read(&shell.binary)?));
+    breaks::expect_listed(&found, breaks::load()?.iter().flat_map(|entry| &entry.interfaces))?;
     let (operations, metrics) = (openapi::operations(&released).count(), metrics::names(&listed).len());
     ensure!(operations > 0 && metrics > 0, "it has {operations} operations of HTTP and {metrics} metrics");
-    Ok(format!("its {operations} operations of HTTP and its {metrics} metrics are still there"))
+    Ok(format!(
+        "its {operations} operations of HTTP and its {metrics} metrics were checked, with {} deliberate breaks",
+        found.len()
+    ))
 }
 
 /// Writes the files of a new release.

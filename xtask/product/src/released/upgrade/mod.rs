@@ -1,9 +1,8 @@
-//! Upgrades a cluster from a released version, one server at a time, while old and new clients write to it.
+//! Upgrades a cluster from the latest release, one server at a time, while old and new clients write to it
+//! directly and through the gateways.
 //!
-//! Before and after each step, the two clients also share every resource type that both support. If the
-//! release has no transactions, the new client keeps trying them, and they must work only after the last
-//! step. If the release has gateways, writes also go through those. An upgrade from a recent release is first
-//! [rolled back](rollback) and then repeated.
+//! The upgrade is first [rolled back](rollback) and then repeated. Before and after each step, the two
+//! clients also share every resource type that both support.
 
 mod etcd;
 mod http;
@@ -20,7 +19,6 @@ use atomix_cli::cluster::{Cluster, until};
 
 use self::turns::Turns;
 use super::client::Client;
-use super::kind::Kind;
 use super::release::{Release, WAIT};
 use super::servers::Servers;
 use crate::server;
@@ -29,8 +27,6 @@ use crate::task::{Context as _, Result};
 /// Snapshots are taken while versions differ.
 const OPTIONS: [&str; 2] = ["--snapshot-log-bytes", "16384"];
 const MAP: &str = "/map";
-/// The key of the map that a transaction writes.
-const TRANSACTED: &str = "transacted";
 const LOCK: &str = "/lock";
 /// Held by an old client from the first to the last upgrade.
 const HELD: &str = "/held";
@@ -43,10 +39,6 @@ const PAUSE: Duration = Duration::from_millis(400);
 pub(super) struct Versions<'a> {
     pub(super) old: &'a Path,
     pub(super) new: &'a Path,
-    /// The released binaries that lack a feature of `new`. Each must refuse the upgraded data.
-    pub(super) outdated: Vec<&'a Path>,
-    /// Whether the upgrade is held and taken back first.
-    pub(super) is_taken_back: bool,
 }
 
 pub(super) async fn check(release: &Release, versions: &Versions<'_>) -> Result<String> {
@@ -56,7 +48,7 @@ pub(super) async fn check(release: &Release, versions: &Versions<'_>) -> Result<
 }
 
 async fn upgraded(release: &Release, servers: &mut Servers, versions: &Versions<'_>) -> Result<String> {
-    let Versions { old, new, .. } = *versions;
+    let Versions { old, new } = *versions;
     let (addresses, gateways) = (servers.addresses.clone(), servers.gateways.clone());
     (0..addresses.len()).try_for_each(|server| servers.start(server))?;
     let writers = [("old", old), ("new", new)].map(|(name, executable)| Writer {
@@ -72,10 +64,8 @@ async fn upgraded(release: &Release, servers: &mut Servers, versions: &Versions<
     let upgrade = async {
         let restarts = async {
             turns.take().await.context("with old servers")?;
-            if versions.is_taken_back {
-                let was_held = rollback::take_back(release, servers, versions, &writers, &mut turns).await;
-                adds_nothing = !was_held.context("rollback")?;
-            }
+            let was_held = rollback::take_back(release, servers, versions, &writers, &mut turns).await;
+            adds_nothing = !was_held.context("rollback")?;
             restart_each(release, servers, &writers, &mut turns).await
         };
         old.client.holding("lock run", &[HELD], restarts).await?;
@@ -99,25 +89,22 @@ async fn upgraded(release: &Release, servers: &mut Servers, versions: &Versions<
         ensure!(later > token, "the lock's token was {token}, and is {later} for the {name} client");
     }
     servers.check_copies_and_logs(versions.new).await?;
-    rollback::check_refusals(release, servers, versions).await?;
+    if release.lacks_a_feature() {
+        rollback::check_refusal(servers, versions).await?;
+    }
     if adds_nothing {
         rollback::check_return(servers, versions).await.context("rollback after the finish")?;
     }
     let writes = acknowledged.len() + over_http + over_etcd;
     let kinds = release.kinds.len();
-    let how = match (versions.is_taken_back, adds_nothing) {
-        (true, true) => "upgraded with nothing to hold, rolled back and upgraded again",
-        (true, false) => "upgraded with a hold, rolled back and upgraded again",
-        (false, _) => "upgraded",
-    };
-    let afterwards = if adds_nothing {
-        "it still serves".into()
-    } else {
-        format!("{} released binaries refuse", versions.outdated.len())
+    let (how, afterwards) = match (adds_nothing, release.lacks_a_feature()) {
+        (true, _) => ("with nothing to hold", "; it still serves the upgraded data"),
+        (false, true) => ("with a hold", "; it refuses the upgraded data"),
+        (false, false) => ("with a hold", ""),
     };
     Ok(format!(
-        "its cluster was {how} under {writes} acknowledged writes and a held lock, none lost; both clients shared \
-         {kinds} kinds; {afterwards} the upgraded data"
+        "its cluster was upgraded {how}, rolled back and upgraded again under {writes} acknowledged writes and a \
+         held lock, none lost; both clients shared {kinds} kinds{afterwards}"
     ))
 }
 
@@ -134,51 +121,12 @@ async fn restart_each(
     servers.is_named = true;
     for (server, leader) in [(0, 0), (1, 2), (2, 1)] {
         progress(writers).await?;
-        if !release.knows(Kind::Transaction) {
-            refuses_transactions(new).await.context(format!("with {server} new servers"))?;
-        }
         servers.restart(server).await?;
         make_leader(&servers.cluster, leader, new).await?;
         turns.take().await.context(format!("with {} new servers", server + 1))?;
     }
-    if servers.holds_upgrades {
-        rollback::expect_hold(release, new).await?;
-        new.run("upgrade finish", &[]).await?;
-    }
-    rollback::expect_state(new, &["finished"]).await?;
-    accepts_transactions(&writers[0].client, new).await?;
+    new.finish_held_upgrade(release).await?;
     progress(writers).await
-}
-
-/// Returns a transaction that writes a key of the map unless it has it, and one that only reads that key.
-fn transactions() -> [String; 2] {
-    let key = format!(r#""path": "{MAP}", "key": "{TRANSACTED}""#);
-    let absent = format!(r#"{{"op": "map absent", {key}}}"#);
-    let put = format!(r#"{{"op": "map put", {key}, "value": "v"}}"#);
-    [
-        format!(r#"{{"if": [{absent}], "then": [{put}]}}"#),
-        format!(r#"{{"read": [{{"op": "map get", {key}}}]}}"#),
-    ]
-}
-
-async fn refuses_transactions(new: &Client<'_>) -> Result<()> {
-    for transaction in transactions() {
-        let output = new.outcome("txn", &[&transaction]).await?;
-        let has_remedy = String::from_utf8_lossy(&output.stderr).contains("upgrade all servers");
-        ensure!(output.status.code() == Some(1) && has_remedy, "{transaction} was not refused: {output:?}");
-    }
-    Ok(())
-}
-
-/// The write's condition shows that no refused transaction has taken effect.
-async fn accepts_transactions(old: &Client<'_>, new: &Client<'_>) -> Result<()> {
-    let [write, read] = transactions();
-    // The leader needs a moment to learn that all servers are upgraded.
-    until("a transaction's read", WAIT, async || new.run("txn", &[&read]).await.ok()).await?;
-    new.run("txn", &[&write]).await?;
-    let found = [new.run("txn", &[&read]).await?, old.run("map get", &[MAP, TRANSACTED]).await?];
-    ensure!(found[0].starts_with("read[0]\tv\t") && found[1] == "v\n", "a transaction has left {found:?}");
-    Ok(())
 }
 
 /// Hands the leadership to a server. A transfer can fail on a busy machine, so it is repeated.

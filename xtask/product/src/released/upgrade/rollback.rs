@@ -1,15 +1,14 @@
 //! Checks when an upgrade can be rolled back.
 //!
-//! A held upgrade can be rolled back (M12). Once an upgrade is finished, released binaries that don't support
-//! one of its features must reject the data (M2, M13). An upgrade that adds no features isn't held, and can
+//! A held upgrade can be rolled back (M12). Once an upgrade is finished, the release must reject the data if
+//! it doesn't support one of the features (M2). An upgrade that adds no features isn't held, and can
 //! be rolled back at any time.
 
 use std::fs;
 use std::path::Path;
 use std::process::Output;
 
-use atomix_cli::cluster::{free_addresses, until};
-use serde_json::Value;
+use atomix_cli::cluster::free_addresses;
 
 use super::turns::Turns;
 use super::{MAP, Versions, Writer, make_leader, progress};
@@ -19,9 +18,8 @@ use crate::released::release::{Release, WAIT};
 use crate::released::servers::Servers;
 use crate::task::{Context as _, Result};
 
-/// What a released binary prints when it refuses a directory. Before 0.1.3, that is the name of the file that
-/// it does not know. Later versions fail at a feature or at a new part of the snapshot.
-const REFUSALS: [&str; 2] = ["start-atomix-", "this server can't read the snapshot"];
+/// What the release prints when a snapshot has a feature or a part that it doesn't know.
+const REFUSAL: &str = "this server can't read the snapshot";
 
 /// Upgrades all servers with a hold, uses the new version, and puts the old one back on all servers. Returns
 /// whether there was anything to hold.
@@ -35,7 +33,7 @@ pub(super) async fn take_back(
     let new = &writers[1].client;
     servers.holds_upgrades = true;
     deploy(servers, versions.new, writers).await?;
-    let is_held = expect_hold(release, new).await?;
+    let is_held = new.expect_hold(release).await?;
     turns.take().await.context("during the hold")?;
     // The old servers will start from snapshots that the new ones have written.
     servers.take_snapshots(versions.new).await?;
@@ -57,23 +55,6 @@ async fn deploy(servers: &mut Servers, executable: &Path, writers: &[Writer<'_>]
     Ok(())
 }
 
-/// Waits until the setting has had its effect on the upgrade from a release. Returns whether it is held.
-pub(super) async fn expect_hold(release: &Release, new: &Client<'_>) -> Result<bool> {
-    // A release with all features may still lack an operation.
-    let states: &[&str] = if release.lacks_a_feature() { &["held"] } else { &["held", "finished"] };
-    Ok(expect_state(new, states).await? == "held")
-}
-
-/// Waits until the upgrade has one of these states, and waits for no server. Returns that state.
-pub(super) async fn expect_state(new: &Client<'_>, states: &[&str]) -> Result<String> {
-    let has_state = async || {
-        let status: Value = serde_json::from_str(&new.run("upgrade status", &["--json"]).await.ok()?).ok()?;
-        let state = status["state"].as_str()?;
-        (states.contains(&state) && status["waiting_for"].as_array()?.is_empty()).then(|| state.to_owned())
-    };
-    Ok(until(&format!("the upgrade to be {}", states.join(" or ")), WAIT, has_state).await?)
-}
-
 /// Makes a backup with `client`, and returns what `reader` says about it.
 async fn verify_backup(servers: &Servers, client: &Client<'_>, reader: &Path) -> Result<Output> {
     let file = servers.cluster.directory(0).with_file_name("atomix.backup");
@@ -93,7 +74,7 @@ async fn check_joiner(servers: &Servers, new: &Client<'_>, old: &Path) -> Result
     joiner.arg(servers.cluster.directory(0).with_file_name("joiner")).stderr(fs::File::create(&log)?);
     let _joiner = joiner.kill_on_drop(true).spawn()?;
     let added = new.outcome("member add", &[address]).await?;
-    // From 0.1.3 on, the refused server prints the reason itself and ends, so the command may not reach it.
+    // The refused server prints the reason itself and ends, so the command may not reach it.
     let said = [String::from_utf8_lossy(&added.stderr).into_owned(), fs::read_to_string(log)?].concat();
     ensure!(said.contains("the cluster uses features of Atomix"), "no reason for the refusal: {said}");
     let members = new.run("member list", &[]).await?;
@@ -101,36 +82,28 @@ async fn check_joiner(servers: &Servers, new: &Client<'_>, old: &Path) -> Result
     Ok(())
 }
 
-/// Starts a server of the upgraded cluster with each outdated binary. Afterwards its data must still be whole.
-pub(super) async fn check_refusals(
-    release: &Release,
-    servers: &mut Servers,
-    versions: &Versions<'_>,
-) -> Result<()> {
+/// Starts a server of the upgraded cluster with the release. Afterwards its data must still be whole.
+pub(super) async fn check_refusal(servers: &mut Servers, versions: &Versions<'_>) -> Result<()> {
     let addresses = servers.addresses.clone();
     let new = Client { executable: versions.new, servers: &addresses, token_file: None };
-    // From 0.1.3 on, a server stops at a committed feature. Without peers, only a snapshot tells it of that.
+    // A server stops at a committed feature. Without peers, only a snapshot tells it of that.
     servers.take_snapshots(versions.new).await?;
-    if versions.is_taken_back && release.lacks_a_feature() {
-        let verified = verify_backup(servers, &new, versions.old).await?;
-        ensure!(!verified.status.success(), "the release accepts a backup of the upgraded cluster");
-        check_joiner(servers, &new, versions.old).await?;
-    }
+    let verified = verify_backup(servers, &new, versions.old).await?;
+    ensure!(!verified.status.success(), "the release accepts a backup of the upgraded cluster");
+    check_joiner(servers, &new, versions.old).await?;
+
     let entries = new.run("map list", &[MAP]).await?;
     servers.stop_all().await?;
-    for (server, released) in (0..servers.cluster.size()).cycle().zip(&versions.outdated) {
-        fs::remove_file(servers.cluster.log(server))?;
-        servers.cluster.set_executable(released);
-        servers.start(server)?;
-        let code = servers.cluster.ended(server, WAIT).await.context(released.display())?;
-        let log = fs::read_to_string(servers.cluster.log(server))?;
-        let has_reason = REFUSALS.iter().any(|refusal| log.contains(refusal));
-        let is_refusal = code.is_some_and(|code| code != 0) && has_reason && !log.contains("panicked");
-        ensure!(is_refusal, "{} ended with {code:?}: {log}", released.display());
-    }
+    fs::remove_file(servers.cluster.log(0))?;
+    servers.cluster.set_executable(versions.old);
+    servers.start(0)?;
+    let code = servers.cluster.ended(0, WAIT).await.context("the release")?;
+    let log = fs::read_to_string(servers.cluster.log(0))?;
+    let is_refusal = code.is_some_and(|code| code != 0) && log.contains(REFUSAL) && !log.contains("panicked");
+    ensure!(is_refusal, "the release ended with {code:?}: {log}");
     servers.cluster.set_executable(versions.new);
     servers.start_all().await?;
-    ensure!(new.run("map list", &[MAP]).await? == entries, "a released binary has changed the data");
+    ensure!(new.run("map list", &[MAP]).await? == entries, "the release has changed the data");
     Ok(())
 }
 
