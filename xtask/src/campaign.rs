@@ -30,7 +30,7 @@ enum Part {
     Seeds,
     /// The property tests, on such seeds
     Properties,
-    /// The rolling upgrade from each release
+    /// The rolling upgrade, and the rejection of releases that are too old
     Upgrades,
     /// Flipped bits in data directories, and the demo with redb as storage
     Storage,
@@ -107,7 +107,10 @@ fn steps_of(part: Part, arguments: &Arguments, first_seed: u64) -> Result<Vec<St
             let step = at_full_size(Step::new("properties", &line));
             vec![step.env("PROPTEST_RNG_SEED", first_seed).env("PROPTEST_CASES", PROPERTY_CASES)]
         }
-        Part::Upgrades => vec![Step::new("upgrades", "xtask released upgrade")],
+        Part::Upgrades => vec![
+            Step::new("upgrades", "xtask released upgrade"),
+            Step::new("refusal", "xtask released refusal"),
+        ],
         Part::Storage => vec![
             Step::new("flips", "xtask flips --offsets 400"),
             Step::new("redb", "run --locked --package example-own-storage --bin atomix-redb -- demo"),

@@ -29,17 +29,15 @@
 //! ```
 //!
 //! The leader responds to these calls. A long list is fetched in pages, and each page is a separate
-//! linearizable read. If the leader's version is too old to support these calls, they fail with
-//! [`ResourceError::NotUnderstood`].
+//! linearizable read.
 
-use atomix_protocol::handshake::OPERATORS;
 pub use atomix_protocol::introduction::{Introduction, TEXT_BYTES, quoted};
 pub use atomix_protocol::overview::{ClientInfo, Elapsed, Participant, Role, SessionSummary};
 use atomix_protocol::overview::{ListParticipants, ListSessions, Page, Position, Selection};
 use atomix_protocol::sizes::{ListSizes, SizesPage};
 use atomix_resource::{Bytes, is_valid_path};
 
-use crate::{Atomix, Consistency, Error, ResourceError, ResourceSize, SessionId, legacy};
+use crate::{Atomix, Consistency, Error, ResourceError, ResourceSize, SessionId};
 
 /// An open session, together with everything that it holds, waits for and watches.
 #[derive(Clone, Debug, PartialEq)]
@@ -73,7 +71,7 @@ impl Atomix {
     /// you see only the sessions that authenticated with the same name as this client.
     ///
     /// # Errors
-    /// Fails if the cluster can't be reached, or if the leader's version is too old to list sessions.
+    /// Fails if the cluster can't be reached.
     pub async fn sessions(&self) -> Result<Vec<SessionSummary>, Error> {
         self.sessions_between(SessionId(0), SessionId(u64::MAX)).await
     }
@@ -154,21 +152,12 @@ impl Atomix {
         last: SessionId,
     ) -> Result<Vec<SessionSummary>, Error> {
         let query = |from| ListSessions::new(from, last).encode();
-        let mut sessions: Vec<SessionSummary> = self.read_pages(first, query, Page::decode).await?;
-        for session in &mut sessions {
-            legacy::hide_gateway_process(&mut session.client);
-        }
-        Ok(sessions)
+        self.read_pages(first, query, Page::decode).await
     }
 
     async fn select(&self, selection: Selection) -> Result<Vec<Participant>, Error> {
         let query = |from| ListParticipants::new(selection.clone(), from).encode();
-        let mut participants: Vec<Participant> =
-            self.read_pages(Position::default(), query, Page::decode).await?;
-        for participant in &mut participants {
-            legacy::hide_gateway_process(&mut participant.client);
-        }
-        Ok(participants)
+        self.read_pages(Position::default(), query, Page::decode).await
     }
 
     async fn read_pages<T, P>(
@@ -193,11 +182,6 @@ impl Atomix {
         decode: fn(&Bytes) -> Option<Page<T, P>>,
     ) -> Result<Page<T, P>, Error> {
         let session = self.session().await?;
-        // Don't send the query to a server of version 0.1.1 or older. If the cluster has ACL rules, that
-        // server would deny the query and log the denial.
-        if self.client().await?.server_feature_level() < OPERATORS {
-            return Err(TOO_OLD.into());
-        }
         let answer = session.query(query, Consistency::Linearizable).await.map_err(ResourceError::from)?;
         Ok(decode(&answer.body).ok_or(TOO_OLD)?)
     }

@@ -35,8 +35,6 @@ pub async fn cluster_status_over(
 
 /// Returns the names and values of a server's additional counters, which aren't part of its [`Status`].
 ///
-/// The list is empty if the server's version is too old to report them.
-///
 /// # Errors
 /// Fails for the same reasons as [`cluster_status_over`].
 pub async fn cluster_counters_over(

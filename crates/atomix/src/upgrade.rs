@@ -29,7 +29,7 @@ use std::time::Duration;
 pub use atomix_protocol::upgrade::{Hold, HoldStatus, UpgradeAction, UpgradeStatus};
 use atomix_transport::Transport;
 
-use crate::{Atomix, Error, IntoAddresses, ResourceError};
+use crate::{Atomix, Error, IntoAddresses};
 
 /// Asks the leader to hold or finish an upgrade, or to report its status, without opening a session.
 ///
@@ -37,11 +37,9 @@ use crate::{Atomix, Error, IntoAddresses, ResourceError};
 ///
 /// # Errors
 /// - Returns [`Error::Unreachable`] if the leader couldn't be reached in time.
-/// - Fails with [`ResourceError::Unknown`] if the request may have been carried out. It is safe to retry the
-///   request.
+/// - Fails with [`ResourceError::Unknown`](crate::ResourceError::Unknown) if the request may have been
+///   carried out. It is safe to retry the request.
 /// - Returns [`Error::Denied`] if the client doesn't have the `manage` permission at `/`.
-/// - Fails with [`ResourceError::NotUnderstood`] if the leader runs a version older than 0.1.3, which doesn't
-///   support holds.
 pub async fn request_over<A>(
     transport: Arc<dyn Transport>,
     servers: impl IntoAddresses<A>,
@@ -49,8 +47,7 @@ pub async fn request_over<A>(
     timeout: Duration,
 ) -> Result<UpgradeStatus, Error> {
     let servers = servers.into_addresses();
-    let status = atomix_client::upgrade(transport, &servers, action, timeout).await?;
-    Ok(status.ok_or(ResourceError::NotUnderstood { kind: "hold of an upgrade", operation: 1 })?)
+    Ok(atomix_client::upgrade(transport, &servers, action, timeout).await?)
 }
 
 /// # Upgrades

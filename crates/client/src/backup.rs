@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use atomix_protocol::client::{BackupAnswer, BackupRequest, ClientRequest, ClientResponse};
-use atomix_protocol::handshake::{Hello, UPGRADES};
 use atomix_protocol::peer::SnapshotMeta;
 use atomix_protocol::status::Status;
 use atomix_protocol::{Address, ClusterId, Index, MemberKind, backup_report};
@@ -40,7 +39,7 @@ impl Backup {
     ///
     /// # Errors
     /// Returns [`ClientError::Unreachable`] if the server can't provide such a snapshot or doesn't respond
-    /// within `timeout`. Servers that are too old to support backups don't respond.
+    /// within `timeout`.
     pub async fn begin(
         transport: Arc<dyn Transport>,
         address: &Address,
@@ -105,8 +104,7 @@ impl Backup {
     }
 }
 
-/// Tells the cluster's leader that a backup was completed. Leaders older than version 0.1.3 don't record
-/// this.
+/// Tells the cluster's leader that a backup was completed.
 ///
 /// # Errors
 /// Fails for the same reasons as [`manage()`](crate::manage()).
@@ -125,10 +123,7 @@ struct Report;
 impl Request for Report {
     type Outcome = ();
 
-    async fn send(&self, rpc: &mut RpcConnection, hello: &Hello) -> Result<Answer<()>, Failure> {
-        if hello.feature_level < UPGRADES {
-            return Ok(Answer::Outcome(()));
-        }
+    async fn send(&self, rpc: &mut RpcConnection) -> Result<Answer<()>, Failure> {
         rpc.ask_leader(backup_report::frame(), |frame| backup_report::is_frame(frame).then_some(())).await
     }
 }

@@ -1,23 +1,17 @@
 //! A transport wrapper that connects only to servers whose cluster has the expected name.
 //!
 //! Before the handshake, the wrapper requests the server's *nameplate*, a frame that contains the cluster
-//! name. Servers older than 0.1.4 don't support this request and close the connection.
+//! name.
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use atomix_protocol::codec::Frame;
-use atomix_protocol::handshake::NAMES;
 use atomix_protocol::nameplate::Nameplate;
 use atomix_protocol::text::brief;
-use atomix_transport::{Connection, FrameReceiver, Transport, TransportError};
-use bytes::Bytes;
+use atomix_protocol::too_old;
+use atomix_transport::{Connection, Transport, TransportError};
 
 use crate::connector::Connector;
-
-/// The error message for a server that was mistaken for an older version. The client didn't ask the server
-/// for its cluster name, but the handshake then showed that the server could have reported it.
-pub(crate) const NAME_NOT_REPORTED: &str = "the server didn't report its cluster name";
 
 /// The cluster name that a client requires of the servers that it connects to.
 #[derive(Clone, Debug)]
@@ -66,51 +60,12 @@ impl Connector for WithName {
                      cluster name to `{name}`"
                 )
             }
-            None if *accepts_unnamed => return connect_to_earlier_release(&*self.inner, address).await,
             None => match (received?, answer.first().map(Frame::decode)) {
                 (_, Some(Ok(Frame::Refusal(refusal)))) => brief(refusal.detail),
-                _ => "the server didn't report its cluster name; checking the name requires Atomix 0.1.4 \
-                     or later on the server"
-                    .into(),
+                (_, Some(_)) => "the server didn't report its cluster name".into(),
+                (_, None) => too_old::silent_server(),
             },
         };
         Err(TransportError::Unreachable { address: address.into(), reason })
-    }
-}
-
-/// Connects without asking for the cluster name, because the server appears to be older than 0.1.4.
-pub(crate) async fn connect_to_earlier_release(
-    transport: &dyn Transport,
-    address: &str,
-) -> Result<Connection, TransportError> {
-    let connection = transport.connect(address).await?;
-    let receiver = Box::new(EarlierRelease { inner: connection.receiver, is_checked: false });
-    Ok(Connection { receiver, ..connection })
-}
-
-/// A receiver that fails unless the server's handshake confirms that the server is older than 0.1.4.
-///
-/// Such a server doesn't respond to the nameplate request, but a broken connection looks the same. Without
-/// this check, a broken connection could let a newer server bypass the name check.
-struct EarlierRelease {
-    inner: Box<dyn FrameReceiver>,
-    is_checked: bool,
-}
-
-#[async_trait]
-impl FrameReceiver for EarlierRelease {
-    async fn receive(&mut self, frames: &mut Vec<Bytes>) -> Result<bool, TransportError> {
-        let before = frames.len();
-        let goes_on = self.inner.receive(frames).await?;
-        if !self.is_checked
-            && let Some(Ok(Frame::Hello(hello))) = frames.get(before).map(Frame::decode)
-        {
-            if hello.feature_level >= NAMES {
-                frames.truncate(before);
-                return Err(TransportError::Lost(NAME_NOT_REPORTED.into()));
-            }
-            self.is_checked = true;
-        }
-        Ok(goes_on)
     }
 }

@@ -6,7 +6,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use atomix_protocol::handshake::Hello;
 use atomix_protocol::{Address, ClusterId};
 use atomix_transport::Transport;
 use tokio::time::{self, sleep, timeout};
@@ -31,11 +30,10 @@ const MAX_RETRIES: usize = 10;
 pub(crate) trait Request: Send + Sync {
     type Outcome: Send;
 
-    /// Sends the request on `rpc` and waits for the response. `hello` is the server's handshake.
+    /// Sends the request on `rpc` and waits for the response.
     fn send(
         &self,
         rpc: &mut RpcConnection,
-        hello: &Hello,
     ) -> impl Future<Output = Result<Answer<Self::Outcome>, Failure>> + Send;
 
     /// Returns the outcome to report if the response is lost, or `None` if the request is safe to resend.
@@ -186,7 +184,7 @@ impl<R: Request> Search<R> {
             self.reached_other_cluster = true;
             return Err(format!("{address} belongs to another cluster").into());
         }
-        let answer = self.send(&mut rpc, &hello).await?;
+        let answer = self.send(&mut rpc).await?;
         let Answer::NotLeader(leader) = &answer else { return Ok(answer) };
         // Ask this server to relay the connection if we can't follow its redirect. That happens if the server
         // doesn't know the leader (a reserve member doesn't), or if the leader's address may lead to the
@@ -195,16 +193,16 @@ impl<R: Request> Search<R> {
             self.reached_other_cluster || leader.as_ref().is_none_or(|leader| leader == address);
         if is_dead_end
             && rpc.offers_relay()
-            && let Ok(Ok(hello)) = timeout(HANDSHAKE, rpc.relay_to_leader()).await
+            && let Ok(Ok(_)) = timeout(HANDSHAKE, rpc.relay_to_leader()).await
         {
-            return self.send(&mut rpc, &hello).await;
+            return self.send(&mut rpc).await;
         }
         Ok(answer)
     }
 
-    async fn send(&mut self, rpc: &mut RpcConnection, hello: &Hello) -> Result<Answer<R::Outcome>, Failure> {
+    async fn send(&mut self, rpc: &mut RpcConnection) -> Result<Answer<R::Outcome>, Failure> {
         self.if_lost = self.request.if_lost();
-        let answer = self.request.send(rpc, hello).await?;
+        let answer = self.request.send(rpc).await?;
         self.if_lost = None;
         Ok(answer)
     }

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use atomix_protocol::change::{ChangeRefused, TransferRefused};
 use atomix_protocol::client::{ClientRequest, ClientResponse, Manage, ManageAction, ManageOutcome, Managed};
-use atomix_protocol::handshake::Hello;
 use atomix_protocol::{Address, ClusterId};
 use atomix_transport::Transport;
 
@@ -75,7 +74,7 @@ pub async fn manage_cluster(
 impl Request for ManageAction {
     type Outcome = ManageOutcome;
 
-    async fn send(&self, rpc: &mut RpcConnection, _: &Hello) -> Result<Answer<ManageOutcome>, Failure> {
+    async fn send(&self, rpc: &mut RpcConnection) -> Result<Answer<ManageOutcome>, Failure> {
         rpc.ask(ClientRequest::Manage(Manage { ticket: TICKET, action: self.clone() }), answer_in).await
     }
 

@@ -1,20 +1,14 @@
 //! Asks a server for its *nameplate*, a frame that contains its cluster name, without an extra round trip.
 //!
-//! The request goes out in the same write as the caller's handshake. A server older than 0.1.4 responds by
-//! closing the connection, so this module then reconnects and resends the handshake alone. The caller sees a
-//! single connection either way.
+//! The request goes out in the same write as the caller's handshake.
 
 use std::pin::Pin;
-use std::sync::Arc;
 
-use atomix_protocol::Incarnation;
 use atomix_protocol::codec::Frame;
 use atomix_protocol::nameplate::Nameplate;
+use atomix_protocol::{Incarnation, too_old};
 use atomix_transport::{Connection, FrameReceiver, FrameSender, Transport, TransportError};
 use bytes::Bytes;
-use tokio::sync::oneshot;
-
-use crate::cluster_name::{NAME_NOT_REPORTED, connect_to_earlier_release};
 
 type Pending<'a, T> = Pin<Box<dyn Future<Output = Result<T, TransportError>> + Send + 'a>>;
 /// A connection's receiver, and the first frames that it received after the server's cluster name. The list
@@ -27,37 +21,17 @@ type Answer = (Box<dyn FrameReceiver>, Vec<Bytes>);
 /// The caller must send its handshake and then wait for the response. If `check` rejects the server, the
 /// caller receives an error instead of the response. `check` isn't called if no nameplate arrives.
 pub(crate) async fn connect(
-    transport: Arc<dyn Transport>,
+    transport: &dyn Transport,
     address: &str,
     check: impl FnOnce(Nameplate, Option<Incarnation>) -> Result<(), String> + Send + 'static,
 ) -> Result<Connection, TransportError> {
     let Connection { peer, remote, sender, mut receiver } = transport.connect(address).await?;
-    let (record, mut recorded) = oneshot::channel::<Vec<Bytes>>();
-    let (replace, replacement) = oneshot::channel();
     let address = address.to_owned();
     let answer = async move {
         let mut frames = Vec::new();
-        let received = receiver.receive(&mut frames).await;
-        // A server older than 0.1.4 closes the connection when it is asked for its cluster name, so reconnect
-        // and send only the handshake.
-        if matches!(received, Ok(false) | Err(TransportError::Lost(_)))
-            && let Ok(handshake) = recorded.try_recv()
-        {
-            let greeted = match greet_earlier_release(&*transport, &address, &handshake).await {
-                // If several servers share this address, each connection goes to the next one. During an
-                // upgrade, the reconnect may therefore have reached a newer server instead of the old one, so
-                // try once more.
-                Err(TransportError::Lost(why)) if why == NAME_NOT_REPORTED => {
-                    greet_earlier_release(&*transport, &address, &handshake).await
-                }
-                greeted => greeted,
-            };
-            if let Ok((sender, answer)) = greeted {
-                _ = replace.send(sender);
-                return Ok(answer);
-            }
+        if !receiver.receive(&mut frames).await? {
+            return Err(TransportError::Lost(too_old::silent_server()));
         }
-        received?;
         // The first frame is normally the nameplate, which contains the server's cluster name. A server sends
         // it only once, so it is missing if an inner transport already read it. In that case, the inner
         // transport also checked the name.
@@ -74,31 +48,14 @@ pub(crate) async fn connect(
         }
         Ok((receiver, frames))
     };
-    let sender = Box::new(Sender { inner: sender, record: Some(record), replacement });
+    let sender = Box::new(Sender { inner: sender, has_asked: false });
     Ok(Connection { peer, remote, sender, receiver: Box::new(Receiver::Waiting(Box::pin(answer))) })
-}
-
-async fn greet_earlier_release(
-    transport: &dyn Transport,
-    address: &str,
-    handshake: &[Bytes],
-) -> Result<(Box<dyn FrameSender>, Answer), TransportError> {
-    let Connection { mut sender, mut receiver, .. } = connect_to_earlier_release(transport, address).await?;
-    sender.send(&mut handshake.to_vec()).await?;
-    let mut frames = Vec::new();
-    receiver.receive(&mut frames).await?;
-    Ok((sender, (receiver, frames)))
 }
 
 /// A sender that adds a request for the server's cluster name to the first write.
 struct Sender {
     inner: Box<dyn FrameSender>,
-    /// Passes a copy of the handshake to the receiver, in case it has to be resent. `None` after the first
-    /// write.
-    record: Option<oneshot::Sender<Vec<Bytes>>>,
-    /// Delivers the sender of the new connection if the receiver had to reconnect to a server older than
-    /// 0.1.4.
-    replacement: oneshot::Receiver<Box<dyn FrameSender>>,
+    has_asked: bool,
 }
 
 // `Sender` and `Receiver` implement their traits by hand so that they can return the inner future directly.
@@ -109,14 +66,11 @@ impl FrameSender for Sender {
         's: 'a,
         'f: 'a,
     {
-        if let Some(record) = self.record.take() {
+        if !std::mem::replace(&mut self.has_asked, true) {
             // An outer transport may also have asked for the cluster name. Remove its request, so that we
             // send exactly one.
             frames.retain(|frame| Nameplate::decode(frame).is_none());
-            _ = record.send(frames.clone());
             frames.insert(0, Nameplate::default().encode());
-        } else if let Ok(replacement) = self.replacement.try_recv() {
-            self.inner = replacement;
         }
         self.inner.send(frames)
     }

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use atomix_protocol::codec::Frame;
-use atomix_protocol::handshake::OPERATORS;
 use atomix_protocol::relay::Destination;
 use atomix_protocol::status::Status;
 use atomix_protocol::{Address, ClusterId, limits};
@@ -113,15 +112,11 @@ where
 /// Connects to `server`, and fails unless it can act as a relay.
 async fn enter(transport: &dyn Transport, server: &Address) -> Result<RpcConnection, Failure> {
     let opened = timeout(HANDSHAKE, RpcConnection::open_once(transport, server)).await;
-    let (rpc, hello) = opened.map_err(|_| format!("{server} is not responding"))??;
+    let (rpc, _) = opened.map_err(|_| format!("{server} is not responding"))??;
     if rpc.offers_relay() {
         return Ok(rpc);
     }
-    let reason = if hello.feature_level < OPERATORS {
-        "that server is too old and must be upgraded"
-    } else {
-        "it is not a member of the cluster"
-    };
+    let reason = "it is not a member of the cluster";
     Err(Failure::Refused(format!("the server at {server} can't relay this client's connection: {reason}")))
 }
 

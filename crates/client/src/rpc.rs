@@ -14,13 +14,13 @@ use atomix_protocol::handshake::Hello;
 use atomix_protocol::relay::{self, Destination, RelayFrame};
 use atomix_protocol::setup::Setup;
 use atomix_protocol::text::brief;
-use atomix_protocol::{Address, BootNonce, GroupId, limits};
+use atomix_protocol::{Address, BootNonce, GroupId, limits, too_old};
 use atomix_transport::{Connection, Transport, TransportError};
 use bytes::Bytes;
 use tokio::time::sleep;
 
+use crate::ClientError;
 use crate::leader_search::Answer;
-use crate::{ClientError, legacy};
 
 /// How long to wait for a handshake before opening another connection to the same host name.
 const HEAD_START: Duration = Duration::from_millis(250);
@@ -127,6 +127,9 @@ impl RpcConnection {
         self.send(&Frame::Hello(Hello::of_client(None, BootNonce(0)))).await?;
         loop {
             if let Frame::Hello(hello) = self.next().await? {
+                if hello.is_too_old() {
+                    return Err(too_old::server(&hello).into());
+                }
                 self.handshake_done = true;
                 self.offers_relay = relay::is_offered(&hello);
                 return Ok(hello);
@@ -186,14 +189,12 @@ impl RpcConnection {
         }
     }
 
-    /// Requests the server's version and settings. The caller must check that the server's feature version
-    /// supports this request.
+    /// Requests the server's version and settings.
     pub(crate) async fn ask_setup(&mut self) -> Result<Setup, Failure> {
         self.connection.sender.send(&mut vec![Setup::request()]).await.map_err(|error| error.to_string())?;
         loop {
             let bytes = self.next_bytes().await?;
-            if let Some(mut setup) = Setup::decode(&bytes) {
-                legacy::correct_version(&mut setup);
+            if let Some(setup) = Setup::decode(&bytes) {
                 return Ok(setup);
             }
             self.decode(&bytes)?;

@@ -91,7 +91,7 @@ impl Connector for WithSameName {
         let informants = self.informants.clone();
         let dialed = Address::new(address);
         let check = move |plate, directory| informants.lock().check(dialed, plate, directory);
-        name_request::connect(self.inner.clone(), address, check).await
+        name_request::connect(&*self.inner, address, check).await
     }
 }
 

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use atomix_protocol::client::{ClientRequest, ClientResponse};
-use atomix_protocol::handshake::{ACCESS, Hello, OPERATORS};
 use atomix_protocol::nameplate::Nameplate;
 use atomix_protocol::setup::Setup;
 use atomix_protocol::status::Status;
@@ -83,8 +82,6 @@ pub(crate) async fn status_on(rpc: &mut RpcConnection) -> Result<Status, Failure
 
 /// Returns the names and values of a server's additional counters, which aren't part of its [`Status`].
 ///
-/// The list is empty if the server's version is too old to report them.
-///
 /// # Errors
 /// Fails for the same reasons as [`status`].
 pub async fn counters(
@@ -96,7 +93,8 @@ pub async fn counters(
         .await
 }
 
-/// Returns a server's version and settings, or `None` if the server is too old to report them.
+/// Returns a server's version and settings. All supported versions report them, so the result
+/// is never `None`.
 ///
 /// # Errors
 /// Fails if the client doesn't have the `manage` permission at `/`, and for the same reasons as [`status`].
@@ -110,8 +108,8 @@ pub async fn setup(
 
 /// Returns the cluster name that a server is configured with.
 ///
-/// Returns `None` if the server has no name or is too old to report it. A server reports its name only once
-/// per connection, so the result is also `None` if `transport` checks the name itself.
+/// Returns `None` if the server has no name. A server reports its name only once per connection, so the
+/// result is also `None` if `transport` checks the name itself.
 ///
 /// # Errors
 /// Fails for the same reasons as [`status`].
@@ -127,7 +125,7 @@ pub async fn reported_cluster_name(
         Ok(())
     };
     let handshake = async {
-        let connection = name_request::connect(transport, address.as_str(), record).await;
+        let connection = name_request::connect(&*transport, address.as_str(), record).await;
         RpcConnection::open_on(connection.map_err(|error| error.to_string())?).await
     };
     within(address, timeout, handshake).await?;
@@ -152,7 +150,6 @@ pub async fn reported_cluster_name(
 pub struct StatusLink {
     address: Address,
     rpc: RpcConnection,
-    hello: Hello,
 }
 
 impl StatusLink {
@@ -175,15 +172,14 @@ impl StatusLink {
 
     /// Returns the names and values of the server's additional counters, which aren't part of its [`Status`].
     ///
-    /// The list is empty if the server's version is too old to report them.
-    ///
     /// # Errors
     /// Fails for the same reasons as [`StatusLink::open`].
     pub async fn counters(&mut self) -> Result<Vec<(String, u64)>, ClientError> {
         self.ask_counters().await.map_err(|failure| failure.at(&self.address))
     }
 
-    /// Returns the server's version and settings, or `None` if the server is too old to report them.
+    /// Returns the server's version and settings. All supported versions report them, so the result
+    /// is never `None`.
     ///
     /// # Errors
     /// Fails if the client doesn't have the `manage` permission at `/`, and for the same reasons as
@@ -193,14 +189,11 @@ impl StatusLink {
     }
 
     async fn dial(transport: &dyn Transport, address: &Address) -> Result<Self, Failure> {
-        let (rpc, hello) = RpcConnection::open(transport, address).await?;
-        Ok(StatusLink { address: address.clone(), rpc, hello })
+        let (rpc, _) = RpcConnection::open(transport, address).await?;
+        Ok(StatusLink { address: address.clone(), rpc })
     }
 
     async fn ask_counters(&mut self) -> Result<Vec<(String, u64)>, Failure> {
-        if self.hello.feature_level < ACCESS {
-            return Ok(Vec::new());
-        }
         let pick = |response| match response {
             ClientResponse::Counters(counters) => Some(counters),
             _ => None,
@@ -209,9 +202,6 @@ impl StatusLink {
     }
 
     async fn ask_setup(&mut self) -> Result<Option<Setup>, Failure> {
-        if self.hello.feature_level < OPERATORS {
-            return Ok(None);
-        }
         self.rpc.ask_setup().await.map(Some)
     }
 }

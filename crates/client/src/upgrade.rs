@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use atomix_protocol::Address;
-use atomix_protocol::handshake::{Hello, UPGRADES};
 use atomix_protocol::upgrade::{UpgradeAction, UpgradeStatus};
 use atomix_transport::Transport;
 
@@ -16,8 +15,7 @@ use crate::status::status_on;
 
 /// Asks the leader to hold or finish an upgrade, or to report its status, without opening a session.
 ///
-/// The function finds the leader in the same way as [`manage()`](crate::manage()). It returns `None` if the
-/// leader runs a version older than 0.1.3, which doesn't support holds.
+/// The function finds the leader in the same way as [`manage()`](crate::manage()).
 ///
 /// # Errors
 /// Returns [`ClientError::Unanswered`] if a leader received a request to hold or finish the upgrade but
@@ -27,7 +25,7 @@ pub async fn upgrade(
     addresses: &[Address],
     action: UpgradeAction,
     timeout: Duration,
-) -> Result<Option<UpgradeStatus>, ClientError> {
+) -> Result<UpgradeStatus, ClientError> {
     let is_sent = &AtomicBool::new(false);
     match search(transport, addresses, None, UpgradeRequest { action, is_sent }, timeout).await {
         Err(ClientError::Unreachable { reason, .. })
@@ -48,18 +46,15 @@ struct UpgradeRequest<'a> {
 }
 
 impl Request for UpgradeRequest<'_> {
-    type Outcome = Option<UpgradeStatus>;
+    type Outcome = UpgradeStatus;
 
-    async fn send(&self, rpc: &mut RpcConnection, hello: &Hello) -> Result<Answer<Self::Outcome>, Failure> {
+    async fn send(&self, rpc: &mut RpcConnection) -> Result<Answer<Self::Outcome>, Failure> {
         let status = status_on(rpc).await?;
         if status.role != "leader" {
             let leader = status.members.into_iter().find(|member| Some(member.id) == status.leader);
             return Ok(Answer::NotLeader(leader.map(|leader| leader.client_address)));
         }
-        if hello.feature_level < UPGRADES {
-            return Ok(Answer::Outcome(None));
-        }
         self.is_sent.store(true, Ordering::Relaxed);
-        rpc.ask_leader(self.action.encode(), |frame| UpgradeStatus::decode(frame).map(Some)).await
+        rpc.ask_leader(self.action.encode(), |frame| UpgradeStatus::decode(frame)).await
     }
 }

@@ -7,7 +7,8 @@ use crate::support::{Script, Server, options};
 use atomix_client::{Client, ClientError, status, with_relays};
 use atomix_protocol::client::ClientResponse;
 use atomix_protocol::codec::Frame;
-use atomix_protocol::handshake::{Hello, NAMES};
+use atomix_protocol::handshake::{Hello, OLDEST_LEVEL, Role};
+use atomix_protocol::nameplate::Nameplate;
 use atomix_protocol::{Address, ClusterId, GroupId};
 use atomix_transport::{Listener, MemoryNetwork, Transport};
 
@@ -54,28 +55,44 @@ async fn a_client_that_names_its_cluster_is_not_refused() {
     }
 }
 
-/// A server before 0.1.4 closes the connection when it is asked for its name. A later one must not pass that way.
-#[tokio::test]
-async fn u8_only_a_server_of_an_earlier_release_need_not_tell_its_name() {
-    for feature_level in [NAMES - 1, NAMES] {
-        let network = MemoryNetwork::new();
-        let mut listener = network.listen("old").await.expect("the address is free");
-        tokio::spawn(async move {
-            while let Ok(mut connection) = listener.accept().await {
-                let mut frames = Vec::new();
-                while connection.receiver.receive(&mut frames).await == Ok(true) {
-                    let answer = match Frame::decode(&frames.remove(0)) {
-                        Ok(Frame::Hello(hello)) => Frame::Hello(Hello { feature_level, ..hello }),
+/// Starts a server that responds to handshakes and status requests like a release with this feature level.
+async fn server_of_level(feature_level: u32) -> MemoryNetwork {
+    let network = MemoryNetwork::new();
+    let mut listener = network.listen("old").await.expect("the address is free");
+    tokio::spawn(async move {
+        while let Ok(mut connection) = listener.accept().await {
+            let mut frames = Vec::new();
+            'open: while connection.receiver.receive(&mut frames).await == Ok(true) {
+                for frame in frames.drain(..) {
+                    let answer = match Frame::decode(&frame) {
+                        Ok(Frame::Hello(hello)) => {
+                            Frame::Hello(Hello { feature_level, role: Role::Server, ..hello })
+                        }
                         Ok(_) => Frame::Response(ClientResponse::Status(Box::default())),
-                        Err(_) => break,
+                        Err(_) if feature_level >= 7 && Nameplate::decode(&frame).is_some() => continue,
+                        Err(_) => break 'open,
                     };
                     _ = connection.sender.send(&mut vec![answer.encode(GroupId::DEFAULT)]).await;
                 }
             }
-        });
-        let servers = ["old".into()];
-        let transport = with_relays(Arc::new(network), &servers);
-        let answer = status(transport, &servers[0], Duration::from_secs(20)).await;
-        assert_eq!(answer.is_ok(), feature_level < NAMES, "{answer:?}");
+        }
+    });
+    network
+}
+
+#[tokio::test(start_paused = true)]
+async fn i5_a_client_rejects_an_old_server_and_says_what_to_do() {
+    let servers = ["old".into()];
+    let ask = async |network| {
+        status(with_relays(Arc::new(network), &servers), &servers[0], Duration::from_secs(20)).await
+    };
+    ask(server_of_level(OLDEST_LEVEL).await).await.expect("a supported server");
+    for (level, version) in [(1, "a version before 0.1.4"), (7, "Atomix 0.1.4"), (8, "Atomix 0.1.5")] {
+        let network = server_of_level(level).await;
+        let session = Client::connect(options(&["old"]), Arc::new(network.clone())).await;
+        for error in [session.expect_err("no session"), ask(network).await.expect_err("no status")] {
+            let text = error.to_string();
+            assert!(text.contains(version) && text.contains("0.1.6 or later"), "{text}");
+        }
     }
 }

@@ -28,8 +28,7 @@
 //!
 //! The parts share the `node` module, which holds the Raft instance, the replicated state, the connections
 //! and the pending outputs. Apart from a few read-only helper functions, `node` doesn't call the parts, and
-//! the parts never call the engine. If one part needs another, the engine passes it in as an argument. The
-//! `legacy` module chooses rejections that older clients can decode.
+//! the parts never call the engine. If one part needs another, the engine passes it in as an argument.
 //!
 //! In identifiers, a connection is called a *link*, and an iteration of the event loop is called a *turn*.
 //! Codes such as (D4) refer to the protocol rules in docs/internals/protocol.md.
@@ -47,7 +46,6 @@ mod engine;
 mod forming;
 mod input;
 mod leader;
-mod legacy;
 mod members;
 mod node;
 mod options;

@@ -69,32 +69,3 @@ async fn the_guest_of_another_gateway_reports_no_process() {
     }
     panic!("the doctor's session was never listed");
 }
-
-#[tokio::test]
-async fn the_process_of_an_earlier_gateway_is_not_shown() {
-    let World { atomix, cluster, .. } = World::new(1).await;
-    for (label, is_gateway) in [
-        ("HTTP from 127.0.0.1:40000: billing.py", true),
-        ("HTTP from [::1]:40000", true),
-        ("HTTP: nightly", true),
-        ("HTTP", true),
-        ("HTTP doctor", true),
-        ("etcd gateway", true),
-        ("HTTP from the shop", false),
-        ("HTTP crawler", false),
-    ] {
-        // An earlier gateway has an ordinary client with such a label.
-        let client = cluster.client_builder().label(label).connect(cluster.addresses()).await.unwrap();
-        let guard = client.lock("/l").await.unwrap().lock().await.unwrap();
-        let holder = atomix.participants_at("/l").await.unwrap().remove(0).client;
-        let details = atomix.session_details(holder.session).await.unwrap().unwrap();
-        for reported in [holder.reported.unwrap(), details.summary.client.reported.unwrap()] {
-            if is_gateway {
-                assert_eq!(reported, labelled(label));
-            } else {
-                assert_eq!(reported.pid, Some(std::process::id()), "{label}");
-            }
-        }
-        guard.unlock().await.unwrap();
-    }
-}

@@ -212,8 +212,6 @@ pub enum Denial {
     )]
     Limit(Limit),
     /// The client presented the certificate of a server that isn't a cluster member.
-    ///
-    /// Older clients receive [`Denial::Forbidden`] instead.
     #[error(
         "the certificate belongs to a server that isn't a member of the cluster; use a client certificate \
          or the certificate of a current member"

@@ -1,7 +1,4 @@
 //! The frame in which a voter tells the leader whether it can reach a member at a new address (I8).
-//!
-//! The frame is only sent to servers with feature level [`ADDRESS_CHECKS`](crate::handshake::ADDRESS_CHECKS)
-//! or newer.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

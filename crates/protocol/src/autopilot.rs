@@ -1,9 +1,7 @@
 //! Messages between servers with automatic roles, which start from seeds and let the leader choose their
 //! roles.
 //!
-//! These messages are only sent to servers with feature level [`UPGRADES`](crate::handshake::UPGRADES) or
-//! newer. None of them is replicated. The leader carries out its decisions as ordinary membership changes,
-//! which every release can apply.
+//! None of these messages is replicated. The leader carries out its decisions as ordinary membership changes.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -46,7 +44,7 @@ pub struct Profile {
 
 /// What a server knows about its own disk and those of the other members.
 ///
-/// This data is appended to the [`Profile`] in the same frame. Servers older than 0.1.5 ignore it.
+/// This data is appended to the [`Profile`] in the same frame.
 #[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Disks {

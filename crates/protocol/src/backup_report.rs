@@ -12,8 +12,7 @@ use crate::kinds::BACKUP_REPORT;
 /// Returns the frame that a client sends to report a completed backup. The leader responds with the same
 /// frame.
 ///
-/// The client needs the `manage` permission at `/`, and the server must have feature level
-/// [`UPGRADES`](crate::handshake::UPGRADES) or newer.
+/// The client needs the `manage` permission at `/`.
 #[must_use]
 pub fn frame() -> Bytes {
     codec::frame(BACKUP_REPORT, GroupId::DEFAULT, &(), &[])

@@ -42,8 +42,7 @@ pub struct Seen {
 pub enum ClientRequest {
     /// Tells the server how much of the cluster's history the client has seen.
     ///
-    /// The client sends this before [`Open`](ClientRequest::Open) or [`Attach`](ClientRequest::Attach), if
-    /// the server has feature level [`LEADERSHIPS`](crate::handshake::LEADERSHIPS) or newer.
+    /// The client sends this before [`Open`](ClientRequest::Open) or [`Attach`](ClientRequest::Attach).
     Seen(Seen),
     /// Asks the leader to open a session. A retry with the same attempt number returns the same session.
     Open(OpenSession),
@@ -72,8 +71,7 @@ pub enum ClientRequest {
     /// Requests part of the server's snapshot for a backup. This request doesn't need a session. Servers that
     /// are too old to understand it close the connection.
     Backup(BackupRequest),
-    /// Requests the counters that aren't included in [`Status`]. This request doesn't need a session, but the
-    /// server must have feature level [`ACCESS`](crate::handshake::ACCESS) or newer.
+    /// Requests the counters that aren't included in [`Status`]. This request doesn't need a session.
     Counters,
 }
 
@@ -246,8 +244,7 @@ pub enum ClientResponse {
     Counters(Vec<(String, u64)>),
     /// The server won't serve this client, and is closing the connection.
     ///
-    /// A server may send this instead of its handshake. Only clients with feature level
-    /// [`ACCESS`](crate::handshake::ACCESS) or newer receive it.
+    /// A server may send this instead of its handshake.
     Denied(Denial),
 }
 
@@ -399,10 +396,8 @@ pub enum NotLogged {
     Level,
     /// The leader's disk is full except for its reserved space, or too many other voters have full disks. The
     /// client may retry later.
-    ///
-    /// Clients up to 0.1.1 also receive this when the state has reached a quota.
     Full,
-    /// The client reached the given limit. Older clients receive [`NotLogged::Busy`] instead.
+    /// The client reached the given limit.
     Limit(Limit),
 }
 
@@ -431,7 +426,7 @@ pub enum NotAnswered {
     TimedOut,
     /// The server has reached a limit.
     Busy,
-    /// No ACL rule allows the query. Older clients receive [`NotAnswered::Busy`] instead.
+    /// No ACL rule allows the query.
     Forbidden,
 }
 

@@ -1,7 +1,5 @@
 //! The frames that the leader uses to check, in the background, that all members have identical copies of the
 //! resources (M14).
-//!
-//! Only servers with feature level [`UPGRADES`](crate::handshake::UPGRADES) or newer understand these frames.
 
 use alloc::string::String;
 use alloc::vec::Vec;

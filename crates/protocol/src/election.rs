@@ -51,8 +51,7 @@ impl ElectionCause {
 
 /// A leader's announcement that it is transferring leadership or stepping down.
 ///
-/// Members only use the cause for their metrics, and no decision depends on it. The frame is only sent to
-/// servers with feature level [`OPERATORS`](crate::handshake::OPERATORS) or newer.
+/// Members only use the cause for their metrics, and no decision depends on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Resignation {

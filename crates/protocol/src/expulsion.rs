@@ -25,8 +25,6 @@ pub enum Expulsion {
 }
 
 /// The frame in which the leader tells a client that its session was expelled.
-///
-/// Only clients with feature level [`OPERATORS`](crate::handshake::OPERATORS) or newer understand this frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Expelled {

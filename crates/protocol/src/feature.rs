@@ -8,9 +8,7 @@
 
 use alloc::string::String;
 
-use crate::handshake;
-
-/// A version of Atomix that added features.
+/// A released version of Atomix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Release {
     /// The version number, such as `0.1.3`.
@@ -19,12 +17,23 @@ pub struct Release {
     pub handshake_level: u32,
 }
 
-const V0_1_1: Release = Release { version: "0.1.1", handshake_level: handshake::ACCESS };
-const V0_1_2: Release = Release { version: "0.1.2", handshake_level: handshake::OPERATORS };
-const V0_1_3: Release = Release { version: "0.1.3", handshake_level: handshake::UPGRADES };
-const V0_1_4: Release = Release { version: "0.1.4", handshake_level: handshake::ABSENT_CALLERS };
-const V0_1_5: Release = Release { version: "0.1.5", handshake_level: handshake::LAST_ATTEMPTS };
-const V0_1_6: Release = Release { version: "0.1.6", handshake_level: handshake::BOUNDED_WAITS };
+const V0_1_0: Release = Release { version: "0.1.0", handshake_level: 1 };
+const V0_1_1: Release = Release { version: "0.1.1", handshake_level: 3 };
+const V0_1_2: Release = Release { version: "0.1.2", handshake_level: 5 };
+const V0_1_3: Release = Release { version: "0.1.3", handshake_level: 6 };
+const V0_1_4: Release = Release { version: "0.1.4", handshake_level: 7 };
+const V0_1_5: Release = Release { version: "0.1.5", handshake_level: 8 };
+const V0_1_6: Release = Release { version: "0.1.6", handshake_level: 9 };
+const V0_2_0: Release = Release { version: "0.2.0", handshake_level: 10 };
+
+impl Release {
+    /// Returns the release that sends this feature level in its handshake.
+    #[must_use]
+    pub fn at_level(level: u32) -> Release {
+        let newest_first = [V0_2_0, V0_1_6, V0_1_5, V0_1_4, V0_1_3, V0_1_2, V0_1_1];
+        newest_first.into_iter().find(|release| release.handshake_level <= level).unwrap_or(V0_1_0)
+    }
+}
 
 /// Determines which servers announce support for a feature. A server that doesn't meet the condition can
 /// still apply the feature, but has no use for it.
@@ -229,6 +238,12 @@ pub const UPGRADE: &str = "(upgrade)";
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::handshake;
+
+    #[test]
+    fn the_present_feature_level_has_a_release() {
+        assert_eq!(Release::at_level(handshake::FEATURE_LEVEL).handshake_level, handshake::FEATURE_LEVEL);
+    }
 
     #[test]
     fn records_keep_their_released_prefixes() {

@@ -38,7 +38,7 @@ pub enum Frame {
     /// A follower's digests, which the leader compares with its own.
     Traces(DigestReport),
     /// Tells the receiver that its state differs from that of most servers, and will be replaced by a
-    /// snapshot. Only leaders older than 0.1.4 send this, and newer servers ignore it.
+    /// snapshot. No supported version sends this frame.
     Replace,
     /// The access token of the side that opened the connection, which it sends before its [`Hello`].
     Token(AccessToken),

@@ -18,55 +18,10 @@ pub const VERSIONS: (u16, u16) = (1, 1);
 
 /// The feature level of this version of Atomix, which identifies the frames that it understands. Each level
 /// includes all lower ones.
-pub const FEATURE_LEVEL: u32 = BOUNDED_WAITS;
+pub const FEATURE_LEVEL: u32 = 10;
 
-/// The feature level that added a time limit on how long a task's last attempt waits for a worker.
-pub(crate) const BOUNDED_WAITS: u32 = 9;
-
-/// The feature level that added address checks, in which a voter tries a member's new address and reports the
-/// result to the leader.
-#[doc(hidden)]
-pub const ADDRESS_CHECKS: u32 = 9;
-
-/// Starting with this feature level, a task queue saves a task's last attempt for another worker.
-#[doc(hidden)]
-pub const LAST_ATTEMPTS: u32 = 8;
-
-/// Starting with this feature level, the clients of a large cluster keep spare connections.
-#[doc(hidden)]
-pub const SPARES: u32 = 8;
-
-/// Starting with this feature level, a server can skip a gateway's callers that have stopped waiting.
-pub const ABSENT_CALLERS: u32 = 7;
-
-/// Starting with this feature level, a server reports the name of its cluster.
-#[doc(hidden)]
-pub const NAMES: u32 = 7;
-
-/// The first feature level that supports upgrade holds, background comparison of resources, and linearizable
-/// reads on followers.
-///
-/// From this level on, a joining server also reports its resource types, and a server stops if the cluster
-/// enables a feature that the server doesn't know.
-pub const UPGRADES: u32 = 6;
-
-/// Starting with this feature level, clients describe themselves, and servers can act as relays and report
-/// their versions and settings.
-pub const OPERATORS: u32 = 5;
-
-/// The first feature level that supports [`Denial::NotAMember`](crate::access::Denial::NotAMember).
-pub const NON_MEMBERS: u32 = 4;
-
-/// Starting with this feature level, a server sends [`ReplyTooLarge`](crate::oversize::ReplyTooLarge) in
-/// place of an oversized response.
-pub const OVERSIZE_REPLIES: u32 = 4;
-
-/// The first feature level that supports access tokens, denials, named limits and named counters.
-pub const ACCESS: u32 = 3;
-
-/// Starting with this feature level, a client reports how much of the cluster's history it has seen, and the
-/// server compares that with its own log (S12).
-pub const LEADERSHIPS: u32 = 2;
+/// The lowest feature level that this version accepts from a server or client.
+pub const OLDEST_LEVEL: u32 = 9;
 
 /// The role that the sender of a handshake has on the connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -124,9 +79,8 @@ impl Hello {
     /// Creates the probe that checks whether the other side is an Atomix server without TLS. A client sends
     /// this before it reveals its access token on an unencrypted connection.
     ///
-    /// Such a server responds with a `Pong` and keeps waiting for the real handshake. An older server rejects
-    /// the probe with [`RefusalReason::WrongRole`] instead, and a server that uses TLS rejects it with
-    /// [`RefusalReason::Version`].
+    /// Such a server responds with a `Pong` and keeps waiting for the real handshake. A server that uses
+    /// TLS rejects the probe with [`RefusalReason::Version`].
     #[must_use]
     // Implements A7 of protocol/access.md.
     pub const fn plain_probe() -> Self {
@@ -137,6 +91,12 @@ impl Hello {
     #[must_use]
     pub fn is_plain_probe(&self) -> bool {
         *self == Hello { feature_level: self.feature_level, ..Hello::plain_probe() }
+    }
+
+    /// Returns whether the sender runs a version of Atomix that this version no longer works with.
+    #[must_use]
+    pub const fn is_too_old(&self) -> bool {
+        self.feature_level < OLDEST_LEVEL
     }
 }
 
@@ -153,7 +113,7 @@ pub struct Refusal {
 /// The reason why a handshake was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RefusalReason {
-    /// The sender uses a different protocol, or the two sides have no protocol version in common.
+    /// The sender uses a different protocol, or a version that the receiver doesn't support.
     Version,
     /// The two ends belong to different clusters.
     ForeignCluster,

@@ -67,9 +67,6 @@ impl Introduction {
     }
 
     /// Encodes the introduction as a frame.
-    ///
-    /// Only servers with feature level [`OPERATORS`](crate::handshake::OPERATORS) or newer understand this
-    /// frame.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         codec::frame(kinds::INTRODUCTION, GroupId::DEFAULT, self, &[])
@@ -181,8 +178,7 @@ impl QueryCount {
         QueryCount { session, queries }
     }
 
-    /// Encodes the frame. Only servers with feature level [`OPERATORS`](crate::handshake::OPERATORS) or newer
-    /// understand it.
+    /// Encodes the frame.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         codec::frame(kinds::QUERY_COUNT, GroupId::DEFAULT, self, &[])

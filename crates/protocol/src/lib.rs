@@ -108,6 +108,8 @@ pub mod stop;
 pub mod tags;
 pub mod text;
 pub mod time;
+#[doc(hidden)]
+pub mod too_old;
 pub mod trace;
 pub mod trouble;
 pub mod upgrade;

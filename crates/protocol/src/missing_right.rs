@@ -23,9 +23,8 @@ use crate::{GroupId, codec, limits};
 /// assert!(missing.to_string().ends_with("`atomix permit add billing own /billing/nightly`"));
 /// ```
 ///
-/// A server sends this information in a separate frame just before the rejection, if the client has feature
-/// level [`OPERATORS`](crate::handshake::OPERATORS) or newer. The information only contains names that the
-/// client itself used.
+/// A server sends this information in a separate frame just before the rejection. The information only
+/// contains names that the client itself used.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MissingRight {
     client: String,

@@ -3,10 +3,9 @@
 //! The name needs a separate frame because no fields can be added to the handshake. The frame has two uses:
 //!
 //! - As the first frame on a connection, it asks for the server's nameplate. The server responds and keeps
-//!   waiting for a handshake. A server older than 0.1.4 closes the connection instead.
-//! - A server that has a cluster name responds to another server's handshake with its nameplate, if that
-//!   server has feature level [`NAMES`](crate::handshake::NAMES) or newer. It doesn't act on the handshake
-//!   until it has received the other server's nameplate.
+//!   waiting for a handshake.
+//! - A server that has a cluster name responds to another server's handshake with its nameplate. It
+//!   doesn't act on the handshake until it has received the other server's nameplate.
 
 use alloc::format;
 use alloc::string::String;

@@ -1,7 +1,5 @@
 //! The frames that a follower uses to ask the leader for a *read index* (§6.4, Q6). The follower must apply
 //! the log up to that index before it serves a linearizable read.
-//!
-//! Only servers with feature level [`UPGRADES`](crate::handshake::UPGRADES) or newer understand these frames.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

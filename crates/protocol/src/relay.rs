@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::access::AccessToken;
 use crate::codec;
-use crate::handshake::{Hello, OPERATORS, Role};
+use crate::handshake::{Hello, Role};
 use crate::ids::{Address, GroupId};
 use crate::kinds::{RELAY_GRANTED, RELAY_HELLO, RELAY_REQUEST, RELAYED_CLIENT};
 
@@ -33,8 +33,7 @@ use crate::kinds::{RELAY_GRANTED, RELAY_HELLO, RELAY_REQUEST, RELAYED_CLIENT};
 #[doc(alias = "MAX_RELAYS")]
 pub const MOST_RELAYS: u8 = 2;
 
-/// A frame that sets up a relayed connection. These frames are only sent to clients and servers with feature
-/// level [`OPERATORS`] or newer.
+/// A frame that sets up a relayed connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RelayFrame {
@@ -121,10 +120,10 @@ impl RelayFrame {
     }
 }
 
-/// Returns `true` if the server that sent this handshake to a client understands [`RelayFrame::Request`].
+/// Returns `true` if the server that sent this handshake to a client accepts a [`RelayFrame::Request`].
 #[must_use]
 pub fn is_offered(hello: &Hello) -> bool {
-    hello.role == Role::Server && hello.server.is_some() && hello.feature_level >= OPERATORS
+    hello.role == Role::Server && hello.server.is_some()
 }
 
 #[cfg(test)]

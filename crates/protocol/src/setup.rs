@@ -59,9 +59,6 @@ pub struct Setup {
 
 impl Setup {
     /// Returns the frame that asks a server for its version and settings.
-    ///
-    /// Only servers with feature level [`OPERATORS`](crate::handshake::OPERATORS) or newer understand this
-    /// frame.
     #[must_use]
     pub fn request() -> Bytes {
         codec::frame(SETUP_REQUEST, GroupId::DEFAULT, &(), &[])

@@ -1,7 +1,5 @@
 //! The frames for *spare connections* (S18). In a large cluster, clients keep idle connections to the voters
 //! other than the leader, so that they can fail over without a new handshake.
-//!
-//! Both sides must have feature level [`SPARES`](crate::handshake::SPARES) or newer.
 
 use alloc::vec::Vec;
 

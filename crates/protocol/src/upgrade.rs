@@ -75,8 +75,7 @@ pub struct HoldStatus {
 }
 
 impl UpgradeAction {
-    /// Encodes the frame. Only servers with feature level [`UPGRADES`](crate::handshake::UPGRADES) or newer
-    /// understand it.
+    /// Encodes the frame.
     #[doc(hidden)]
     #[must_use]
     pub fn encode(&self) -> Bytes {

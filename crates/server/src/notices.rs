@@ -168,7 +168,7 @@ fn log_membership(server: u64, term: u64, notice: &Notice) {
         Notice::Member { cluster, server } => {
             info!(server = server.0, %cluster, "this server is a member of the cluster")
         }
-        Notice::OtherCluster(problem) => warn!(server, term, "{problem}"),
+        Notice::OtherCluster(problem) | Notice::TooOld(problem) => warn!(server, term, "{problem}"),
         Notice::OneCluster => {
             info!(server, term, "the seed addresses no longer point to a different cluster")
         }

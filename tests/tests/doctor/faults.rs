@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use atomix_protocol::codec::Frame;
-use atomix_protocol::handshake::OPERATORS;
+use atomix_protocol::handshake::OLDEST_LEVEL;
 use atomix_protocol::peer::SnapshotMeta;
 use atomix_protocol::{Entry, GroupId, Index, WriteBatch};
 use atomix_storage::{MemoryStorage, Recovered, SnapshotWriter, Space, Storage, StorageError, StorageReader};
@@ -123,7 +123,7 @@ pub(super) struct Route {
     pub(super) network: Arc<dyn Transport>,
     /// Whether only the further names lead anywhere, as with a tunnel.
     pub(super) is_tunnel: bool,
-    /// A server whose handshake arrives with the feature level of the last release.
+    /// A server whose handshake arrives with the feature level of an unsupported release.
     pub(super) earlier: Option<&'static str>,
 }
 
@@ -154,7 +154,7 @@ impl FrameReceiver for Earlier {
         let goes_on = self.0.receive(frames).await?;
         for frame in frames {
             if let Ok(Frame::Hello(mut hello)) = Frame::decode(frame) {
-                hello.feature_level = OPERATORS - 1;
+                hello.feature_level = OLDEST_LEVEL - 1;
                 *frame = Frame::Hello(hello).encode(GroupId::DEFAULT);
             }
         }

@@ -105,7 +105,7 @@ async fn a_token_does_not_leave_for_another_program() -> Test {
 }
 
 #[tokio::test]
-async fn an_earlier_server_without_tls_gets_the_token_first_on_a_second_connection() -> Test {
+async fn a_server_that_is_too_old_for_the_probe_gets_no_token() -> Test {
     let network = RecordingNetwork::default();
     let token = new_token()?;
     let mut listener = network.listen(SERVER).await?;
@@ -114,12 +114,11 @@ async fn an_earlier_server_without_tls_gets_the_token_first_on_a_second_connecti
         let refusal = Frame::Refusal(Refusal { reason: RefusalReason::WrongRole, detail: String::new() });
         let mut first = listener.accept().await?;
         first.sender.send(&mut vec![refusal.encode(GroupId::DEFAULT)]).await?;
-        let mut frames = Vec::new();
-        listener.accept().await?.receiver.receive(&mut frames).await?;
-        Ok::<_, TransportError>(frames)
+        Ok::<_, TransportError>(first)
     };
-    let (_connection, frames) = tokio::try_join!(transport.connect(SERVER), earlier_server)?;
-    assert_eq!(frames, [Frame::Token(token).encode(GroupId::DEFAULT)]);
+    let (connected, _) = tokio::join!(transport.connect(SERVER), earlier_server);
+    assert!(connected.expect_err("rejected").to_string().contains("0.1.6 or later"));
+    assert!(!network.has_carried(&token));
     Ok(())
 }
 

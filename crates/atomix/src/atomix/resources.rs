@@ -105,7 +105,7 @@ impl Atomix {
     /// Lists the resources at and below the path `under`, sorted by path. Pass `/` to list all resources.
     ///
     /// # Errors
-    /// Fails if the cluster can't be reached, or if the leader's version is too old to list resources.
+    /// Fails if the cluster can't be reached.
     pub async fn keys(&self, under: &str) -> Result<Vec<Listed>, Error> {
         Ok(list(&self.session().await?, under).await?)
     }

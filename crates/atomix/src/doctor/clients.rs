@@ -120,7 +120,7 @@ fn refusals(evidence: &Evidence, limit: Limit) -> Option<Finding> {
     let address = &evidence.members().map(|(server, _)| server).find(refuses)?.address;
     let mut problem = format!("{address} is rejecting requests that exceed the limit `{limit}`");
     let is_about_load = matches!(limit, Limit::LogRate | Limit::BytesInFlight);
-    // Fall back to the busiest session, because servers before 0.1.3 don't report per-client rates.
+    // Fall back to the busiest session, if the leader didn't report per-client rates.
     let busiest =
         evidence.load().clients.first().map(rate_of_client).or_else(|| evidence.sessions.first().map(rate));
     if let Some(busiest) = busiest.filter(|_| is_about_load) {

@@ -32,8 +32,8 @@ pub(super) fn examine(evidence: &Evidence, findings: &mut Vec<Finding>) {
         }
     }
     differences.sort_by_key(|(difference, _)| (!difference.is_current, difference.age));
-    // Report each resource once, using `sides`, which groups the members whose copies are identical. Servers
-    // before 0.1.4 don't provide these groups, so for them we report each diverged member separately.
+    // Report each resource once, using `sides`, which groups the members whose copies are identical. If a
+    // server didn't provide these groups, report each diverged member separately.
     let mut named = BTreeSet::new();
     differences.retain(|&(it, sides)| named.insert((&it.path, sides.is_none().then_some(it.member))));
     add_first(

@@ -10,7 +10,7 @@ use atomix_resource::management::{Trouble, troubles};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::gaps::{Cause, Gaps};
+use super::gaps::Gaps;
 use super::{Doctor, ServerReport, servers};
 use crate::atomix::FirstConnection;
 use crate::guests::GuestRoutes;
@@ -162,12 +162,7 @@ impl Evidence {
                 Err(error) => self.gaps.note(BY_GAUGES, Error::from(error).into()),
             }
             match setup {
-                Ok(Some(setup)) => self.servers[place].setup = Some(setup),
-                Ok(None) => {
-                    self.servers[place].is_earlier_release = true;
-                    self.gaps.note(BY_GAUGES, Cause::EarlierRelease);
-                    self.gaps.note("settings", Cause::EarlierRelease);
-                }
+                Ok(setup) => self.servers[place].setup = setup,
                 Err(error) => self.gaps.note(BY_SETUP, Error::from(error).into()),
             }
         }

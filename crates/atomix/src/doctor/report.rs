@@ -52,13 +52,10 @@ pub struct ServerReport {
     pub member: Option<Member>,
     /// The server's status, or the reason why it couldn't be retrieved.
     pub status: Result<Status, String>,
-    /// The server's version and settings. `None` if the server is too old to report them, or didn't respond
-    /// with them.
+    /// The server's version and settings. `None` if the server didn't respond with them.
     pub setup: Option<Setup>,
     /// The server's counters and gauges, by name.
     pub gauges: BTreeMap<String, u64>,
-    /// Whether the server runs a version of Atomix that is too old to report its [`Setup`].
-    pub is_earlier_release: bool,
 }
 
 impl ServerReport {

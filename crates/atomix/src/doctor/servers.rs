@@ -101,14 +101,7 @@ fn report((address, status): &Answer) -> ServerReport {
         Err(ClientError::Unreachable { reason, .. }) => Err(reason.clone()),
         Err(error) => Err(error.to_string()),
     };
-    ServerReport {
-        address: address.clone(),
-        member: None,
-        status,
-        setup: None,
-        gauges: BTreeMap::new(),
-        is_earlier_release: false,
-    }
+    ServerReport { address: address.clone(), member: None, status, setup: None, gauges: BTreeMap::new() }
 }
 
 /// Requests the status of all servers concurrently, and returns the results in the order of `addresses`.

@@ -41,10 +41,7 @@ pub(super) fn examine(evidence: &Evidence, thresholds: &Thresholds, findings: &m
 }
 
 fn versions(evidence: &Evidence) -> Option<Finding> {
-    let release = |server: &ServerReport| match &server.setup {
-        Some(setup) => Some(setup.version.clone()),
-        None => server.is_earlier_release.then(|| "an earlier release".into()),
-    };
+    let release = |server: &ServerReport| server.setup.as_ref().map(|setup| setup.version.clone());
     let problem = if let Some(releases) = differences(evidence, release) {
         format!("the servers are running different versions: {releases}")
     } else {

@@ -26,7 +26,7 @@ Columns of the table of servers:
   address    The server's address.
   role       What the server is doing, such as `leader` or `follower`, or `unreachable`.
   ready      Whether the server passes its readiness check.
-  version    The version of Atomix that it runs, or `earlier` if it is too old to report one.
+  version    The version of Atomix that it runs.
   state      The approximate size of all resources in a snapshot.
   memory     The memory that the server's process is using.
   disk free  The free space on the disk that holds its data directory.

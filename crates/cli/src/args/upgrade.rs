@@ -28,8 +28,7 @@ Examples:
   atomix upgrade hold --cluster 127.0.0.1:8701
   atomix upgrade hold --for 24h --cluster 127.0.0.1:8701
 
-A new hold replaces any existing one. A leader that runs a version older than 0.1.3 doesn't support
-this command. In that case, start the upgraded servers with ATOMIX_HOLD_UPGRADES=manual instead.")]
+A new hold replaces any existing one.")]
     Hold {
         #[command(flatten)]
         look: ClusterQuery,

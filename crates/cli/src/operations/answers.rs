@@ -99,8 +99,7 @@ pub(crate) fn check_for(reason: &str) -> &'static str {
     } else if has(&["its cluster is named"]) {
         "that server belongs to another cluster, so leave it alone"
     } else if has(&["too old"]) {
-        "upgrade the servers, or run the command from a machine that can reach their advertised \
-         addresses"
+        "upgrade that server, or use the `atomix` command of its version"
     } else if has(&["it is not connected to server"]) {
         "the other servers can't reach this server either: start it, or check its network connection"
     } else if has(&["Connection refused", "no server listens"]) {

@@ -104,7 +104,6 @@ fn overview(report: &Report) -> Vec<String> {
     for server in &report.servers {
         let bytes = |gauge| or_dash(server.gauges.get(gauge).map(|bytes| format_bytes(*bytes)));
         let version = server.setup.as_ref().map(|setup| setup.version.as_str());
-        let version = version.or(server.is_earlier_release.then_some("earlier"));
         servers.mixed_row(&[
             &or_dash(server.member.as_ref().map(|member| member.id)),
             &server.address,

@@ -97,7 +97,7 @@ async fn cluster_name(transport: Arc<dyn Transport>, answers: &[Answer], within:
     reported_cluster_name(transport, &server.address.as_str().into(), within).await.ok().flatten()
 }
 
-/// Extracts a server's version from its named counters. Servers before 0.1.3 don't report one.
+/// Extracts a server's version from its named counters.
 fn version(counters: &[(String, u64)]) -> Option<String> {
     counters.iter().find(|(name, _)| name == "version_number").map(|(_, number)| format_version(*number))
 }
@@ -279,8 +279,7 @@ fn as_text(answers: &[Answer], name: Option<&str>, named: &BTreeMap<&str, Vec<(S
         let vote = if status.votes { "yes" } else { "no" };
         let state: &[&dyn Display] = &[&id, address, role, &vote, &or_dash(status.leader), term];
         let log: &[&dyn Display] = &[last_index, durable_index, commit_index, applied_index];
-        let version =
-            named.get(address.as_str()).map(|named| version(named).unwrap_or_else(|| "<0.1.3".into()));
+        let version = named.get(address.as_str()).and_then(|named| version(named));
         servers.mixed_row(
             &[state, log, &[&status.snapshot_index, &status.sessions, &or_dash(version)]].concat(),
         );
@@ -357,7 +356,7 @@ mod tests {
     #[test]
     fn the_table_has_each_servers_version() {
         for (counters, version) in
-            [(vec![("version_number".into(), 1_002_003)], " 1.2.3\n"), (vec![], " <0.1.3\n")]
+            [(vec![("version_number".into(), 1_002_003)], " 1.2.3\n"), (vec![], " -\n")]
         {
             let text = super::as_text(&answers(), None, &[("127.0.0.1:1", counters)].into());
             assert!(text.contains(version), "{text}");

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use atomix::Error;
 use atomix::upgrade::{Hold, HoldStatus, UpgradeAction, UpgradeStatus, request_over};
-use atomix::{Error, ResourceError};
 use serde_json::{Value, json};
 
 use crate::args::{ClusterQuery, Upgrade};
@@ -45,10 +45,6 @@ pub(crate) async fn run(args: Upgrade) -> Result {
 
 fn explain(error: Error) -> Failure {
     match error {
-        Error::Resource(ResourceError::NotUnderstood { .. }) => failure!(
-            "not done: the leader runs a version older than 0.1.3, which doesn't support upgrade holds; to \
-             hold the upgrade, start the new servers with ATOMIX_HOLD_UPGRADES=manual"
-        ),
         error if error.is_unknown() => {
             failure!(OutcomeUnknown, "{error}; before you roll back, see `atomix upgrade status`")
         }

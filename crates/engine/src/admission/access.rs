@@ -6,13 +6,12 @@
 use atomix_protocol::access::{ANONYMOUS, AccessToken, Denial};
 use atomix_protocol::change::NewMember;
 use atomix_protocol::client::{ClientRequest, ClientResponse};
-use atomix_protocol::handshake::{OPERATORS, RefusalReason, Role};
+use atomix_protocol::handshake::{RefusalReason, Role};
 use atomix_protocol::missing_right::MissingRight;
 use atomix_protocol::{ClientId, Incarnation, LinkId, Member, ServerId};
 use atomix_session::{Access, Action};
 
 use crate::admission::origin::{Origin, SERVER, TransportIdentity};
-use crate::legacy;
 use crate::members::retired;
 use crate::node::Node;
 use crate::node::links::LinkStage;
@@ -67,7 +66,6 @@ pub(crate) fn authorize(node: &mut Node, id: LinkId, action: Action<'_>) -> Resu
     // expect this frame and don't need it, because their requests can only be missing `manage` at `/`.
     if let Some(missing) = &missing
         && matches!(action, Action::Command(..) | Action::Query(..) | Action::Events(_))
-        && node.links.link(id).is_some_and(|link| link.feature_level >= OPERATORS)
     {
         node.push(Output::Send(id, missing.encode()));
     }
@@ -282,7 +280,7 @@ pub(crate) fn deny(node: &mut Node, id: LinkId, denial: Denial) {
     let is_sure = matches!(denial, Denial::Limit(_)) || node.is_current();
     let detail =
         format!("{denial}{}", if is_sure { "" } else { "; this server's access rules may be out of date" });
-    if is_sure && let Some(denial) = legacy::denial(node, id, denial) {
+    if is_sure {
         node.respond(id, ClientResponse::Denied(denial));
         node.close(id);
     } else if is_greeting {

@@ -14,7 +14,6 @@ use atomix_session::Growth;
 use bytes::Bytes;
 
 use crate::admission::{access, sizes};
-use crate::legacy;
 use crate::node::Node;
 
 /// An upper bound on the memory that a command can add per byte of its size. For example, a task in a batch
@@ -99,7 +98,8 @@ impl Quota {
             return NotLogged::Busy;
         }
         access::report_denial(node, id, Denial::Limit(self.limit()));
-        legacy::reached_quota(node, id)
+        // Both quotas are reported as `StateBytes`, because clients don't need to tell them apart.
+        NotLogged::Limit(Limit::StateBytes)
     }
 }
 

@@ -62,7 +62,7 @@ pub(crate) fn is_ahead(node: &Node, id: LinkId) -> bool {
 pub(crate) fn tell_history(node: &mut Node, id: LinkId) {
     let leadership = node.table.leadership();
     let settled_in_ms = millis(settled_in(node));
-    // Older clients don't send `Seen`, and wouldn't be able to decode `History`.
+    // A client that didn't send `Seen` doesn't track the history.
     let knows_history = node.links.client(id).is_some_and(|client| client.seen.is_some());
     if knows_history && (leadership.is_some() || settled_in_ms > 0) {
         node.respond(id, ClientResponse::History(History { leadership, settled_in_ms }));

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 
 use atomix_protocol::address_report::{AddressReport, Reach};
 use atomix_protocol::codec::Frame;
-use atomix_protocol::handshake::{ADDRESS_CHECKS, RefusalReason};
+use atomix_protocol::handshake::RefusalReason;
 use atomix_protocol::nameplate::Nameplate;
 use atomix_protocol::{Address, BootNonce, LinkId, LocalTime, ServerId};
 use bytes::Bytes;
@@ -184,7 +184,7 @@ impl AddressCheck {
     /// Tells the leader what this server has found so far, unless this server is the leader.
     pub(crate) fn report_to_leader(&self, node: &mut Node) {
         let link = node.known_leader().and_then(|leader| node.peers.links_of(leader).first().copied());
-        if let Some(link) = link.filter(|link| checks_addresses(node, *link)) {
+        if let Some(link) = link {
             let report = self.own_report(node);
             node.push(Output::Send(link, report.encode()));
         }
@@ -205,11 +205,6 @@ impl AddressCheck {
     fn attempts_on(&mut self, id: LinkId) -> Option<&mut Attempts> {
         [&mut self.advertised, &mut self.recorded].into_iter().find(|attempts| attempts.link == Some(id))
     }
-}
-
-/// Returns whether the version at the other end of a link can check addresses.
-pub(crate) fn checks_addresses(node: &Node, link: LinkId) -> bool {
-    node.links.link(link).is_some_and(|link| link.feature_level >= ADDRESS_CHECKS)
 }
 
 /// Keeps a voter's report, if it is about the process and the address that this server is checking.

@@ -6,7 +6,7 @@
 
 use atomix_protocol::access::Denial;
 use atomix_protocol::codec::Frame;
-use atomix_protocol::handshake::{Hello, Refusal, RefusalReason, Role};
+use atomix_protocol::handshake::{Hello, MAGIC, Refusal, RefusalReason, Role};
 use atomix_protocol::limits::{KINDS, MEMBERS, PATH_BYTES};
 use atomix_protocol::nameplate::Nameplate;
 use atomix_protocol::relay::RelayFrame;
@@ -15,7 +15,7 @@ use atomix_session::Action;
 use bytes::Bytes;
 
 use super::identity::{self, Remote};
-use super::{Connections, former_address, naming, probing, refusal_texts, relayed, token_check};
+use super::{Connections, former_address, naming, old_peers, probing, refusal_texts, relayed, token_check};
 use crate::admission::{access, limits};
 use crate::autopilot::{removal, standing};
 use crate::forming::{Forming, bootstrap, twins};
@@ -74,6 +74,9 @@ impl Connections {
     }
 
     fn on_hello(&mut self, node: &mut Node, forming: &mut Forming, id: LinkId, hello: Hello) {
+        if hello.role == Role::Client && hello.magic == MAGIC && hello.is_too_old() {
+            return old_peers::refuse(node, id, &hello);
+        }
         if naming::refuse_unnamed(node, forming, id, &hello) {
             return;
         }
@@ -130,6 +133,9 @@ impl Connections {
                 let detail = removal::with_referral(node, &hello, detail);
                 refuse_remote(node, forming, id, &hello, reason, &detail);
             }
+            // Check a server's version last. The rejections above make it stop if it was removed, is a clone
+            // or is in the wrong cluster, and that must also happen to an old server.
+            Ok(_) if hello.is_too_old() => old_peers::refuse_server(node, forming, id, &hello),
             Ok(Remote::Forming | Remote::Member(_)) if node.failed().is_some() => {
                 node.refuse(id, RefusalReason::Busy, "this server's disk has failed");
             }

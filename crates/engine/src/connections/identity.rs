@@ -7,7 +7,6 @@ use atomix_protocol::{Address, GroupId, Incarnation, LinkId, Member, MemberKind,
 use super::refusal_texts::COME_BACK;
 use super::{relay, relayed};
 use crate::admission::access;
-use crate::members::fitness;
 use crate::node::Node;
 use crate::node::links::LinkStage;
 
@@ -77,10 +76,7 @@ pub(super) fn classify(node: &Node, hello: &Hello, dialed: Option<&Address>) -> 
             if !common {
                 return Ok(Remote::Forming);
             }
-            let member = membership_of(node, hello, dialed)?;
-            fitness::check_member(node, hello.feature_level)
-                .map_err(|detail| (RefusalReason::Version, detail))?;
-            Ok(member)
+            membership_of(node, hello, dialed)
         }
     }
 }

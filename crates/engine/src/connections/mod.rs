@@ -9,6 +9,7 @@ pub(crate) mod former_address;
 pub(crate) mod handshake;
 pub(crate) mod identity;
 pub(crate) mod naming;
+pub(crate) mod old_peers;
 pub(crate) mod probing;
 pub(crate) mod refusal_texts;
 pub(crate) mod relay;

@@ -5,19 +5,23 @@
 //! to its handshake could make one of the two servers stop.
 
 use atomix_protocol::LinkId;
-use atomix_protocol::handshake::{Hello, NAMES, RefusalReason, Role};
+use atomix_protocol::handshake::{Hello, RefusalReason, Role};
 use atomix_protocol::nameplate::Nameplate;
 
 use crate::forming::Forming;
 use crate::node::Node;
 use crate::output::{Notice, Output};
 
+/// The first feature level with nameplates. Even a server that is too old for us is asked for its name if it
+/// has this level, because the name decides whether its cluster keeps us from forming one (U1).
+const FIRST_LEVEL: u32 = 7;
+
 /// Tracks the exchange of cluster names on one connection.
 #[derive(Debug, Default)]
 pub(crate) struct Naming {
     pub(crate) has_sent: bool,
     /// Whether the other end reported the same cluster name as this server.
-    is_same: bool,
+    pub(super) is_same: bool,
     /// A handshake that is on hold until the other end sends its cluster name.
     waiting: Option<Box<Hello>>,
 }
@@ -42,7 +46,7 @@ pub(crate) fn send_nameplate(node: &mut Node, id: LinkId) {
 /// the request. Returns whether the handshake must wait for the response.
 pub(super) fn ask_first(node: &mut Node, id: LinkId, hello: &Hello) -> bool {
     let Some(link) = node.links.link_mut(id) else { return false };
-    let can_answer = link.dialed.is_none() && hello.role == Role::Peer && hello.feature_level >= NAMES;
+    let can_answer = link.dialed.is_none() && hello.role == Role::Peer && hello.feature_level >= FIRST_LEVEL;
     if node.options.cluster_name.is_none() || !can_answer {
         return false;
     }
@@ -101,7 +105,7 @@ pub(super) fn refuse_unnamed(node: &mut Node, forming: &mut Forming, id: LinkId,
     // cluster IDs later in the handshake, and it allows an empty server without a name to join.
     let is_told_by_id = node.configuration().is_some()
         || hello.cluster.is_some_and(|theirs| forming.is_bound_for(node, theirs));
-    if hello.role != Role::Peer || link.naming.is_same || is_told_by_id {
+    if hello.role != Role::Peer || link.naming.is_same || is_told_by_id || hello.is_too_old() {
         return false;
     }
     if let Some(address) = &link.dialed {

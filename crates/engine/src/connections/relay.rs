@@ -11,10 +11,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use atomix_protocol::access::ANONYMOUS;
 use atomix_protocol::codec::Frame;
-use atomix_protocol::handshake::{Hello, OPERATORS, Refusal, RefusalReason, Role};
+use atomix_protocol::handshake::{Hello, Refusal, RefusalReason, Role};
 use atomix_protocol::relay::{Destination, MOST_RELAYS, RelayFrame, RelayedClient};
 use atomix_protocol::text::brief;
-use atomix_protocol::{Address, LinkId, Member, ServerId};
+use atomix_protocol::{Address, LinkId, Member, ServerId, too_old};
 use atomix_session::Action;
 use bytes::Bytes;
 
@@ -163,6 +163,7 @@ impl Relays {
     /// forwards the client's token.
     fn on_answer(&mut self, node: &mut Node, id: LinkId, server: RelayTarget, client: LinkId, bytes: &Bytes) {
         let answered = match (RelayFrame::decode_first(bytes), Frame::decode_first(bytes)) {
+            (Some(hello), _) if hello.is_too_old() => Err(too_old::server(&hello)),
             (Some(hello), _) if server == RelayTarget::Newcomer && relayed::is_newcomer(&hello) => Ok(server),
             (Some(hello), _) => relayed::member_at(node, id, &hello).map(RelayTarget::Member),
             (_, Ok(Frame::Refusal(refusal))) => Err(brief(refusal.detail)),
@@ -324,14 +325,10 @@ fn leader(node: &Node) -> Option<ServerId> {
     node.raft.as_ref()?.leader()
 }
 
-/// Returns the address at which this server is connected to a member. Fails if there is no connection, or if
-/// the member is too old to accept relays.
+/// Returns the address at which this server is connected to a member. Fails if there is no connection.
 fn address_of(node: &Node, server: ServerId) -> Result<Address, String> {
     let link = node.peers.outgoing.get(&server).and_then(|id| node.links.link(*id));
     match link.filter(|_| relayed::member(node, server).is_some()) {
-        Some(link) if link.feature_level < OPERATORS => {
-            Err(format!("server {server} is too old: upgrade it"))
-        }
         Some(link) if let Some(address) = &link.dialed => Ok(address.clone()),
         _ => Err(format!("it is not connected to server {server}")),
     }

@@ -9,7 +9,7 @@ use atomix_protocol::relay::{MOST_RELAYS, RelayFrame};
 use atomix_protocol::{LinkId, Member, ServerId};
 use bytes::Bytes;
 
-use super::{identity, relay};
+use super::{identity, old_peers, relay};
 use crate::admission::origin::{Origin, TransportIdentity};
 use crate::admission::{access, limits};
 use crate::node::Node;
@@ -21,6 +21,9 @@ const ORIGIN_BYTES: usize = 16 << 10;
 
 /// Handles the handshake of a server that wants to relay a client to this one.
 pub(super) fn on_hello(node: &mut Node, id: LinkId, hello: &Hello) {
+    if hello.is_too_old() {
+        return old_peers::refuse(node, id, hello);
+    }
     // A server without a cluster accepts any server as a relay. It has nothing to protect yet, and closes the
     // connection when it joins a cluster.
     let is_server = node.links.link(id).is_some_and(|link| link.origin.fits(None, None));

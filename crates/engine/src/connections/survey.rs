@@ -26,10 +26,6 @@ const ROUND: Duration = Duration::from_secs(1);
 /// The interval between requests to a seed that didn't report another cluster. If a seed did report one, its
 /// response remains valid for this long.
 const PAUSE: Duration = Duration::from_secs(4);
-/// The number of consecutive unanswered requests after which a seed is assumed to be older than 0.1.4.
-const UNANSWERED: u32 = 3;
-/// The interval between requests to a seed older than 0.1.4, which counts each one as a rejected frame.
-const LONG_PAUSE: Duration = Duration::from_secs(30);
 /// How long a server remains ready after it finds that most of its seeds lead to another cluster. This gives
 /// it time to learn whether the other cluster has the same problem.
 const GRACE: Duration = Duration::from_secs(3);
@@ -42,8 +38,8 @@ pub(crate) struct Survey {
     pub(crate) next_round: Option<LocalTime>,
     /// For each seed, the connection of the last request and the earliest time for the next one.
     questions: BTreeMap<Address, (LinkId, LocalTime)>,
-    /// For each seed, the number of requests that were sent since its last response.
-    unanswered: BTreeMap<Address, u32>,
+    /// The seeds that haven't responded to their last request.
+    unanswered: BTreeSet<Address>,
     /// The seeds that belong to other clusters, each with its response and the time when that response
     /// arrived.
     foreign: BTreeMap<Address, (Nameplate, LocalTime)>,
@@ -94,12 +90,12 @@ pub(crate) fn on_time(node: &mut Node) {
     let unknown = node.options.join.iter().filter(|seed| !leads_into(node, seed, own));
     let unknown: BTreeSet<Address> = unknown.cloned().collect();
     node.survey.questions.retain(|seed, _| unknown.contains(seed));
-    node.survey.unanswered.retain(|seed, _| unknown.contains(seed));
+    node.survey.unanswered.retain(|seed| unknown.contains(seed));
     node.survey.foreign.retain(|seed, (_, at)| unknown.contains(seed) && now.since(*at) < PAUSE);
     judge(node, own);
     for seed in unknown {
         let last = node.survey.questions.get(&seed);
-        let skips_pause = is_urgent && !node.survey.unanswered.contains_key(&seed);
+        let skips_pause = is_urgent && !node.survey.unanswered.contains(&seed);
         if last.is_none_or(|(link, at)| node.links.link(*link).is_none() && (*at <= now || skips_pause)) {
             let link = node.links.next_id();
             node.links.insert(link, Some(seed.clone()), LinkStage::Surveying);
@@ -124,11 +120,7 @@ pub(super) fn on_dialed(node: &mut Node, id: LinkId) {
     node.links.set_deadline(id, Some(node.now + node.options.handshake_timeout));
     naming::send_nameplate(node, id);
     let Some(seed) = node.links.link(id).and_then(|link| link.dialed.clone()) else { return };
-    let count = node.survey.unanswered.entry(seed.clone()).or_default();
-    *count += 1;
-    if *count >= UNANSWERED {
-        node.survey.questions.insert(seed, (id, node.now + LONG_PAUSE));
-    }
+    node.survey.unanswered.insert(seed);
 }
 
 /// Handles a seed's response, which is a single frame, and closes the connection.

@@ -111,8 +111,7 @@ impl OwnDigests {
     }
 }
 
-/// Returns the connection to a server, if that server supports digest reports. A 0.1.0 server would close the
-/// connection on receiving one.
+/// Returns the connection to a server, if that server compares digests too.
 fn link_to(node: &Node, server: ServerId) -> Option<LinkId> {
     node.peers.outgoing.get(&server).copied().filter(|_| node.levels.knows(server, DIGESTS))
 }

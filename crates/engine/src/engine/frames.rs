@@ -6,7 +6,6 @@ use atomix_protocol::bootstrap::BootstrapMessage;
 use atomix_protocol::client::{Attach, ClientRequest, ClientResponse};
 use atomix_protocol::codec::Frame;
 use atomix_protocol::comparison::{ChecksumReport, ChecksumRequest};
-use atomix_protocol::handshake::RefusalReason;
 use atomix_protocol::introduction::{Introduction, QueryCount};
 use atomix_protocol::peer::PeerMessage;
 use atomix_protocol::read_index::{ReadIndexReply, ReadIndexRequest};
@@ -70,8 +69,8 @@ impl Engine {
 
     fn on_released_frame(&mut self, id: LinkId, frame: Frame) {
         let node = &mut self.node;
-        if node.links.peer(id).is_some() && refuses_peer(node, id) {
-            return;
+        if node.links.peer(id).is_some() && identity::shows_anothers_id(node, id) {
+            return identity::refuse_id(node, id);
         }
         let Some(link) = node.links.link(id) else { return };
         let accepted = link.dialed.is_none();
@@ -110,10 +109,6 @@ impl Engine {
                     self.digests.next.get_or_insert(node.now + DIGEST_INTERVAL);
                 }
             }
-            // A leader older than 0.1.4 sends this frame to replace this server's state with a snapshot,
-            // because the state differs from the majority's. Ignore the frame, because this server's state
-            // may still be the only correct one.
-            (LinkStage::Peer(_), Frame::Replace) if accepted => {}
             // Any process can open a connection, so act on a rejection only if this server dialed the sender
             // or has a member record for it.
             (LinkStage::Peer(peer), Frame::Refusal(refusal))
@@ -204,7 +199,7 @@ impl Engine {
         match (&link.stage, link.dialed.is_some(), message) {
             (&LinkStage::Peer(peer), false, Message::Profile(profile)) => {
                 link.has_profile = true;
-                node.note_disks(peer.server, profile.intent, Disks::decode(frame));
+                node.note_disks(peer.server, Disks::decode(frame));
                 autopilot::on_profile(node, &mut self.members, id, peer.server, profile)
             }
             (LinkStage::Peer(_), true, Message::Release) => self.autopilot.on_release(),
@@ -408,17 +403,4 @@ fn park_or_redirect(node: &mut Node, id: LinkId, request: ClientRequest) {
     } else {
         node.respond(id, node.not_leader());
     }
-}
-
-/// Rejects the peer on connection `id` if a reason for rejecting it came to light after the handshake.
-/// Returns whether the peer was rejected.
-fn refuses_peer(node: &mut Node, id: LinkId) -> bool {
-    if identity::shows_anothers_id(node, id) {
-        identity::refuse_id(node, id);
-        return true;
-    }
-    let Some(link) = node.links.link(id) else { return false };
-    let Err(detail) = fitness::check_member(node, link.feature_level) else { return false };
-    node.refuse(id, RefusalReason::Version, &detail);
-    true
 }

@@ -10,7 +10,6 @@ use atomix_protocol::advice::REJOIN;
 use atomix_protocol::autopilot::Message;
 use atomix_protocol::bootstrap::BootstrapMessage;
 use atomix_protocol::codec::Frame;
-use atomix_protocol::handshake::UPGRADES;
 use atomix_protocol::{
     Address, Configuration, Incarnation, Index, LinkId, Member, MemberKind, ServerId, WriteBatch, limits,
 };
@@ -285,7 +284,7 @@ pub(crate) fn send_messages(node: &mut Node, id: LinkId) {
         }
         _ => (None, None),
     };
-    if join.is_some() && link.feature_level >= UPGRADES && !node.levels.own.is_empty() {
+    if join.is_some() && !node.levels.own.is_empty() {
         node.send(id, &node.levels.announcement(node.options.program, None));
     }
     if join.is_some() {

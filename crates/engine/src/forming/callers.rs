@@ -20,10 +20,15 @@ impl Forming {
     /// cluster name, the other server can't be from an unrelated cluster, so the record doesn't expire.
     pub(crate) fn note_handshake(&mut self, node: &Node, id: LinkId, cluster: Option<ClusterId>) {
         if node.options.cluster_name.is_some() {
-            self.met_cluster = self.met_cluster.or(cluster);
+            self.note_cluster(cluster);
         } else {
             self.note_caller(node, id, cluster);
         }
+    }
+
+    /// Records that a cluster exists, which permanently keeps this process from forming a new one.
+    pub(crate) fn note_cluster(&mut self, cluster: Option<ClusterId>) {
+        self.met_cluster = self.met_cluster.or(cluster);
     }
 
     /// Records the cluster of a server that dialed this one. The caller may belong to an unrelated cluster

@@ -31,8 +31,8 @@ pub(crate) struct Forming {
     /// The cluster that removed this server, if the server is now rejoining.
     pub(crate) former_cluster: Option<ClusterId>,
     /// A cluster that is known to exist, which means that this server must not form a new one. Either a
-    /// member with the same cluster name dialed this server, or this server found the cluster before it took
-    /// a new identity.
+    /// member with the same cluster name dialed this server, this server found the cluster before it took a
+    /// new identity, or the cluster's version is too old to join it.
     met_cluster: Option<ClusterId>,
     /// A cluster whose member recently dialed this empty server, and the time until which that keeps this
     /// server from forming a new cluster.

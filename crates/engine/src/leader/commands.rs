@@ -15,9 +15,9 @@ use super::queueing::Command;
 use crate::admission::conditions::Conditions;
 use crate::admission::quotas::{self, Quota};
 use crate::admission::{access, limits};
+use crate::disk;
 use crate::node::Node;
 use crate::node::accounts::Amounts;
-use crate::{disk, legacy};
 
 impl Leader {
     /// Handles a command or skip from a client, along with the acknowledgments in its header. A *skip* is an
@@ -258,7 +258,7 @@ fn admit_command(
     match limited {
         Ok(amounts) if conditions.is_disk_full => check_reserve(node, header, body).map(|()| amounts),
         Ok(amounts) => Ok(amounts),
-        Err(limit) => Err(legacy::exceeded_limit(node, id, limit)),
+        Err(limit) => Err(NotLogged::Limit(limit)),
     }
 }
 

@@ -6,18 +6,14 @@
 
 use atomix_protocol::client::Attach;
 use atomix_protocol::expulsion::Expelled;
-use atomix_protocol::handshake::OPERATORS;
 use atomix_protocol::{LinkId, SessionId};
 
 use crate::node::Node;
 use crate::output::Output;
 
 /// If the session was expelled, sends its client the reason, closes the connection and returns `true`.
-///
-/// Does nothing for older clients that don't understand the message. They find out when the session expires.
 pub(super) fn tell(node: &mut Node, id: LinkId, session: SessionId) -> bool {
-    let understands = node.links.link(id).is_some_and(|link| link.feature_level >= OPERATORS);
-    let Some(reason) = node.machine.expulsion(session).filter(|_| understands) else { return false };
+    let Some(reason) = node.machine.expulsion(session) else { return false };
     node.push(Output::Send(id, Expelled::new(session, reason).encode()));
     node.close(id);
     true

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use atomix_protocol::handshake::SPARES;
 use atomix_protocol::spares::Invitation;
 use atomix_protocol::{Address, MemberKind, ServerId, SessionId};
 use bytes::Bytes;
@@ -66,7 +65,7 @@ impl Leader {
         if let Some(attachment) = self.attachments.get_mut(&session)
             && attachment.invitation != *version
             && let Some(id) = attachment.link
-            && node.links.link(id).is_some_and(|link| link.feature_level >= SPARES && link.relayed.is_none())
+            && node.links.link(id).is_some_and(|link| link.relayed.is_none())
         {
             attachment.invitation = *version;
             node.push(Output::Send(id, frame.clone()));
@@ -75,18 +74,14 @@ impl Leader {
 }
 
 /// Returns this server and the voters that it is connected to.
-///
-/// Returns an empty list if any of them is too old to support spare connections, because clients would wait
-/// for an announcement that such a voter never sends.
 fn reachable_voters(node: &Node) -> Vec<(ServerId, Address)> {
     let mut voters = Vec::new();
     let members = node.configuration().into_iter().flat_map(|configuration| &configuration.members);
     for voter in members.filter(|member| member.kind == MemberKind::Voter) {
         let link = node.peers.outgoing.get(&voter.id).and_then(|id| node.links.link(*id));
-        match link.filter(|link| matches!(link.stage, LinkStage::Peer(_))) {
-            Some(link) if link.feature_level < SPARES => return Vec::new(),
-            None if Some(voter.id) != node.server() => {}
-            _ => voters.extend(node.referral_to(voter).map(|address| (voter.id, address))),
+        let is_connected = link.is_some_and(|link| matches!(link.stage, LinkStage::Peer(_)));
+        if is_connected || Some(voter.id) == node.server() {
+            voters.extend(node.referral_to(voter).map(|address| (voter.id, address)));
         }
     }
     voters

@@ -1,14 +1,13 @@
 //! Rejects servers whose binary is too old to read the cluster's state (M2).
 //!
 //! If such a server were allowed to join, it would stop while still a learner, and would then block every
-//! future upgrade. A member older than 0.1.3 is worse, because it would keep running without the features
-//! that it lacks.
+//! future upgrade.
 
 use std::collections::BTreeMap;
 
 use atomix_protocol::LinkId;
 use atomix_protocol::feature::{Feature, needed_release};
-use atomix_protocol::handshake::{RefusalReason, UPGRADES};
+use atomix_protocol::handshake::RefusalReason;
 use atomix_protocol::stop::revision_of;
 
 use crate::node::Node;
@@ -27,25 +26,13 @@ pub(crate) fn on_kinds(node: &mut Node, id: LinkId, mut levels: Vec<(String, u16
 /// connection.
 pub(super) fn admits(node: &mut Node, id: LinkId) -> bool {
     let Some(link) = node.links.link(id) else { return false };
-    // Servers older than 0.1.3 don't report their feature versions.
+    // A server without any resource types doesn't report feature versions.
     let check_levels = || link.joiner_levels.iter().try_for_each(|known| check_kinds(node, known));
     let Err(reason) = check_version(node, link.feature_level).and_then(|()| check_levels()) else {
         return true;
     };
     node.refuse(id, RefusalReason::Version, &reason);
     false
-}
-
-/// Rejects a member that is too old to stop itself when it encounters an unknown feature. This applies only
-/// once the cluster has enabled `Feature::Mark` (M13).
-///
-/// The mark counts only once it is applied, because such a member's log could still overwrite an uncommitted
-/// one.
-pub(crate) fn check_member(node: &Node, handshake_level: u32) -> Result<(), String> {
-    if handshake_level >= UPGRADES || node.levels.agreed(Feature::Mark.name()) == 0 {
-        return Ok(());
-    }
-    check_version(node, handshake_level)
 }
 
 fn check_version(node: &Node, handshake_level: u32) -> Result<(), String> {

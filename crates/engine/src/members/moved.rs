@@ -8,7 +8,6 @@
 use atomix_protocol::bootstrap::BootstrapMessage;
 use atomix_protocol::change::NewMember;
 use atomix_protocol::codec::Frame;
-use atomix_protocol::handshake::NAMES;
 use atomix_protocol::{Address, LinkId, Member, ServerId};
 use atomix_raft::Role;
 
@@ -113,10 +112,7 @@ pub(super) fn on_new_address(
         node.roster.moved.insert(server, new.peer_address.clone());
         node.update_targets();
     }
-    // A server older than 0.1.4 doesn't respond to address checks, so the only evidence of its address is
-    // this server's own connection to it.
-    let responds_to_checks = node.links.link(link).is_some_and(|link| link.feature_level >= NAMES);
-    let is_safe = if is_same_for_servers || !responds_to_checks {
+    let is_safe = if is_same_for_servers {
         new_address::is_connected_at(node, link, &new.peer_address)
     } else {
         new_address::check(node, presences, server, Some(link), &new.peer_address) == Decision::Record

@@ -10,7 +10,7 @@ use atomix_protocol::address_report::Reach;
 use atomix_protocol::{Address, LinkId, ServerId};
 
 use super::presence::Presences;
-use crate::connections::address_checks::{AddressCheck, checks_addresses};
+use crate::connections::address_checks::AddressCheck;
 use crate::node::Node;
 use crate::output::Notice;
 
@@ -39,8 +39,7 @@ pub(super) enum Decision {
 /// A responding voter that hasn't confirmed the new address.
 struct Objection {
     voter: ServerId,
-    /// `None` if the voter's version can't check addresses.
-    reach: Option<Reach>,
+    reach: Reach,
     uses_recorded_address: bool,
 }
 
@@ -84,8 +83,7 @@ fn decide(
     link: Option<LinkId>,
 ) -> Decision {
     let objections = objections(node, presences, check);
-    let Some(objection) = objections.iter().min_by_key(|objection| objection.reach == Some(Reach::Pending))
-    else {
+    let Some(objection) = objections.iter().min_by_key(|objection| objection.reach == Reach::Pending) else {
         check.explanation = None;
         // For the leader's own address, require a confirmation too. If the leader just lost all other voters,
         // there are no objections, but nobody has reached the new address either.
@@ -98,8 +96,7 @@ fn decide(
     let would_lose_connection = objections.iter().any(|objection| objection.uses_recorded_address);
     let is_reached = check.advertised.last == Reach::Confirmed
         || link.is_some_and(|link| is_connected_at(node, link, &check.advertised.address));
-    let awaits_reports = node.now.since(check.started) < OVERRULE_AFTER
-        && objections.iter().any(|objection| objection.reach.is_some());
+    let awaits_reports = node.now.since(check.started) < OVERRULE_AFTER;
     if has_left && is_reached && !would_lose_connection && !awaits_reports {
         check.explanation = None;
         return Decision::Record;
@@ -111,7 +108,7 @@ fn decide(
             check.explanation = Some(explanation);
         }
     }
-    let is_final = objection.reach != Some(Reach::Pending) || check.explanation.is_some();
+    let is_final = objection.reach != Reach::Pending || check.explanation.is_some();
     if link.is_none() && has_left && is_final { Decision::LeaveToSuccessor } else { Decision::Wait }
 }
 
@@ -130,14 +127,13 @@ fn objections(node: &Node, presences: &Presences, check: &AddressCheck) -> Vec<O
     let voters = voters(node).into_iter().filter(|voter| *voter != check.server && responds(*voter));
     let findings = voters.map(|voter| {
         let report = if is_leader(voter) { Some(&own_report) } else { check.report_of(voter, node.now) };
-        let is_too_old = node.peers.links_of(voter).into_iter().any(|link| !checks_addresses(node, link));
         Objection {
             voter,
-            reach: (!is_too_old).then(|| report.map_or(Reach::Pending, |report| report.reach)),
+            reach: report.map_or(Reach::Pending, |report| report.reach),
             uses_recorded_address: report.is_some_and(|report| report.uses_recorded_address),
         }
     });
-    findings.filter(|finding| finding.reach != Some(Reach::Confirmed)).collect()
+    findings.filter(|finding| finding.reach != Reach::Confirmed).collect()
 }
 
 /// Returns whether this server's outgoing connection to the member on `link` was dialed at `advertised`, and
@@ -165,28 +161,25 @@ fn explain(node: &Node, check: &AddressCheck, link: Option<LinkId>, objection: &
     let voter = format!("server {} ({address})", objection.voter);
     // TLS rejects a certificate with the wrong name before the engine sees it, so that looks like a failed connection.
     let lacks_name = link.is_some_and(|link| !has_certificate_for(node, link, server, new));
-    let reach = if lacks_name { Some(Reach::WrongCertificate) } else { objection.reach };
+    let reach = if lacks_name { Reach::WrongCertificate } else { objection.reach };
     let reason = match reach {
-        Some(Reach::WrongCertificate) => {
+        Reach::WrongCertificate => {
             "the server's certificate isn't valid for the new address. Issue a certificate that covers \
              both addresses"
                 .into()
         }
-        Some(Reach::OtherServer) => format!(
+        Reach::OtherServer => format!(
             "{voter} reached a different server at the new address. Advertise an address that points only \
              to server {server}"
         ),
-        Some(Reach::Unreachable) => format!(
+        Reach::Unreachable => format!(
             "{voter} can't connect to the new address. Check `advertise`, DNS, firewalls and, with TLS, the names in the certificate"
         ),
-        Some(Reach::Pending | Reach::Confirmed) => {
+        Reach::Pending | Reach::Confirmed => {
             format!(
                 "{voter} hasn't confirmed the new address yet. Check the network between these two servers"
             )
         }
-        None => format!(
-            "{voter} runs a version before 0.1.6, which can't check the new address. Upgrade that server"
-        ),
     };
     format!(
         "server {server} advertises {new}, but the cluster is still using the old address {old} because \
@@ -211,13 +204,8 @@ fn own_notice(node: &Node) -> Option<String> {
     if old == new {
         return None;
     }
-    let links = node.known_leader().map(|leader| node.peers.links_of(leader)).unwrap_or_default();
     // `atomix member list` prints this notice, and scripts search that output for the word "voter", so avoid it.
-    let outlook = if links.into_iter().any(|link| !checks_addresses(node, link)) {
-        "The leader runs a version before 0.1.6, so it records the new address only if it can't reach this server at the old one. If the old address still works, keep it in DNS and in the certificate until you have upgraded all servers"
-    } else {
-        "The leader will record the new address once the other servers have reached this one there. If \
-         that takes more than a few seconds, the leader's status and `atomix doctor` will explain why"
-    };
+    let outlook = "The leader will record the new address once the other servers have reached this one \
+        there. If that takes more than a few seconds, the leader's status and `atomix doctor` will explain why";
     Some(format!("this server has moved from {old} to {new}. {outlook}"))
 }

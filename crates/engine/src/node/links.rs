@@ -188,13 +188,12 @@ pub(crate) struct ClientLink {
     pub(crate) share: Share,
     /// Flow control for the results that the client hasn't read yet.
     pub(crate) pacing: Pacing,
-    /// The client's description of itself, or `None` if the client is too old to send one.
+    /// The client's description of itself, if it sent one.
     pub(crate) introduction: Option<Box<Introduction>>,
     pub(crate) traffic: Traffic,
     /// Whether a backup was authorized on this connection while the ACL rules were up to date.
     pub(crate) backs_up: bool,
-    /// The latest state that the client had seen when it connected, or `None` if the client is too old to
-    /// report that.
+    /// The latest state that the client had seen when it connected, if it reported that.
     pub(crate) seen: Option<Seen>,
 }
 

@@ -40,6 +40,7 @@ use self::membership::{DiskFailure, Membership, Roster};
 use self::peers::Peers;
 use self::sending::Outgoing;
 use crate::calls::watch::CallWatch;
+use crate::connections::old_peers::OldPeers;
 use crate::connections::survey::Survey;
 use crate::disk::storage::{Disk, Recovered};
 use crate::disk::watch::DiskWatch;
@@ -82,6 +83,7 @@ pub(crate) struct Node {
     pub(crate) accounts: Accounts,
     pub(crate) sampler: load::Sampler,
     pub(crate) peers: Peers,
+    pub(crate) old_peers: OldPeers,
     pub(crate) survey: Survey,
     pub(crate) stats: Stats,
     /// The latest time that the driver passed in. Invariant: it never decreases, even if the driver's clock
@@ -122,6 +124,7 @@ impl Node {
             accounts: Accounts::default(),
             sampler: load::Sampler::default(),
             peers: Peers::new(options.seed),
+            old_peers: OldPeers::default(),
             survey: Survey::default(),
             stats: Stats::default(),
             now,

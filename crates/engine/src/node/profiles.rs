@@ -4,7 +4,6 @@
 //! same frame says which disks are persistent (U9).
 
 use atomix_protocol::autopilot::{Disks, Intent, Message, Profile};
-use atomix_protocol::handshake::UPGRADES;
 use atomix_protocol::{Configuration, LinkId, ServerId, limits};
 
 use super::Node;
@@ -19,7 +18,7 @@ impl Node {
     }
 
     pub(crate) fn send_profile(&mut self, id: LinkId) {
-        let Some(profile) = self.own_profile().filter(|_| self.knows_autopilot(id)) else { return };
+        let Some(profile) = self.own_profile() else { return };
         let members = self.configuration().into_iter().flat_map(|configuration| &configuration.members);
         let others = members.map(|member| member.id).filter(|member| Some(*member) != self.server());
         let lasting = others.filter(|member| self.disk_of(*member) == Disk::Persistent).collect();
@@ -27,15 +26,9 @@ impl Node {
         self.push(Output::Send(id, disks.encode_behind(profile)));
     }
 
-    fn knows_autopilot(&self, id: LinkId) -> bool {
-        self.links.link(id).is_some_and(|link| link.feature_level >= UPGRADES)
-    }
-
-    /// Sends a message about automatic roles, unless the server at the other end is too old to understand it.
+    /// Sends a message about automatic roles.
     pub(crate) fn send_autopilot(&mut self, id: LinkId, message: &Message) {
-        if self.knows_autopilot(id) {
-            self.push(Output::Send(id, message.encode()));
-        }
+        self.push(Output::Send(id, message.encode()));
     }
 
     /// Records another server's profile, or that it has none. Any process can claim an ID that isn't in the
@@ -48,15 +41,8 @@ impl Node {
 
     /// Records the disk types from a profile frame. What a member says about its own disk overrides what
     /// others said about it.
-    pub(crate) fn note_disks(&mut self, from: ServerId, intent: Intent, disks: Option<Disks>) {
-        let Some(Disks { is_ephemeral, lasting }) = disks else {
-            // Servers older than 0.1.5 don't report their disk type. One that is only stopping must have a
-            // persistent disk, because with an ephemeral disk it would be leaving.
-            if intent == Intent::Stop {
-                self.note_disk(from, Disk::Persistent);
-            }
-            return;
-        };
+    pub(crate) fn note_disks(&mut self, from: ServerId, disks: Option<Disks>) {
+        let Some(Disks { is_ephemeral, lasting }) = disks else { return };
         self.note_disk(from, if is_ephemeral { Disk::Ephemeral } else { Disk::Persistent });
         for server in lasting {
             if self.disk_of(server) == Disk::Unknown {

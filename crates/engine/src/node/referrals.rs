@@ -1,8 +1,8 @@
 //! Chooses the addresses to which this server refers clients (U8).
 //!
 //! A cloned cluster has the same cluster ID as the original, and its configuration still contains the
-//! original servers' addresses. A client older than 0.1.5 would mistake a server at such an address for a
-//! member of the clone, so doubtful addresses are withheld.
+//! original servers' addresses. A client that can't compare cluster names would mistake a server at such an
+//! address for a member of the clone, so doubtful addresses are withheld.
 
 use atomix_protocol::client::{ClientResponse, Servers};
 use atomix_protocol::status::Status;

@@ -22,6 +22,9 @@ pub enum Notice {
         /// The reason for the rejection.
         detail: String,
     },
+    /// This server rejected a server or client because its version is too old. Each address is reported only
+    /// once.
+    TooOld(String),
     /// A client's request or connection was rejected because of a missing permission or a limit.
     Denied {
         /// The client's name.

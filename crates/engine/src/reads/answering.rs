@@ -2,7 +2,7 @@
 //!
 //! Most queries are passed to the state machine, but the engine answers a few itself.
 
-use atomix_protocol::client::{AnswerHeader, ClientResponse, Consistency, EndReason};
+use atomix_protocol::client::{AnswerHeader, ClientResponse, Consistency, EndReason, NotAnswered};
 use atomix_protocol::codec::Frame;
 use atomix_protocol::question::{Delivered, FindKind};
 use atomix_protocol::{LocalTime, Term, tags};
@@ -14,7 +14,6 @@ use super::waiting::{Read, WaitingRead};
 use super::{Reads, refuse};
 use crate::admission::access;
 use crate::leader::{Leader, logged_time};
-use crate::legacy;
 use crate::node::Node;
 use crate::output::Output;
 use crate::reports::overview;
@@ -61,8 +60,7 @@ impl Reads {
         let action = Action::Query(session, &waiting.read.query);
         if node.rules().is_some() && access::authorize(node, link, action).is_err() {
             self.end(node, waiting);
-            let reason = legacy::forbidden_query(node, link);
-            refuse(node, link, asked.ticket, reason);
+            refuse(node, link, asked.ticket, NotAnswered::Forbidden);
             return None;
         }
         let (waiting, body) = self.prepare(node, leader, waiting)?;

@@ -6,7 +6,6 @@
 
 use core::mem;
 
-use atomix_protocol::handshake::UPGRADES;
 use atomix_protocol::read_index::{ReadIndexReply, ReadIndexRequest};
 use atomix_protocol::{Index, LinkId};
 
@@ -22,12 +21,12 @@ const MAX_REQUESTS: usize = 2;
 
 /// Returns the connection on which to ask the leader for a read index.
 ///
-/// Returns `None` if there is no connection to a leader that supports the request. Also returns `None` while
-/// a snapshot is being installed or a call is hung, because this server wouldn't reach the index in time.
+/// Returns `None` if there is no connection to a leader. Also returns `None` while a snapshot is being
+/// installed or a call is hung, because this server wouldn't reach the index in time.
 pub(super) fn link_to_leader(node: &Node) -> Option<LinkId> {
     let raft = node.raft.as_ref().filter(|raft| !raft.is_installing())?;
     let id = *node.peers.outgoing.get(&raft.leader()?)?;
-    (node.links.link(id)?.feature_level >= UPGRADES && !node.call_watch.hangs()).then_some(id)
+    (!node.call_watch.hangs()).then_some(id)
 }
 
 impl Reads {

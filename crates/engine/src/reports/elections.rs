@@ -8,7 +8,6 @@ use core::time::Duration;
 use std::collections::VecDeque;
 
 use atomix_protocol::election::{ElectionCause, Resignation};
-use atomix_protocol::handshake::OPERATORS;
 use atomix_protocol::{LinkId, LocalTime, ServerId, Term};
 use atomix_raft::Raft;
 use bytes::Bytes;
@@ -108,7 +107,7 @@ fn cause_of_new_term(node: &Node) -> ElectionCause {
     }
     let Some(raft) = &node.raft else { return ElectionCause::Other };
     if raft.began_by_transfer() {
-        // Older leaders transfer leadership without giving a reason.
+        // The leader transferred leadership, but its reason didn't arrive.
         ElectionCause::Planned
     } else if node.elections.had_leader {
         ElectionCause::LeaderSilent
@@ -135,8 +134,7 @@ pub(crate) fn on_disk_failed(node: &mut Node) {
 
 fn announce(node: &mut Node, resignation: Resignation) {
     node.elections.on_resignation(node.now, resignation);
-    let knows_frame = |id: &LinkId| node.links.link(*id).is_some_and(|link| link.feature_level >= OPERATORS);
-    let links: Vec<LinkId> = node.peers.outgoing.values().copied().filter(knows_frame).collect();
+    let links: Vec<LinkId> = node.peers.outgoing.values().copied().collect();
     for link in links {
         node.push(Output::Send(link, resignation.encode()));
     }

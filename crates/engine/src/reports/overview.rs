@@ -7,7 +7,6 @@
 use core::time::Duration;
 
 use atomix_protocol::access::ANONYMOUS;
-use atomix_protocol::handshake::OPERATORS;
 use atomix_protocol::introduction::{Introduction, QueryCount};
 use atomix_protocol::overview::{
     ClientInfo, Elapsed, ListParticipants, ListSessions, MOST_AWAITED, Page, Participant, Position, Role,
@@ -256,7 +255,5 @@ pub(crate) fn report_queries(node: &mut Node, leader: Option<&mut Leader>, count
     }
     let leader = node.raft.as_ref().and_then(|raft| raft.leader());
     let Some(id) = leader.and_then(|leader| node.peers.outgoing.get(&leader).copied()) else { return };
-    if node.links.link(id).is_some_and(|link| link.feature_level >= OPERATORS) {
-        node.push(Output::Send(id, count.encode()));
-    }
+    node.push(Output::Send(id, count.encode()));
 }

@@ -66,7 +66,8 @@ pub(crate) fn status(node: &Node, forming: &Forming, now: LocalTime) -> Status {
     status.counters = all_counters(node);
     let disk = node.disk_watch.notice(now);
     let other_cluster = node.survey.notice.as_deref().into_iter().chain(naming::notice(node));
-    for warning in other_cluster.chain(disk.as_deref()).chain(access::exposure(node)) {
+    let peers = other_cluster.chain(node.old_peers.notice(now));
+    for warning in peers.chain(disk.as_deref()).chain(access::exposure(node)) {
         if !status.notice.is_empty() {
             // Other versions split the notice at this separator, so never change it.
             status.notice += "; ";

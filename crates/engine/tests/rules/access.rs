@@ -5,14 +5,14 @@ use std::time::Duration;
 use atomix_engine::Notice;
 use atomix_protocol::access::{AccessToken, Denial, Right};
 use atomix_protocol::client::{
-    Attach, BackupAnswer, BackupRequest, ClientRequest, ClientResponse, Consistency, NotAnswered, QueryHeader,
+    Attach, BackupAnswer, BackupRequest, ClientRequest, ClientResponse, Consistency,
 };
 use atomix_protocol::codec::Frame;
 use atomix_protocol::envelope::{DeleteResource, Envelope};
 use atomix_protocol::handshake::{Hello, RefusalReason};
 
 use atomix_protocol::question::{Delivered, FindKind, List};
-use atomix_protocol::{ClientId, DecodeError, Index, InstanceId, Sequence};
+use atomix_protocol::{ClientId, DecodeError, Index, InstanceId};
 use atomix_resource::Resource;
 use atomix_resource::permissions::op::{Add as AddRules, AddToken, RemoveToken};
 use atomix_resource::permissions::{PATH, Permissions};
@@ -21,7 +21,7 @@ use atomix_variables::long::op::{Add, Get, Watch};
 use bytes::Bytes;
 
 use crate::support::access_rules::{FORBIDDEN, Open, certificate, opening, rule};
-use crate::support::single_server::{CLUSTER, SingleServer, client, open};
+use crate::support::single_server::{CLUSTER, SingleServer, client};
 use crate::support::world::{CLIENTS, World};
 
 fn denied(denial: Denial) -> Frame {
@@ -250,24 +250,6 @@ fn a1_a_superuser_needs_no_rule() {
     let client = world.client(None);
     world.open(client, Permissions::KIND, PATH);
     world.open(client, Long::KIND, "/new");
-}
-
-#[test]
-fn a1_an_earlier_client_gets_only_refusals_that_it_can_read() {
-    let (mut world, permissions) = World::with_rules(1, |_| ());
-    let hello = Frame::Hello(Hello { feature_level: 1, ..client(None) });
-    assert!(matches!(world.exchange(None, std::slice::from_ref(&hello)).1[..], [Frame::Refusal(_)]));
-    world.permit(permissions, "anonymous", Right::Write, "/old");
-    let (link, _) = world.exchange(None, &[hello, Frame::Request(ClientRequest::Open(open(1)))]);
-    let header = QueryHeader {
-        ticket: 1,
-        consistency: Consistency::Causal,
-        after_index: Index::ZERO,
-        after_sequence: Sequence::ZERO,
-    };
-    let query = ClientRequest::Query(header, Envelope::Exists("/new".into()).encode());
-    let busy = ClientResponse::NotAnswered { ticket: 1, reason: NotAnswered::Busy };
-    assert_eq!(world.go_on(link, &[Frame::Request(query)]), [Frame::Response(busy)]);
 }
 
 #[test]

@@ -7,12 +7,11 @@ use atomix_coordination::semaphore::Semaphore;
 use atomix_coordination::semaphore::op::{Acquire, Inspect};
 use atomix_engine::{Input, Notice};
 use atomix_protocol::access::Right;
-use atomix_protocol::client::{Attach, ClientRequest, ClientResponse, Consistency, KeepAlive, OpenSession};
-use atomix_protocol::codec::{self, Frame};
+use atomix_protocol::client::Consistency;
+use atomix_protocol::codec;
 use atomix_protocol::envelope::{Envelope, OpenReply, OpenResource, Sharing};
 use atomix_protocol::expulsion::REVOCATIONS;
-use atomix_protocol::handshake::{Hello, OPERATORS};
-use atomix_protocol::{BootNonce, ClientId, Index, LinkId, Sequence, SessionId, SessionKey};
+use atomix_protocol::{Index, SessionId};
 use atomix_resource::Resource;
 use atomix_resource::grant::{Verdict, Wait};
 use atomix_resource::permissions::PATH;
@@ -190,49 +189,6 @@ fn hand_over(reason: SessionEnd, route: Route, upset: Upset) {
     world.heal();
     world.until("the reason", |world| world.clients[holder].core.end().is_some());
     assert_eq!(world.clients[holder].core.end(), Some(reason));
-}
-
-#[test]
-fn l19_no_leader_confirms_an_earlier_client_of_an_ended_session() {
-    let hello = Frame::Hello(Hello { feature_level: OPERATORS - 1, ..Hello::of_client(None, BootNonce(1)) });
-    let key = SessionKey(1);
-    for upset in UPSETS {
-        let (mut world, Open { client: operator, .. }) = set_up();
-        let open = OpenSession { client: ClientId(1), attempt: 1, key, timeout_ms: 3_000 };
-        let (link, frames) =
-            world.exchange(None, &[hello.clone(), Frame::Request(ClientRequest::Open(open))]);
-        let opened = frames.iter().find_map(|frame| match frame {
-            Frame::Response(ClientResponse::Opened(opened)) => Some(opened.session),
-            _ => None,
-        });
-        let session = opened.expect("a session");
-        assert!(is_confirmed(&mut world, link, 1));
-        let order = world.command(operator, ending(PATH, session)).expect("allowed").index;
-        assert!(!is_confirmed(&mut world, link, 2));
-        upset.cause(&mut world, operator, order);
-
-        let attach = Attach { session, key, last_event: Index::ZERO, read_only: false };
-        let (link, frames) =
-            world.exchange(None, &[hello.clone(), Frame::Request(ClientRequest::Attach(attach))]);
-        assert!(
-            frames.iter().any(|frame| matches!(frame, Frame::Response(ClientResponse::Attached(_)))),
-            "{upset:?}: {frames:?}"
-        );
-        let mut contacts = 3..100;
-        while is_open(&world, session) {
-            let contact = contacts.next().expect("the session expires");
-            assert!(!is_confirmed(&mut world, link, contact), "{upset:?}");
-        }
-    }
-}
-
-/// Sends a keep-alive, and waits for some quorum rounds. Each frame must be one that earlier clients decode.
-fn is_confirmed(world: &mut World, link: LinkId, contact: u64) -> bool {
-    let alive = KeepAlive { contact, acknowledged_event: Index::ZERO, lowest_unanswered: Sequence(1) };
-    let mut heard = world.go_on(link, &[Frame::Request(ClientRequest::KeepAlive(alive))]);
-    world.run(Duration::from_millis(200));
-    heard.extend(world.go_on(link, &[]));
-    heard.iter().any(|frame| matches!(frame, Frame::Response(ClientResponse::Confirmed { .. })))
 }
 
 #[test]

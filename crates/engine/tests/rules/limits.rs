@@ -5,12 +5,9 @@ use std::time::Duration;
 
 use atomix_engine::{Input, Notice};
 use atomix_protocol::access::{Denial, Limit, Right};
-use atomix_protocol::client::{
-    ClientRequest, ClientResponse, Consistency, NotAnswered, NotLogged, QueryHeader,
-};
+use atomix_protocol::client::{ClientRequest, ClientResponse, Consistency, NotAnswered, QueryHeader};
 use atomix_protocol::codec::Frame;
 use atomix_protocol::envelope::{DeleteResource, Envelope};
-use atomix_protocol::handshake::Hello;
 use atomix_protocol::{Index, Sequence};
 use atomix_resource::Resource;
 use atomix_session::{NotDone, SessionError};
@@ -19,9 +16,7 @@ use atomix_variables::long::op::Add;
 use bytes::Bytes;
 
 use crate::support::access_rules::{certificate, opening};
-use crate::support::single_server::{
-    SingleServer, address, client, command, leader_with, on_disk, open, peer,
-};
+use crate::support::single_server::{SingleServer, address, client, leader_with, on_disk, open, peer};
 use crate::support::world::{CLIENTS, World};
 
 /// Submits commands at once. Returns how many are done. The others must be refused for this reason.
@@ -188,16 +183,4 @@ fn a4_defaults_apply_only_with_tls_or_rules() {
     for (client, count) in [(world.client(None), 16), (world.named("named"), 15)] {
         assert_eq!(done(&mut world, client, bodies.clone(), NotDone::TooManyBytes), count);
     }
-}
-
-#[test]
-fn a4_an_earlier_client_finds_the_server_busy() {
-    let (mut rig, _, session) = leader_with(|options| options.limits = [(Limit::BytesInFlight, 1)].into());
-    let link = rig.greeted_by(Hello { feature_level: 1, ..client(None) });
-    rig.ask(link, ClientRequest::Open(open(1)));
-    (1..=2).for_each(|sequence| rig.hear(link, &command(session, sequence)));
-    assert_eq!(
-        rig.told(link).pop(),
-        Some(ClientResponse::NotLogged { sequence: Sequence(2), reason: NotLogged::Busy })
-    );
 }

@@ -41,6 +41,7 @@ mod missing_rights;
 mod moved_members;
 mod neighbours;
 mod new_addresses;
+mod old_peers;
 mod overview;
 mod reader_openings;
 mod readers;

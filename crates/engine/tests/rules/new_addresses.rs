@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use atomix_engine::Notice;
 use atomix_protocol::Address;
-use atomix_protocol::handshake::{LAST_ATTEMPTS, UPGRADES};
 
 use crate::support::world::World;
 
@@ -176,58 +175,15 @@ fn i8_the_certificate_must_name_the_new_address() {
     world.until_ready();
 }
 
-/// Returns a cluster in which one follower runs 0.1.5 and the other has a new address, and those two servers.
-fn with_older_voter() -> (World, usize, usize) {
+#[test]
+fn i8_a_member_that_left_its_address_is_recorded_although_a_voter_cannot_reach_it() {
     let mut world = World::formed(3);
-    let (_, renamed, older) = roles(&mut world);
-    world.crash(older);
-    world.servers[older].feature_level = Some(LAST_ATTEMPTS);
-    world.start(older);
-    world.until_ready();
-    rename(&mut world, renamed);
-    assert_kept(&mut world, renamed, "runs a version before 0.1.6");
-    (world, renamed, older)
-}
-
-#[test]
-fn i8_an_older_voter_delays_the_change_until_it_is_upgraded() {
-    let (mut world, renamed, older) = with_older_voter();
-    world.crash(older);
-    world.servers[older].feature_level = None;
-    world.start(older);
-    assert_gets_recorded(&mut world, renamed);
-}
-
-#[test]
-fn i8_an_older_voter_delays_the_change_only_while_the_old_address_works() {
-    let (mut world, renamed, _) = with_older_voter();
-    // A brief failure of DNS doesn't count.
-    world.servers[renamed].alias = None;
-    world.run(Duration::from_secs(2));
-    world.servers[renamed].alias = Some(old(renamed));
-    world.run(LONG);
-    assert!(is_recorded(&world, &old(renamed)));
-
-    world.servers[renamed].alias = None;
-    assert_gets_recorded(&mut world, renamed);
-}
-
-#[test]
-fn i8_a_member_that_left_its_address_is_recorded_as_in_older_versions() {
-    for (member_level, voter_level) in [(None, None), (None, Some(LAST_ATTEMPTS)), (Some(UPGRADES), None)] {
-        let mut world = World::formed(3);
-        let (_, moved, other) = roles(&mut world);
-        world.servers[other].unresolved.insert(new(moved));
-        world.servers[other].feature_level = voter_level;
-        world.crash(other);
-        world.start(other);
-        world.until_ready();
-        world.crash(moved);
-        world.servers[moved].address = new(moved);
-        world.servers[moved].feature_level = member_level;
-        world.start(moved);
-        world.until("the new address", |world| is_recorded(world, &new(moved)));
-    }
+    let (_, moved, other) = roles(&mut world);
+    world.servers[other].unresolved.insert(new(moved));
+    world.crash(moved);
+    world.servers[moved].address = new(moved);
+    world.start(moved);
+    world.until("the new address", |world| is_recorded(world, &new(moved)));
 }
 
 #[test]

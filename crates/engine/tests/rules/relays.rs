@@ -7,7 +7,7 @@ use atomix_engine::{Input, LinkUse, Origin, Output};
 use atomix_protocol::access::{AccessToken, Denial, Limit, Right};
 use atomix_protocol::client::{ClientRequest, ClientResponse, Consistency, ManageAction};
 use atomix_protocol::codec::Frame;
-use atomix_protocol::handshake::{Hello, OPERATORS};
+use atomix_protocol::handshake::{Hello, OLDEST_LEVEL};
 use atomix_protocol::relay::{Destination, RelayFrame, RelayedClient};
 use atomix_protocol::{BootNonce, ClusterId, LinkId, MemberKind};
 use atomix_resource::Resource;
@@ -57,10 +57,10 @@ impl SingleServer {
     }
 
     /// Opens the link for consensus to server 2.
-    fn meet_second(&mut self, name: Option<&str>, feature_level: u32) {
+    fn meet_second(&mut self, name: Option<&str>) {
         let link = self.dialed(&address(2));
         self.step(Input::Identified(link, Origin::new(name, "")));
-        self.hear(link, &Frame::Hello(Hello { feature_level, ..peer(2) }));
+        self.hear(link, &Frame::Hello(peer(2)));
     }
 
     /// Returns a link on which a relay has introduced a client.
@@ -231,7 +231,7 @@ fn a8_relayed_clients_count_for_their_own_hosts() {
     let mut rig = SingleServer::with(on_disk(3), vec![address(1)], |options| {
         options.limits = [(Limit::Connections, 2)].into();
     });
-    rig.meet_second(None, OPERATORS);
+    rig.meet_second(None);
     let denied = Frame::Response(ClientResponse::Denied(Denial::Limit(Limit::Connections)));
     for (remote, is_denied) in [("a:1", false), ("a:2", false), ("b:1", false), ("a:3", true), ("b:2", false)]
     {
@@ -248,7 +248,7 @@ fn a8_each_frame_has_the_same_effect_from_a_relayed_client_as_from_a_direct_one(
     let mut known = 0;
     for kind in 0..=u8::MAX {
         let mut rigs = [(); 2].map(|()| SingleServer::member(3));
-        rigs.iter_mut().for_each(|rig| rig.meet_second(None, OPERATORS));
+        rigs.iter_mut().for_each(|rig| rig.meet_second(None));
         for (length, fill) in (0..=test_sizes::pick(8, 64)).flat_map(|length| [(length, 0), (length, 1)]) {
             let frame = Bytes::from(
                 [vec![kind, 0, 0, 0, 0, length, 0, 0, 0], vec![fill; usize::from(length)]].concat(),
@@ -295,7 +295,7 @@ fn a8_only_a_member_speaks_for_a_client() {
         (None, None, Hello { incarnation: peer(3).incarnation, ..peer(2) }, false),
     ] {
         let mut rig = SingleServer::member(3);
-        rig.meet_second(member, OPERATORS);
+        rig.meet_second(member);
         let link = rig.accept_from(caller, "host:1");
         rig.hear_bytes(link, &RelayFrame::Hello(hello.clone()).encode());
         assert_eq!(!rig.is_closed(link), passes, "wrong verdict on {caller:?} with {hello:?}");
@@ -307,7 +307,7 @@ fn a8_only_a_member_speaks_for_a_client() {
 #[test]
 fn a8_an_introduction_gives_no_more_than_the_relay_can_know() {
     let mut rig = SingleServer::member(3);
-    rig.meet_second(None, OPERATORS);
+    rig.meet_second(None);
     let named = rig.introduced(None, Some(&certificate("operator")), "a:1");
     assert!(rig.is_closed(named), "a relay without TLS has verified a certificate");
     for frame in [Frame::Hello(peer(3)), Frame::Token(AccessToken::new("late"))] {
@@ -330,13 +330,11 @@ fn a8_an_introduction_gives_no_more_than_the_relay_can_know() {
 // Threat: A client uses the rights of the server that relays it, or makes it dial strangers.
 #[test]
 fn a8_a_server_relays_only_to_members() {
-    for (member, level, reason) in [
-        ("elsewhere:1", OPERATORS, "no member has that address"),
-        ("server-3", OPERATORS, "not connected to server 3"),
-        ("server-2", OPERATORS - 1, "server 2 is too old"),
-    ] {
+    for (member, reason) in
+        [("elsewhere:1", "no member has that address"), ("server-3", "not connected to server 3")]
+    {
         let mut rig = SingleServer::member(3);
-        rig.meet_second(Some(SECOND_SERVER), level);
+        rig.meet_second(Some(SECOND_SERVER));
         let dials = rig.dials();
         let link = rig.asked_for(member);
         let refusal = rig.last_frame(link);
@@ -352,7 +350,7 @@ fn a8_a_server_relays_only_to_members() {
         (SECOND_SERVER, Hello { cluster: Some(ClusterId(8)), ..peer(2) }, false),
     ] {
         let mut rig = SingleServer::member(3);
-        rig.meet_second(Some(SECOND_SERVER), OPERATORS);
+        rig.meet_second(Some(SECOND_SERVER));
         let link = rig.asked_for("server-2");
         let call = rig.dialed(&address(2));
         assert_eq!(rig.engine.link_use(call), LinkUse::Relaying, "a client's frames overtake other clients'");
@@ -370,7 +368,7 @@ fn a8_a_server_relays_only_to_members() {
 #[test]
 fn a8_calls_to_one_member_are_limited_and_end_in_time() {
     let mut rig = SingleServer::member(3);
-    rig.meet_second(None, OPERATORS);
+    rig.meet_second(None);
     let before = rig.dials().len();
     let links: Vec<LinkId> = (0..40).map(|_| rig.asked_for("server-2")).collect();
     assert_eq!(rig.dials().len() - before, 32);
@@ -432,7 +430,10 @@ fn a8_a_server_without_a_cluster_hears_only_servers_and_only_until_it_has_one() 
 #[test]
 fn a8_a_new_server_gets_no_token_and_must_have_no_cluster() {
     let empty = Hello { cluster: None, server: None, ..peer(4) };
-    for (hello, passes) in [(empty, true), (Hello { cluster: Some(ClusterId(8)), ..peer(4) }, false)] {
+    let old = Hello { feature_level: OLDEST_LEVEL - 1, ..empty.clone() };
+    for (hello, passes) in
+        [(empty, true), (old, false), (Hello { cluster: Some(ClusterId(8)), ..peer(4) }, false)]
+    {
         let (mut rig, ..) = leader();
         let link = rig.accept_from(Some(SECOND_SERVER.replace('2', "1").as_str()), "far:7");
         rig.hear(link, &Frame::Token(AccessToken::new("secret")));
@@ -467,7 +468,7 @@ fn a8_a_reserve_member_asks_a_voter_only_if_a_token_decides() {
         let mut recovered = on_disk(3);
         recovered.configuration.as_mut().expect("a member").members[0].kind = MemberKind::Reserve;
         let mut rig = SingleServer::recovered(recovered, vec![address(1)]);
-        rig.meet_second(Some(SECOND_SERVER), OPERATORS);
+        rig.meet_second(Some(SECOND_SERVER));
         let dials = rig.dials();
         let link = rig.accept_from(Some(name), "far:7");
         if has_token {
@@ -500,4 +501,25 @@ fn a8_a_reserve_member_lets_a_voter_check_tokens() {
     let client = world.outsider(reserve);
     world.open(client, Long::KIND, "/billing/sum");
     assert_eq!(world.command(client, opening(Long::KIND, "/other")), FORBIDDEN, "rights of the relay");
+}
+
+#[test]
+fn i5_an_old_client_is_rejected_also_through_a_relay() {
+    for feature_level in [OLDEST_LEVEL - 1, OLDEST_LEVEL] {
+        let mut rig = SingleServer::member(3);
+        rig.meet_second(None);
+        let link = rig.introduced(None, None, "far:7");
+        rig.hear(link, &Frame::Hello(Hello { feature_level, ..client(None) }));
+        let is_rejected =
+            matches!(rig.last_frame(link), Frame::Refusal(refusal) if refusal.detail.contains("0.1.5"));
+        assert_eq!((is_rejected, rig.is_closed(link)), (feature_level < OLDEST_LEVEL, is_rejected));
+    }
+}
+
+#[test]
+fn i5_an_empty_server_rejects_an_old_relay() {
+    let mut rig = SingleServer::empty(3);
+    let link = rig.accept();
+    rig.hear_bytes(link, &RelayFrame::Hello(Hello { feature_level: OLDEST_LEVEL - 1, ..peer(2) }).encode());
+    assert!(matches!(rig.last_frame(link), Frame::Refusal(refusal) if refusal.detail.contains("0.1.5")));
 }

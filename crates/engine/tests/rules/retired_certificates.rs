@@ -6,7 +6,7 @@ use atomix_engine::{Input, Origin};
 use atomix_protocol::access::{Denial, Right};
 use atomix_protocol::client::{BackupRequest, ClientRequest, ClientResponse};
 use atomix_protocol::codec::Frame;
-use atomix_protocol::handshake::{ACCESS, Hello};
+use atomix_protocol::handshake::Hello;
 use atomix_protocol::{Index, MemberKind};
 use atomix_resource::Resource;
 use atomix_variables::long::Long;
@@ -62,25 +62,20 @@ fn a6_only_the_certificate_of_a_member_has_rights_as_a_client() {
     let (mut world, _, follower) = secured();
     let by_address = world.certificates[&follower].clone();
     let by_id = of_server(world.id(follower));
-    let denial = |world: &mut World, name: &str, feature_level, request| {
-        let hello = Frame::Hello(Hello { feature_level, ..client(None) });
+    let denial = |world: &mut World, name: &str, request| {
+        let hello = Frame::Hello(client(None));
         match world.exchange(Some(name), &[hello, Frame::Request(request)]).1[..] {
             [Frame::Response(ClientResponse::Denied(denial))] => Some(denial),
             _ => None,
         }
     };
     for name in [&by_address, &by_id] {
-        assert_eq!(denial(&mut world, name, u32::MAX, ClientRequest::Status), None, "{name}");
+        assert_eq!(denial(&mut world, name, ClientRequest::Status), None, "{name}");
     }
     remove(&mut world, follower);
     for name in [by_address, by_id, of_server("never:1"), of_server(4)] {
         for request in [ClientRequest::Status, ClientRequest::Backup(BackupRequest::Begin(Index::ZERO))] {
-            assert_eq!(
-                denial(&mut world, &name, u32::MAX, request.clone()),
-                Some(Denial::NotAMember),
-                "{name}"
-            );
-            assert_eq!(denial(&mut world, &name, ACCESS, request), Some(Denial::Forbidden), "{name}");
+            assert_eq!(denial(&mut world, &name, request), Some(Denial::NotAMember), "{name}");
         }
     }
 }

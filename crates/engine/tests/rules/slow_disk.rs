@@ -2,15 +2,9 @@
 
 use std::time::Duration;
 
-use atomix_engine::{DiskChange, Input, Notice, Output};
-use atomix_protocol::Term;
+use atomix_engine::{DiskChange, Input, Notice};
 use atomix_protocol::client::ManageAction;
-use atomix_protocol::codec::Frame;
-use atomix_protocol::election::Resignation;
-use atomix_protocol::handshake::{Hello, OPERATORS};
-use atomix_protocol::peer::{PeerMessage, PreVoteReply, RequestVoteReply};
 
-use crate::support::single_server::{SingleServer, address, peer};
 use crate::support::world::World;
 use crate::wire_texts::assert_reports;
 
@@ -146,24 +140,4 @@ fn recent_elections_have_causes_and_leave_out_what_an_operator_does() {
     world.now = world.now + 601 * SECOND;
     world.step(witness, Input::Room(true));
     assert_eq!(elections(&world, witness), "");
-}
-
-// Rule: D8
-#[test]
-fn a_server_of_an_earlier_version_gets_no_resignation() {
-    for (feature_level, expected) in [(OPERATORS - 1, 0), (OPERATORS, 1)] {
-        let mut rig = SingleServer::member(2);
-        let link = rig.dialed(&address(2));
-        rig.hear(link, &Frame::Hello(Hello { feature_level, ..peer(2) }));
-        rig.wait(SECOND);
-        let pre_vote = PreVoteReply { asked: Term(1), granted: true, current: Term(0), sticky: false };
-        rig.hear(link, &Frame::Peer(PeerMessage::PreVoteReply(pre_vote)));
-        rig.write();
-        let vote = RequestVoteReply { term: Term(1), asked: Term(1), granted: true };
-        rig.hear(link, &Frame::Peer(PeerMessage::RequestVoteReply(vote)));
-        // The leader loses its quorum.
-        rig.wait(SECOND);
-        let is_resignation = |output: &&Output| matches!(output, Output::Send(_, frame) if Resignation::decode(frame).is_some());
-        assert_eq!(rig.outputs.iter().filter(is_resignation).count(), expected);
-    }
 }

@@ -263,15 +263,6 @@ const WRITE_CHUNK: fn(&Output) -> bool = |output| matches!(output, Output::Write
 const COMPACT: fn(&Output) -> bool = |output| matches!(output, Output::Compact(_));
 
 #[test]
-fn m6_a_follower_ignores_an_old_leader_that_wants_to_replace_its_state() {
-    let (mut rig, link) = follower_with_entries(10_000);
-    rig.hear(link, &Frame::Replace);
-    assert!(!rig.is_closed(link));
-    // An old leader sends its snapshot only to a follower that waits for it.
-    assert!(!rig.engine.raft().expect("a member").awaits_state());
-}
-
-#[test]
 fn r6_an_own_snapshot_gives_way_to_a_received_one() {
     let (mut rig, link, meta) = follower_with_a_due_snapshot();
     rig.hear(link, &first_chunk());

@@ -1,5 +1,4 @@
-//! Tests upgrade holds (M12), binaries that don't support a feature that the cluster uses (M2), and the
-//! version mark that keeps older servers out after an upgrade (M13).
+//! Tests upgrade holds (M12), and binaries that don't support a feature that the cluster uses (M2).
 
 use std::time::Duration;
 
@@ -7,7 +6,7 @@ use atomix_engine::{Input, Notice, StopReason, replay};
 use atomix_protocol::bootstrap::BootstrapMessage;
 use atomix_protocol::change::NewMember;
 use atomix_protocol::codec::Frame;
-use atomix_protocol::handshake::{ACCESS, Hello, OPERATORS, RefusalReason, Role, UPGRADES};
+use atomix_protocol::handshake::{Hello, OLDEST_LEVEL, RefusalReason, Role};
 use atomix_protocol::session::{RaiseLevel, SessionEntry};
 use atomix_protocol::upgrade::{Hold, UpgradeAction, UpgradeStatus};
 use atomix_protocol::{ClusterTime, Entry, EntryId, EntryKind, Incarnation, Index, MemberKind, Term};
@@ -210,7 +209,7 @@ fn m2_a_restore_refuses_a_feature_of_a_later_version() {
 fn m2_a_server_of_an_earlier_version_can_not_join() {
     let mut world = formed([&[("(transactions)", 1), ("map", 2)]; 3]);
     world.until("levels", |world| all_have(world, BEFORE));
-    for (feature_level, members) in [(ACCESS, 3), (OPERATORS, 4)] {
+    for (feature_level, members) in [(OLDEST_LEVEL - 1, 3), (OLDEST_LEVEL, 4)] {
         let incarnation = Incarnation(77);
         let hello = Hello { role: Role::Peer, incarnation, feature_level, ..client(None) };
         let (peer_address, client_address) = ("new:1".into(), "new:1".into());
@@ -218,44 +217,9 @@ fn m2_a_server_of_an_earlier_version_can_not_join() {
             NewMember { incarnation, peer_address, client_address, kind: MemberKind::Voter, priority: 0 };
         let (_, heard) =
             world.exchange(None, &[Frame::Hello(hello), Frame::Bootstrap(BootstrapMessage::Join(joining))]);
-        let is_refusal = |frame: &Frame| matches!(frame, Frame::Refusal(it) if it.reason == RefusalReason::Version && it.detail.contains("0.1.2"));
+        let is_refusal = |frame: &Frame| matches!(frame, Frame::Refusal(it) if it.reason == RefusalReason::Version && it.detail.contains("0.1.6"));
         assert_eq!(heard.iter().any(is_refusal), members == 3, "{heard:?}");
         world.run(WHILE);
         assert_eq!(world.status(0).members.len(), members);
-    }
-}
-
-#[test]
-fn m13_a_member_of_an_earlier_version_is_refused_once_the_upgrade_is_finished() {
-    let mut world = old_cluster();
-    ask(&mut world, UpgradeAction::Hold(Hold::UntilFinished));
-    deploy(&mut world, 0..3, &[("(0.1.3 mark)", 1), ("map", 2)]);
-    let follower = (world.leader().expect("a leader") + 1) % 3;
-    let status = world.status(follower);
-    let member = status.members.iter().find(|member| Some(member.id) == status.server).expect("a record");
-    let hello = |feature_level| {
-        let (server, incarnation) = (Some(member.id), member.incarnation);
-        Frame::Hello(Hello { role: Role::Peer, server, incarnation, feature_level, ..client(status.cluster) })
-    };
-    let is_refused = |heard: Vec<Frame>| {
-        heard.iter().any(
-            |frame| matches!(frame, Frame::Refusal(it) if it.reason == RefusalReason::Version && it.detail.contains("0.1.3")),
-        )
-    };
-    // The member goes back during the hold, and an operator's finish has no effect.
-    world.crash(follower);
-    world.run(WHILE);
-    let (_, heard) = world.exchange(None, &[hello(OPERATORS)]);
-    assert!(!is_refused(heard));
-    assert!(ask(&mut world, UpgradeAction::Finish).hold.is_some());
-
-    world.start(follower);
-    world.run(WHILE);
-    assert_eq!(ask(&mut world, UpgradeAction::Finish).switched_on, ["(0.1.3 mark)"]);
-    world.crash(follower);
-    world.run(WHILE);
-    for feature_level in [OPERATORS, UPGRADES] {
-        let (_, heard) = world.exchange(None, &[hello(feature_level)]);
-        assert_eq!(is_refused(heard), feature_level == OPERATORS);
     }
 }

@@ -12,6 +12,7 @@ mod kind;
 mod old;
 mod programs;
 mod record;
+mod refusal;
 mod release;
 mod script;
 mod servers;
@@ -30,6 +31,8 @@ use upgrade::Versions;
 pub(crate) enum Action {
     #[command(flatten)]
     Check(Part),
+    /// Check that servers and clients of unsupported releases are rejected, and that no data is lost
+    Refusal,
     /// Record a commit as released, in a new folder of tests/released
     Record {
         /// A commit that has the crates of this tree, such as HEAD
@@ -54,6 +57,7 @@ pub(crate) enum Part {
 pub(crate) async fn run(action: Option<Action>) -> Result<End> {
     match action {
         Some(Action::Record { commit }) => record::run(&commit).await,
+        Some(Action::Refusal) => refusal::run().await,
         Some(Action::Check(part)) => check(&[part]).await,
         None => check(&[Part::Data, Part::Programs, Part::Interfaces, Part::Upgrade]).await,
     }

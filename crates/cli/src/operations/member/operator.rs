@@ -22,10 +22,6 @@ use crate::args::Cluster;
 use crate::exit::{Exit, Failure, Result, bail, denial, failure};
 use crate::operations::status;
 
-/// The version to assume for a server that doesn't report its version. Servers started reporting it after
-/// 0.1.2.
-const V0_1_2: u64 = 1_002;
-
 /// How long to wait before retrying a request.
 const PAUSE: Duration = Duration::from_millis(50);
 /// The minimum time to wait for a response, even if the command's deadline has passed.
@@ -114,15 +110,15 @@ impl Operator {
         status::query_one(&(self.without_token)()?, address, STATUS_TIMEOUT).await.or(Err(failure))
     }
 
-    /// Rejects a new server whose version is too old for the features that the cluster uses. Servers from
-    /// 0.1.3 on also detect this themselves and stop.
+    /// Rejects a new server whose version is too old for the features that the cluster uses. A server that asks
+    /// to join also detects this itself and stops.
     ///
     /// The check passes if either server doesn't respond, because later steps will report that.
     pub(super) async fn check_version(&self, address: &str, view: &View) -> Result {
         let counter = async |transport: Arc<dyn Transport>, address: &str, wanted: &str| {
             let counters =
                 timeout(STATUS_TIMEOUT, cluster_counters_over(transport, address)).await.ok()?.ok()?;
-            Some(counters.into_iter().find(|(name, _)| name == wanted).map_or(V0_1_2, |(_, number)| number))
+            counters.into_iter().find(|(name, _)| name == wanted).map(|(_, number)| number)
         };
         let without_token = (self.without_token)()?;
         let numbers = tokio::join!(

@@ -17,7 +17,7 @@ use super::{MemberView, Reason, Step, View};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Disk {
     Persistent,
-    /// The member hasn't connected yet, or is too old to report its disk type. An unknown disk is counted as
+    /// The member hasn't reported its disk type yet. An unknown disk is counted as
     /// persistent, because that is the default. However, unlike a voter whose disk is known to be persistent,
     /// a stopped voter with an unknown disk may be replaced by an ephemeral one (see `Margin::needs`).
     Unknown,

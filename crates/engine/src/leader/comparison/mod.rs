@@ -12,8 +12,7 @@ use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
 use atomix_protocol::comparison::{ChecksumReport, ChecksumRequest};
-use atomix_protocol::handshake::UPGRADES;
-use atomix_protocol::{Index, LinkId, LocalTime, MemberKind, ResourceId, ServerId};
+use atomix_protocol::{Index, LocalTime, MemberKind, ResourceId, ServerId};
 
 use self::verdict::Verdict;
 use super::Leader;
@@ -111,7 +110,7 @@ impl Leader {
             work: Default::default(),
             verdict: Verdict::default(),
         });
-        pass.members.retain(|member| *member == own || link_to(node, *member).is_some());
+        pass.members.retain(|member| *member == own || node.peers.reaches(*member));
         if pass.members.len() < 2 || !pass.members.contains(&own) {
             return self.end_pass(node, Duration::ZERO);
         }
@@ -119,7 +118,9 @@ impl Leader {
         // past that index.
         let index = raft.last().index;
         let request = ChecksumRequest { index, first: pass.first, version: env!("CARGO_PKG_VERSION").into() };
-        for link in Vec::from_iter(pass.members.iter().filter_map(|member| link_to(node, *member))) {
+        for link in
+            Vec::from_iter(pass.members.iter().filter_map(|member| node.peers.outgoing.get(member).copied()))
+        {
             node.push(Output::Send(link, request.encode()));
         }
         pass.round = Some((index, BTreeMap::new()));
@@ -178,11 +179,4 @@ impl Leader {
         self.comparison.pass = None;
         self.comparison.due = pause.map(|pause| node.now + pause);
     }
-}
-
-/// Returns the connection on which the leader replicates to `member`, if that member supports checksum
-/// requests.
-fn link_to(node: &Node, member: ServerId) -> Option<LinkId> {
-    let link = *node.peers.outgoing.get(&member)?;
-    (node.links.link(link)?.feature_level >= UPGRADES).then_some(link)
 }

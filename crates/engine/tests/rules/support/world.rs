@@ -12,7 +12,6 @@ use atomix_engine::{
 };
 use atomix_protocol::GroupId;
 use atomix_protocol::access::AccessToken;
-use atomix_protocol::address_report::AddressReport;
 use atomix_protocol::codec::Frame;
 use atomix_protocol::handshake::Hello;
 use atomix_protocol::status::Status;
@@ -551,10 +550,6 @@ impl World {
         let start = self.start_of(server);
         match output {
             Output::Dial(link, to) => self.schedule(LATENCY, Event::Dial { from: (server, start, link), to }),
-            // An older version neither sends this frame nor understands it.
-            Output::Send(_, frame)
-                if self.servers[server].feature_level.is_some()
-                    && AddressReport::decode(&frame).is_some() => {}
             Output::Send(link, frame) => {
                 let frame = self.servers[server].as_its_version(frame);
                 self.send((server, start, link), frame)

@@ -1,10 +1,9 @@
 //! Handles requests whose responses repeatedly break the connection, so that they don't block the session
 //! forever (S4).
 //!
-//! A server closes a connection if too much data is waiting to be sent on it. Older servers also close it if
-//! a response doesn't fit in a frame. If the client simply resent the same requests each time, it would never
-//! make progress. After repeated closings, it therefore sends those requests one at a time, and eventually
-//! gives up on a request that still breaks every connection.
+//! A server closes a connection if too much data is waiting to be sent on it. If the client simply resent
+//! the same requests each time, it would never make progress. After repeated closings, it therefore sends
+//! those requests one at a time, and eventually gives up on a request that still breaks every connection.
 
 use atomix_protocol::{Index, LinkId, LocalTime, Sequence};
 
@@ -14,13 +13,11 @@ use crate::client::outcome::{NotDone, SessionError};
 /// The number of times that the connection can close with a request in flight before the client starts
 /// sending the affected requests one at a time.
 pub(super) const ONE_BY_ONE: u8 = 2;
-/// The number of disconnects after which the client gives up on a response from an older server. Older
-/// servers close the connection if a response doesn't fit in a frame.
-pub(super) const GIVE_UP_SOON: u8 = 5;
-/// The number of disconnects after which the client gives up on a response from a newer server. Newer servers
-/// report an oversized response with `ReplyTooLarge` instead of closing the connection. A disconnect is
-/// therefore more likely to be a network problem, and the response may still arrive.
-pub(super) const GIVE_UP_LATE: u8 = 30;
+/// The number of disconnects after which the client gives up on a response. A disconnect is most likely a
+/// network problem, so the response may still arrive.
+pub(super) const GIVE_UP: u8 = 30;
+/// The number of disconnects after which the client gives up on a query that the server explicitly rejected.
+pub(super) const GIVE_UP_REJECTED: u8 = 5;
 
 /// The error message for a command whose response the client gave up on. The outcome is *unknown*, because
 /// the lost response may have been a rejection.
@@ -40,18 +37,8 @@ pub(super) struct Closings {
     /// is included only if the server had already applied `first` when the session was attached to that
     /// connection.
     at_reply: u8,
-    /// Whether the server reports an oversized response with `ReplyTooLarge` instead of closing the
-    /// connection. Updated at each handshake.
-    pub(super) replaces_replies: bool,
     /// Commands up to and including this one are sent one at a time.
     one_by_one_through: Sequence,
-}
-
-impl Closings {
-    /// Returns the number of disconnects after which the client gives up on a response.
-    pub(super) fn limit(&self) -> u8 {
-        if self.replaces_replies { GIVE_UP_LATE } else { GIVE_UP_SOON }
-    }
 }
 
 impl Core {
@@ -92,7 +79,7 @@ impl Core {
     pub(super) fn give_up_reply(&mut self, now: LocalTime, applied: Sequence) {
         self.closings.applied = applied;
         let Closings { first, at_reply, .. } = self.closings;
-        if at_reply >= self.closings.limit() && first <= applied && !self.window.is_skipped(first) {
+        if at_reply >= GIVE_UP && first <= applied && !self.window.is_skipped(first) {
             self.end_command(now, first, Err(SessionError::Unknown(REPLY_LOST.into())), self.events.last());
         }
     }

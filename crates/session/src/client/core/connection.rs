@@ -6,13 +6,14 @@ use std::time::Duration;
 use atomix_protocol::access::Denial;
 use atomix_protocol::client::{Attach, ClientRequest, ClientResponse, KeepAlive, OpenSession, Seen};
 use atomix_protocol::codec::Frame;
-use atomix_protocol::handshake::{OVERSIZE_REPLIES, RefusalReason, UPGRADES};
+use atomix_protocol::handshake::RefusalReason;
 use atomix_protocol::missing_right::MissingRight;
 use atomix_protocol::spares::{Announcement, Invitation};
 use atomix_protocol::text::brief;
-use atomix_protocol::{Address, ClusterId, GroupId, LinkId, LocalTime, Sequence, relay};
+use atomix_protocol::{Address, ClusterId, GroupId, LinkId, LocalTime, Sequence, relay, too_old};
 use bytes::Bytes;
 
+use super::closings::GIVE_UP;
 use super::handshake::{self, HandshakeOutcome};
 use super::link::{Link, LinkStage};
 use super::{Core, Input, Output, Resend};
@@ -105,11 +106,11 @@ impl Core {
                 }
                 let next = self.router.failed(now);
                 self.count_closing();
-                self.count_closing_of_queries(now, link, self.closings.limit());
+                self.count_closing_of_queries(now, link, GIVE_UP);
                 self.main_link_gone(now, next);
             }
             Some(LinkRole::Reader) => {
-                self.count_closing_of_queries(now, link, self.closings.limit());
+                self.count_closing_of_queries(now, link, GIVE_UP);
                 self.read_link_gone(now);
             }
             None => self.on_other_link_input(now, &Input::Closed(link)),
@@ -184,33 +185,28 @@ impl Core {
             _ if role == LinkRole::Reader => {}
             Frame::Response(ClientResponse::Denied(denial)) => return self.on_handshake_denied(now, *denial),
             Frame::Refusal(refusal) => self.outputs.push(Output::Refused(brief(&refusal.detail))),
+            Frame::Hello(hello) if hello.is_too_old() => {
+                self.outputs.push(Output::Refused(too_old::server(hello)))
+            }
             // This server didn't deny access, so forget any earlier denial, which may have come from a server
             // with outdated ACL rules. Keep a denial that was caused by a limit, because each server has its
             // own limits.
             _ => self.denied = self.denied.filter(|(_, denial)| matches!(denial, Denial::Limit(_))),
         }
-        if let Frame::Hello(hello) = frame {
-            self.closings.replaces_replies = hello.feature_level >= OVERSIZE_REPLIES;
-        }
         let Some(link) = self.link_mut(role) else {
             return;
         };
         match (outcome, role) {
-            (HandshakeOutcome::Accepted { cluster, compares }, _) => {
+            (HandshakeOutcome::Accepted { cluster }, _) => {
                 link.cluster = cluster;
                 let id = link.id;
                 match (frame, role) {
                     (Frame::Hello(hello), LinkRole::Main) => self.introduce(id, hello),
-                    (Frame::Hello(hello), LinkRole::Reader) => {
-                        link.server = hello.server;
-                        link.has_read_index = hello.feature_level >= UPGRADES;
-                    }
+                    (Frame::Hello(hello), LinkRole::Reader) => link.server = hello.server,
                     _ => {}
                 }
-                if compares {
-                    let seen = Seen { index: self.seen, leadership: self.leadership };
-                    self.send(id, &Frame::Request(ClientRequest::Seen(seen)));
-                }
+                let seen = Seen { index: self.seen, leadership: self.leadership };
+                self.send(id, &Frame::Request(ClientRequest::Seen(seen)));
                 self.bind(now, role);
             }
             (HandshakeOutcome::Foreign, LinkRole::Main) => {
@@ -231,7 +227,7 @@ impl Core {
     fn note_answer(&mut self, frame: &Frame, outcome: HandshakeOutcome) {
         let Some(link) = &mut self.link else { return };
         match (frame, outcome) {
-            (Frame::Hello(hello), HandshakeOutcome::Accepted { cluster, .. }) => {
+            (Frame::Hello(hello), HandshakeOutcome::Accepted { cluster }) => {
                 link.server = hello.server;
                 link.hello = Some(Box::new(hello.clone()));
                 link.offers_relay = relay::is_offered(hello);

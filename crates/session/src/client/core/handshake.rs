@@ -2,18 +2,14 @@
 //! server's handshake.
 
 use atomix_protocol::codec::Frame;
-use atomix_protocol::handshake::{Hello, LEADERSHIPS, MAGIC, RefusalReason, Role, VERSIONS};
+use atomix_protocol::handshake::{Hello, MAGIC, RefusalReason, Role, VERSIONS};
 use atomix_protocol::{BootNonce, ClusterId, GroupId};
 
 /// The client's verdict on a server's response to the handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum HandshakeOutcome {
     /// The server belongs to the expected cluster, or the client doesn't expect a particular cluster yet.
-    Accepted {
-        cluster: Option<ClusterId>,
-        /// Whether the server can check the cluster's history against what the client has seen (S12).
-        compares: bool,
-    },
+    Accepted { cluster: Option<ClusterId> },
     /// The server belongs to a different cluster.
     Foreign,
     /// The client can't use this server for another reason. For example, the server rejected the client,
@@ -42,20 +38,20 @@ fn evaluate_hello(hello: &Hello, cluster: Option<ClusterId>) -> HandshakeOutcome
     let versions_overlap = hello.versions.0 <= VERSIONS.1 && VERSIONS.0 <= hello.versions.1;
     let speaks_protocol = hello.magic == MAGIC && versions_overlap;
     let serves_clients = hello.role == Role::Server && hello.group == GroupId::DEFAULT;
-    if !speaks_protocol || !serves_clients {
+    if !speaks_protocol || !serves_clients || hello.is_too_old() {
         return HandshakeOutcome::Rejected;
     }
     match (cluster, hello.cluster) {
         (Some(expected), Some(found)) if expected != found => HandshakeOutcome::Foreign,
         // A server without a cluster may still join the expected one, so it doesn't count as foreign.
         (Some(_), None) => HandshakeOutcome::Rejected,
-        (_, cluster) => HandshakeOutcome::Accepted { cluster, compares: hello.feature_level >= LEADERSHIPS },
+        (_, cluster) => HandshakeOutcome::Accepted { cluster },
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use atomix_protocol::handshake::Refusal;
+    use atomix_protocol::handshake::{OLDEST_LEVEL, Refusal};
 
     use super::*;
 
@@ -75,18 +71,19 @@ mod tests {
 
     #[test]
     fn i5_the_first_frame_is_judged() {
-        let accepted = |cluster, compares| HandshakeOutcome::Accepted { cluster, compares };
-        check(accepted(Some(OURS), true), Some(OURS), |_| ());
-        check(accepted(Some(OURS), true), None, |_| ());
-        check(accepted(None, true), None, |hello| hello.cluster = None);
-        check(accepted(Some(OURS), false), None, |hello| hello.feature_level = 1);
+        let accepted = |cluster| HandshakeOutcome::Accepted { cluster };
+        check(accepted(Some(OURS)), Some(OURS), |_| ());
+        check(accepted(Some(OURS)), None, |_| ());
+        check(accepted(None), None, |hello| hello.cluster = None);
+        check(accepted(Some(OURS)), None, |hello| hello.feature_level = OLDEST_LEVEL);
+        check(HandshakeOutcome::Rejected, None, |hello| hello.feature_level = OLDEST_LEVEL - 1);
         check(HandshakeOutcome::Rejected, Some(OURS), |hello| hello.cluster = None);
         check(HandshakeOutcome::Foreign, Some(THEIRS), |_| ());
         check(HandshakeOutcome::Rejected, Some(THEIRS), |hello| hello.magic = 0);
         check(HandshakeOutcome::Rejected, None, |hello| hello.role = Role::Peer);
         check(HandshakeOutcome::Rejected, None, |hello| hello.group = GroupId(1));
         check(HandshakeOutcome::Rejected, None, |hello| hello.versions = (VERSIONS.1 + 1, VERSIONS.1 + 2));
-        check(accepted(Some(OURS), true), None, |hello| hello.versions = (0, u16::MAX));
+        check(accepted(Some(OURS)), None, |hello| hello.versions = (0, u16::MAX));
     }
 
     #[test]

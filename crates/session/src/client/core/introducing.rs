@@ -1,7 +1,7 @@
 //! Sends each leader a description of the client, for operators to see (S16).
 
 use atomix_protocol::LinkId;
-use atomix_protocol::handshake::{Hello, OPERATORS};
+use atomix_protocol::handshake::Hello;
 use atomix_protocol::introduction::Introduction;
 
 use super::{Core, Output};
@@ -27,9 +27,7 @@ impl Core {
     /// logged it.
     pub(super) fn introduce(&mut self, link: LinkId, server: &Hello) {
         self.server_feature_level = server.feature_level;
-        if let Some(frame) = &self.introduction
-            && server.feature_level >= OPERATORS
-        {
+        if let Some(frame) = &self.introduction {
             self.outputs.push(Output::Send(link, frame.clone()));
         }
     }

@@ -55,8 +55,6 @@ pub(super) struct Link {
     pub(super) has_timed_out: bool,
     /// Whether the server supports acting as a relay.
     pub(super) offers_relay: bool,
-    /// Whether the server can serve linearizable reads as a follower (Q6).
-    pub(super) has_read_index: bool,
     /// Whether a server of the cluster responded at the dialed address. Also set when the server is known to
     /// be busy or the client cancels the attempt, so that the address isn't recorded as unreachable.
     pub(super) has_answered: bool,

@@ -12,7 +12,7 @@ use atomix_protocol::text::brief;
 use atomix_protocol::{Index, LinkId, LocalTime, Sequence, SessionId};
 use bytes::Bytes;
 
-use super::closings::GIVE_UP_SOON;
+use super::closings::GIVE_UP_REJECTED;
 use super::connection::LinkRole;
 use super::link::LinkStage;
 use super::window;
@@ -78,7 +78,7 @@ impl Core {
                 self.outputs.push(Output::Refused(brief(detail)));
                 // A server sends this rejection if a query exceeds its size limit, which may be lower than
                 // the client's. Count it against the queries in flight.
-                self.count_closing_of_queries(now, id, GIVE_UP_SOON);
+                self.count_closing_of_queries(now, id, GIVE_UP_REJECTED);
                 self.leave(now, role);
             }
             // A spare connection uses the credentials that the client had when it opened that connection, and

@@ -43,8 +43,7 @@ impl Core {
     /// Returns whether a linearizable read should use the read connection.
     pub(super) fn reads_at_follower(&self, now: LocalTime) -> bool {
         let leader = self.link.as_ref().and_then(|link| link.server);
-        let is_fit =
-            self.reader.as_ref().is_some_and(|it| it.is_bound() && it.has_read_index && it.server != leader);
+        let is_fit = self.reader.as_ref().is_some_and(|it| it.is_bound() && it.server != leader);
         is_fit && self.reader_use.avoided_until <= now
     }
 

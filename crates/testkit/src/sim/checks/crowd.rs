@@ -66,8 +66,7 @@ impl World {
             self.start_client(client)?;
         }
         self.expect_crowd_connected()?;
-        let clients: Vec<usize> =
-            self.settings.crowd().filter(|client| !self.clients[*client].is_earlier()).collect();
+        let clients: Vec<usize> = self.settings.crowd().collect();
         let deadline = self.progress_deadline() + TIMEOUT / 3 + SPARE_DELAY;
         self.expect_none(Invariant::SpareConnections, deadline, "a spare connection is missing", |world| {
             let voters = world.running_voters();

@@ -178,9 +178,8 @@ impl Client {
         Some(self.core.as_ref()?.with(|core| read(core)))
     }
 
-    /// Whether the process stands for one of an earlier version, as a third of them do. It reports nothing of
-    /// itself, and no leader tells it of an expulsion.
-    pub(crate) fn is_earlier(&self) -> bool {
+    /// Whether the process sends no introduction, which is true for a third of them.
+    fn omits_introduction(&self) -> bool {
         self.name.0.is_multiple_of(3)
     }
 
@@ -221,7 +220,7 @@ impl Client {
         let core = Core::new(options, self.random.next(), now).with_waiting_bytes(settings.waiting_bytes);
         let mut introduction = Introduction::default();
         introduction.label = self.name.0.to_string();
-        let core = if self.is_earlier() { core } else { core.with_introduction(&introduction) };
+        let core = if self.omits_introduction() { core } else { core.with_introduction(&introduction) };
         let patience = settings.patience.map(Duration::from_micros);
         self.core = Some(SharedCore::new(core, self.shown.clone(), patience));
     }

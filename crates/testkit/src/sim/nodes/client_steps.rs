@@ -1,11 +1,7 @@
 //! Runs a client one step at a time, by passing inputs to its core and carrying out the core's outputs.
 
-use atomix_protocol::GroupId;
 use atomix_protocol::client::EndReason;
-use atomix_protocol::codec::Frame;
-use atomix_protocol::handshake::{Hello, OPERATORS};
 use atomix_session::core::{Core, Input, Output};
-use bytes::Bytes;
 
 use crate::sim::checks::{Check, Subject, lock_exclusion};
 use crate::sim::devices::network::Delivery;
@@ -106,7 +102,6 @@ impl World {
         match output {
             Output::Dial(link, address) => self.dial(node, link, &address),
             Output::Send(link, frame) => {
-                let frame = if self.clients[number].is_earlier() { as_earlier(frame) } else { frame };
                 self.count_spare_use(number, link, &frame);
                 self.send_frame(node, link, frame.clone());
                 self.after_client_frame(number, link, frame.first().copied());
@@ -205,10 +200,4 @@ impl World {
             .count(Situation::HolderOverslept, u64::from(expired && client.contender.guards().count() > 0));
         self.turn_client(number, true)
     }
-}
-
-/// Returns a frame as a client before the level [`OPERATORS`] sends it.
-fn as_earlier(frame: Bytes) -> Bytes {
-    let Ok(Frame::Hello(hello)) = Frame::decode(&frame) else { return frame };
-    Frame::Hello(Hello { feature_level: OPERATORS - 1, ..hello }).encode(GroupId::DEFAULT)
 }

@@ -9,7 +9,6 @@ use std::mem;
 use std::time::Duration;
 
 use atomix_protocol::codec::Frame;
-use atomix_protocol::handshake::SPARES;
 use atomix_protocol::spares::{self, Announcement};
 use atomix_protocol::{Address, LocalTime, ServerId};
 
@@ -202,8 +201,8 @@ impl Core {
     /// `next`. If possible, the connection becomes the spare to that server instead of being closed.
     pub(in crate::client::core) fn leave_follower(&mut self, now: LocalTime, next: LocalTime) {
         let Some(link) = &self.link else { return };
-        let knows_spares = link.hello.as_ref().is_some_and(|hello| hello.feature_level >= SPARES);
-        let may_stay = knows_spares && link.relays == 0 && self.spares.open_files <= SHORT_OF_FILES;
+        let has_handshake = link.hello.is_some();
+        let may_stay = has_handshake && link.relays == 0 && self.spares.open_files <= SHORT_OF_FILES;
         let voter = self.spares.voters.iter_mut().find(|voter| {
             link.server == Some(voter.id) && link.to == voter.address && voter.spare.link().is_none()
         });
