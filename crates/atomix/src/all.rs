@@ -61,7 +61,7 @@ pub use crate::resource::revocation::{EndingSession, Handover, Revocation, Revok
 pub use crate::resource::stream::StreamEnd;
 #[doc(no_inline)]
 pub use crate::resource::{
-    CallError, HasEffect, Joinable, Registry, ResourceError, Resubscribing, Sharing, StreamItem, Ttl,
+    CallError, HasEffect, Joinable, Reason, Registry, ResourceError, Resubscribing, Sharing, StreamItem, Ttl,
     ValueWatch, Version, Versioned,
 };
 #[cfg(feature = "tcp")]

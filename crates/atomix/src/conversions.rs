@@ -14,7 +14,7 @@ use atomix_transport::TransportError;
 use crate::{Denial, Error};
 
 /// Implements `From` for error types that have no matching variant in [`Error`]. The conversion preserves the
-/// error's message and its `Effect`, which says whether the failed call changed anything.
+/// error and its `Effect`, which says whether the failed call changed anything.
 macro_rules! by_effect {
     ($($error:ty),* $(,)?) => {$(
         impl From<$error> for Error {
@@ -27,12 +27,7 @@ macro_rules! by_effect {
 
 by_effect!(BadConfiguration, ChangeRefused, EncodingError, PermissionRefusal, Refusal, TransferRefused);
 #[cfg(feature = "collections")]
-by_effect!(
-    atomix_collections::MapRefusal,
-    atomix_collections::Unreadable,
-    atomix_collections::queue::op::Full,
-    atomix_collections::queue::op::Rejected
-);
+by_effect!(atomix_collections::MapRefusal, atomix_collections::Unreadable);
 #[cfg(feature = "cron")]
 by_effect!(atomix_collections::queue::ScheduleError);
 #[cfg(feature = "coordination")]
@@ -41,6 +36,23 @@ by_effect!(atomix_coordination::group::JoinRefusal, atomix_coordination::group::
 by_effect!(atomix_coordination::shards::ShardsRefusal);
 #[cfg(feature = "variables")]
 by_effect!(atomix_variables::Overflow);
+
+#[cfg(feature = "collections")]
+impl From<atomix_collections::queue::op::Full> for Error {
+    fn from(_: atomix_collections::queue::op::Full) -> Self {
+        crate::QueueError::Full.into()
+    }
+}
+
+#[cfg(feature = "collections")]
+impl From<atomix_collections::queue::op::Rejected> for Error {
+    fn from(rejected: atomix_collections::queue::op::Rejected) -> Self {
+        match rejected {
+            atomix_collections::queue::op::Rejected::Full => crate::QueueError::Full.into(),
+            other => Error::with_effect_of(&other),
+        }
+    }
+}
 
 impl From<TransactionError> for Error {
     fn from(error: TransactionError) -> Self {
@@ -105,7 +117,7 @@ impl From<TransportError> for Error {
             TransportError::CannotListen { address, reason } => Error::CannotListen { address, reason },
             TransportError::BadAddress(reason) => Error::Settings(reason),
             // The effect is unknown, because a frame may have been delivered before the connection broke.
-            broken => Error::Resource(ResourceError::Unknown(broken.to_string())),
+            broken => Error::Resource(ResourceError::Unknown(broken.to_string().into())),
         }
     }
 }

@@ -124,7 +124,9 @@ mod tests {
 
     #[test]
     fn a_shortage_does_not_make_a_partly_done_call_not_done() {
-        let error = Error::from(ResourceError::PartlyDone(NotDone::OverQuota.to_string()));
+        let reason =
+            crate::Reason::interrupted("halfway".into(), &ResourceError::NotDone(NotDone::OverQuota));
+        let error = Error::from(ResourceError::PartlyDone(reason));
         assert!(error.source().is_some());
         assert_eq!(Error::effect_of(&Wrapper::Source(error.clone().into())), Some(Effect::Unknown));
         assert_eq!(Error::effect_of(&io::Error::other(Arc::new(error.clone()))), Some(Effect::Unknown));

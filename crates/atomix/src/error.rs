@@ -11,7 +11,7 @@ use atomix_host::files::{self, Need};
 use atomix_protocol::text::brief;
 use atomix_resource::grant::Lost;
 use atomix_resource::stream::StreamEnd;
-use atomix_resource::{CallError, Effect, HasEffect, ResourceError, TransactionError, shortage};
+use atomix_resource::{CallError, Effect, HasEffect, Reason, ResourceError, TransactionError};
 #[cfg(unix)]
 use atomix_server::ServerError;
 #[cfg(unix)]
@@ -48,12 +48,8 @@ use atomix_storage::StorageError;
 /// # What the conversion keeps
 ///
 /// An error that is specific to one resource type, such as `MapError::Unreadable`, `QueueError::Full` or a
-/// custom resource's [`CallError::Refused`], keeps only its message and its effect. It becomes
-/// [`Error::Refused`] if it is *not done*, and [`Error::Resource`] otherwise. You can still recognize a
-/// rejected fenced write with [`Error::is_fenced`].
-///
-/// If you need the other details, match on the original error before you convert it. Alternatively, return
-/// `anyhow::Error` or `Box<dyn Error>`, which keep the original type so that you can `downcast_ref` it.
+/// custom resource's [`CallError::Refused`], becomes [`Error::Refused`] if it is *not done*, and
+/// [`Error::Resource`] otherwise. In both cases, [`Error::downcast_ref`] returns the original error.
 ///
 /// # Custom error types
 ///
@@ -180,9 +176,9 @@ pub enum Error {
     Stopped(String),
     /// The client's session ended. Commands that were in progress may have taken effect.
     SessionEnded,
-    /// A resource rejected the operation, so nothing was changed. The string is the message of the
-    /// resource's [original error](Error#what-the-conversion-keeps).
-    Refused(String),
+    /// A resource rejected the operation, so nothing was changed. [`Error::downcast_ref`] returns the
+    /// resource's original error.
+    Refused(Reason),
     /// A lock, leadership or permit was lost. The work that depended on it was canceled, and may be partly
     /// done.
     Lost(Lost),
@@ -201,7 +197,8 @@ pub enum Error {
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Settings(text) | Self::Refused(text) => f.write_str(text),
+            Self::Settings(text) => f.write_str(text),
+            Self::Refused(reason) => f.write_str(reason),
             Self::DataDirectory { path, problem, reason } => {
                 write!(f, "data directory {}: {problem}: {reason}", path.display())
             }
@@ -239,7 +236,7 @@ impl fmt::Display for Error {
 impl std::error::Error for Error {
     fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
         match self {
-            Self::Refused(text) => shortage::named_in(text),
+            Self::Refused(reason) => reason.shortage(),
             Self::Resource(error) => error.source(),
             Self::Transaction(error) => error.source(),
             _ => None,
@@ -285,57 +282,13 @@ impl Error {
         self.effect() == Effect::Unknown
     }
 
-    /// Returns `true` if a write was rejected because its fencing token is no longer valid, usually because
-    /// the lock, leadership, shard or task has a newer holder.
-    ///
-    /// Retrying with the same guard won't help, so you should stop the work that the guard protects. Use this
-    /// method instead of matching on the variant, which differs between resources. It covers:
-    ///
-    /// - a write through the `fenced` handle of any resource, including a custom one;
-    /// - a transaction that failed because the guard of a fenced write, or a guard that you passed to
-    ///   [`require_held`](crate::Transaction::require_held), was no longer held;
-    /// - a call with several steps, such as `remove_range`, that was rejected partway through (its effect is
-    ///   *unknown*, whereas the others are *not done*);
-    /// - a stale token that a `Fence` rejected.
-    ///
-    /// A former holder can also get errors for which this method returns `false`. If its session expired, its
-    /// fenced handles fail with [`NotDone::SessionEnded`](crate::NotDone::SessionEnded), and `guard.run(..)`
-    /// fails with [`Error::Lost`].
-    ///
-    /// ```
-    /// # #[cfg(all(unix, feature = "tcp", feature = "collections", feature = "coordination"))]
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    /// # let cluster = atomix::Cluster::dev(1).await?;
-    /// # let atomix = cluster.client().await?;
-    /// let lock = atomix.lock("/jobs/nightly").await?;
-    /// let first = lock.lock().await?;
-    /// let reports = atomix.map::<String, u32>("/reports").await?.fenced(&first);
-    /// first.unlock().await?;
-    /// let second = lock.lock().await?;
-    ///
-    /// let error = atomix::Error::from(reports.put("nightly", &1).await.unwrap_err());
-    /// assert!(error.is_fenced());
-    /// # second.unlock().await?;
-    /// # Ok(cluster.shutdown().await?) }
-    /// # #[cfg(not(all(unix, feature = "tcp", feature = "collections", feature = "coordination")))]
-    /// # fn main() {}
-    /// ```
-    #[must_use]
-    pub fn is_fenced(&self) -> bool {
-        match self {
-            Error::Refused(message) => ResourceError::Declined(message.clone()).is_fenced(),
-            Error::Resource(error) => error.is_fenced(),
-            Error::Transaction(error) => error.is_fenced(),
-            _ => false,
-        }
-    }
-
     /// Converts an error that has no matching variant, preserving its `Effect`. If the failed call is known
     /// to have changed nothing, the result is [`Error::Refused`]. Otherwise, it is `Error::Resource`.
-    pub(crate) fn with_effect_of(error: &(impl HasEffect + fmt::Display)) -> Self {
+    pub(crate) fn with_effect_of(
+        error: &(impl HasEffect + std::error::Error + Clone + Send + Sync + 'static),
+    ) -> Self {
         match error.effect() {
-            Effect::NotDone => Error::Refused(error.to_string()),
+            Effect::NotDone => Error::Refused(Reason::keeping(error.to_string(), error.clone())),
             Effect::Unknown | Effect::Done => Error::Resource(ResourceError::with_effect_of(error)),
         }
     }
@@ -503,11 +456,14 @@ impl From<ClientError> for Error {
     }
 }
 
-impl<E: fmt::Display> From<CallError<E>> for Error {
+impl<E: fmt::Display + Send + Sync + 'static> From<CallError<E>> for Error {
     fn from(error: CallError<E>) -> Self {
+        let message = error.to_string();
         match error {
+            CallError::Refused(error) => Error::Refused(Reason::rejection(message, error)),
             CallError::Resource(error) => Error::Resource(error),
-            other => Error::with_effect_of(&other),
+            // This is only needed because `CallError` is non-exhaustive.
+            _ => Error::Resource(ResourceError::Unknown(message.into())),
         }
     }
 }
@@ -537,7 +493,7 @@ mod tests {
         }
         assert_eq!(Error::from(Lost), Error::Lost(Lost));
         assert_eq!(Error::from(MessageError::Ended(StreamEnd::Ended)), Error::StreamEnded(StreamEnd::Ended));
-        assert_eq!(Error::from(LockError::Deleted), Error::Refused(LockError::Deleted.to_string()));
+        assert_eq!(Error::from(LockError::Deleted), Error::Refused(LockError::Deleted.to_string().into()));
         let unknown = Error::from(BusError::TimedOut);
         assert!(matches!(&unknown, Error::Resource(error) if error.is_unknown()), "{unknown}");
     }

@@ -65,7 +65,7 @@ where
         match RUNTIMES.get_or_init(|| start().map_err(|error| error.to_string())) {
             Ok(runtimes) => runtimes.program.handle().block_on(self),
             Err(reason) => {
-                Err(ResourceError::Unknown(format!("no runtime could be started: {reason}")).into())
+                Err(ResourceError::Unknown(format!("no runtime could be started: {reason}").into()).into())
             }
         }
     }

@@ -86,7 +86,7 @@ impl Writer<'_> {
                 let explain = quote!({
                     #[allow(unused_imports, reason = "only a type that is no `Result` needs it")]
                     use #atomix::generated::NoResult as _;
-                    #atomix::generated::Refusable::<#reply>::EXPLAIN
+                    #atomix::generated::Refusable::<#reply>::explain()
                 });
                 (reply, quote!(any_effect(#label, &__command, #explain)), "")
             }

@@ -222,6 +222,7 @@ pub use crate::error::ResourceError;
 pub use crate::error::call::CallError;
 #[doc(hidden)]
 pub use crate::error::call::effect_of_call_error;
+pub use crate::error::reason::Reason;
 #[doc(hidden)]
 pub use crate::error::shortage;
 #[doc(hidden)]

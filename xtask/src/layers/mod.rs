@@ -49,7 +49,7 @@ enum Outside {
 const SESSION: &str = "async-trait bytes imbl postcard rand serde thiserror tokio";
 const RESOURCE: &str = "bytes corosensei crc32c futures-core futures-lite futures-util imbl pin-project-lite postcard rand serde sha2 thiserror tokio tracing";
 const FAMILY: &str = "futures-core imbl parking_lot postcard serde thiserror tokio";
-const COLLECTIONS: &str = "bytes croner futures-core futures-util imbl jiff pin-project-lite postcard serde sha2 thiserror tokio tracing typeid";
+const COLLECTIONS: &str = "bytes croner futures-core futures-util imbl jiff pin-project-lite postcard serde sha2 thiserror tokio tracing";
 const DRIVER: &str =
     "async-trait bytes crc32c crossbeam-channel metrics parking_lot rustix serde thiserror tokio tracing";
 const TLS: &str = "async-trait bytes metrics parking_lot rcgen rustls thiserror time tokio tracing yasna";

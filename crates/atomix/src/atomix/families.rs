@@ -277,7 +277,6 @@ mod coordination {
 #[cfg(feature = "messaging")]
 mod messaging {
     use atomix_messaging::{BusError, DistributedMessageBus, DistributedTopic, MessageError};
-    use atomix_resource::ResourceError;
     use serde::Serialize;
     use serde::de::DeserializeOwned;
 
@@ -314,7 +313,6 @@ mod messaging {
         fn from(error: BusError) -> Self {
             match error {
                 BusError::Resource(error) => Error::Resource(error),
-                BusError::UnreadableAnswer(_) => Error::Resource(ResourceError::Undecodable),
                 other => Error::with_effect_of(&other),
             }
         }

@@ -68,8 +68,6 @@ impl Atomix {
         routes: GuestRoutes,
         first_connection: FirstConnection,
     ) -> Self {
-        #[cfg(feature = "collections")]
-        crate::families::register_errors();
         let states = watch::Sender::new(ClientState::Suspended);
         let closing = Notify::new();
         let client = OnceCell::new();

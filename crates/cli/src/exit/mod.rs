@@ -245,7 +245,7 @@ impl From<io::Error> for Failure {
     }
 }
 
-impl<E: fmt::Display> From<CallError<E>> for Failure {
+impl<E: fmt::Display + Send + Sync + 'static> From<CallError<E>> for Failure {
     fn from(error: CallError<E>) -> Self {
         Error::from(error).into()
     }

@@ -5,7 +5,7 @@ use std::fmt;
 use atomix_resource::encoding::EncodingError;
 use atomix_resource::fencing::FenceRefusal;
 use atomix_resource::text::brief;
-use atomix_resource::{Effect, HasEffect, NotDone, ResourceError};
+use atomix_resource::{Effect, HasEffect, NotDone, Reason, ResourceError};
 use serde::de::DeserializeOwned;
 use thiserror::Error;
 
@@ -160,10 +160,14 @@ impl MapError {
     /// Adjusts an error from a multi-step call to show that earlier steps may already have taken effect.
     /// `progress` describes those steps.
     pub(super) fn after_steps(self, progress: &str) -> Self {
-        match self {
-            MapError::Unreadable(_) => self.with_effect(Effect::Unknown),
-            error => ResourceError::PartlyDone(format!("{progress}; the next step: {error}")).into(),
-        }
+        let message = format!("{progress}; the next step: {self}");
+        let step = match self {
+            MapError::Unreadable(_) => return self.with_effect(Effect::Unknown),
+            MapError::Fenced(refusal) => ResourceError::Fenced(refusal),
+            MapError::Resource(error) => error,
+            other => ResourceError::with_effect_of(&other),
+        };
+        ResourceError::PartlyDone(Reason::interrupted(message, &step)).into()
     }
 }
 

@@ -7,7 +7,7 @@ use atomix_resource::grant::{Denied, Refusal};
 use atomix_resource::shortage::FullQueue;
 use atomix_resource::stream::StreamEnd;
 use atomix_resource::text::brief;
-use atomix_resource::{Effect, HasEffect, ResourceError};
+use atomix_resource::{Effect, HasEffect, Reason, ResourceError};
 
 use super::op::{Full, Rejected};
 
@@ -91,6 +91,17 @@ impl QueueError {
     #[must_use]
     pub fn is_unknown(&self) -> bool {
         self.effect() == Effect::Unknown
+    }
+
+    /// Adjusts an error from a multi-step call to show that earlier steps may already have taken effect.
+    /// `progress` describes those steps.
+    pub(super) fn after_steps(self, progress: &str) -> Self {
+        let message = format!("{progress}: {self}");
+        let step = match self {
+            QueueError::Resource(error) => error,
+            other => ResourceError::with_effect_of(&other),
+        };
+        ResourceError::PartlyDone(Reason::interrupted(message, &step)).into()
     }
 }
 

@@ -80,16 +80,6 @@
 //! once no client has it open, unless it has something else to remember, such as custom settings or
 //! schedules. A task queue therefore keeps its settings and schedules while it is empty.
 //!
-//! # Compatibility with older versions
-//!
-//! While any server runs an older version of Atomix, `submit` and `work` behave as they did in that version.
-//! Calls that the older version doesn't support return
-//! [`ResourceError::NotUnderstood`](crate::ResourceError::NotUnderstood).
-//!
-//! Workers built with older and newer versions can share a queue. A task that fails on a worker from version
-//! 0.1.1 or older returns to the queue without a backoff, like an item from [`DistributedQueue::take`]. If
-//! such a worker can't decode a task, that uses up an attempt.
-//!
 //! # Limits
 //!
 //! - Every server keeps the whole queue in memory.
@@ -119,7 +109,7 @@ pub use self::handle::taken::Taken;
 pub use self::handle::tasks::{AttemptError, DeadTask, DistributedTaskQueue, TaskInfo, TaskOptions};
 pub use self::handle::watch::{QueueChange, QueueStream};
 pub use self::handle::within::{QueueWithin, TakenWithin, TaskQueueWithin};
-pub use self::handle::worker::{Attempt, Failure, TakenTask, Worker};
+pub use self::handle::worker::{Attempt, Failure, IntoFailure, TakenTask, Worker};
 pub use self::op::{Inspection, Outcome, Returned, Submitted, TaskCounts, TaskState};
 pub use self::settings::QueueSettings;
 pub use self::state::Queue;

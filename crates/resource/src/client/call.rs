@@ -23,7 +23,7 @@ use crate::wire::fencing as wire;
 /// Converts a failure to decode a reply into the error that the caller sees.
 fn unreadable(error: EncodingError) -> ResourceError {
     if error.is_beyond_limit() {
-        ResourceError::Done(format!("done, but the reply can't be decoded: {error}"))
+        ResourceError::Done(format!("done, but the reply can't be decoded: {error}").into())
     } else {
         ResourceError::Undecodable
     }

@@ -15,6 +15,7 @@ use crate::client::transaction::scope::describe;
 pub use crate::encoding::outline::Outline;
 use crate::error::ResourceError;
 use crate::error::call::CallError;
+use crate::error::reason::Reason;
 pub use crate::state::required::{Form, HasDefault, LacksDefault, Probe, Required};
 
 /// Waits for the reply to `call`, or returns the error that prevented the call from being submitted.
@@ -57,22 +58,34 @@ impl<E: Serialize> LacksDisplay<E> for Explanation<E> {}
 
 /// Detects whether the concrete type `T` is a `Result`, even if it is written as a type alias.
 ///
-/// If `T` is a `Result`, the inherent `EXPLAIN` constant takes precedence over the one from [`NoResult`].
+/// If `T` is a `Result`, the inherent `explain` function takes precedence over the one from [`NoResult`].
 #[derive(Debug)]
 pub struct Refusable<T>(PhantomData<T>);
 
 impl<T, E: Serialize> Refusable<Result<T, E>> {
-    /// A function that formats the reply's error as JSON, or returns `None` if the reply is `Ok`.
-    pub const EXPLAIN: Option<ExplainReply<Result<T, E>>> = Some(|reply| reply.err().map(describe));
+    /// Returns a function that keeps the reply's error and formats it as JSON.
+    ///
+    /// The bounds must stay on this function. On the `impl` block, they would make a `Result` that doesn't
+    /// meet them fall back to [`NoResult`], so that its `Err` would no longer reject a transaction.
+    #[must_use]
+    pub fn explain() -> Option<ExplainReply<Result<T, E>>>
+    where
+        E: Send + Sync + 'static,
+    {
+        Some(|reply| reply.err().map(|error| Reason::rejection(describe(&error), error)))
+    }
 }
 
 /// The fallback for [`Refusable`] when the reply type is not a `Result`.
 pub trait NoResult<T> {
-    /// Always `None`, because a reply of this type can't reject a transaction.
-    const EXPLAIN: Option<ExplainReply<T>> = None;
+    /// Always returns `None`, because a reply of this type can't reject a transaction.
+    #[must_use]
+    fn explain() -> Option<ExplainReply<T>> {
+        None
+    }
 }
 
 impl<T> NoResult<T> for Refusable<T> {}
 
-/// A function that returns the error message of a reply, or `None` if the reply is not an error.
-pub type ExplainReply<T> = fn(T) -> Option<String>;
+/// A function that explains the error in a reply, or `None` if the reply is not an error.
+pub type ExplainReply<T> = fn(T) -> Option<Reason>;

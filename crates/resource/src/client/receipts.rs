@@ -219,5 +219,5 @@ fn inner_outcome(verdict: &Verdict, index: Index, body: Bytes) -> Result<Outcome
             MOST_BYTES >> 20
         ),
     };
-    Err(ResourceError::Declined(format!("not done: {reason}")))
+    Err(ResourceError::Declined(format!("not done: {reason}").into()))
 }

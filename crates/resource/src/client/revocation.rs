@@ -234,12 +234,15 @@ pub fn revoke(
             OrderReply::NotHeld => Ok(Revoked::NotHeld),
             OrderReply::OtherHolder => Ok(Revoked::OtherHolder),
             OrderReply::SeveralHolders => Ok(Revoked::SeveralHolders),
-            OrderReply::NotRevocable(kind) => Err(ResourceError::Declined(format!(
-                "{} is a resource of type `{}`, which has no lock, permit or leadership to revoke; to \
+            OrderReply::NotRevocable(kind) => Err(ResourceError::Declined(
+                format!(
+                    "{} is a resource of type `{}`, which has no lock, permit or leadership to revoke; to \
                  release anything else that a client holds, terminate that client's session",
-                brief(path),
-                brief(kind)
-            ))),
+                    brief(path),
+                    brief(kind)
+                )
+                .into(),
+            )),
             OrderReply::Stopped(reason) => Err(ResourceError::Stopped(reason)),
             _ => Err(ResourceError::Undecodable),
         }
@@ -275,7 +278,7 @@ pub fn end_session(
             })),
             OrderReply::NotOpen => Ok(None),
             OrderReply::OwnSession => {
-                Err(ResourceError::Declined(format!("session {session} is this client's own session")))
+                Err(ResourceError::Declined(format!("session {session} is this client's own session").into()))
             }
             _ => Err(ResourceError::Undecodable),
         }
@@ -304,7 +307,7 @@ fn submit(
         let too_old = || {
             let reason = "the cluster can't revoke grants or terminate sessions yet, because a server is \
                 too old, a server hasn't reported its version, or an upgrade is on hold";
-            ResourceError::Declined(format!("{reason}; see `atomix upgrade status`"))
+            ResourceError::Declined(format!("{reason}; see `atomix upgrade status`").into())
         };
         match completion.await {
             Err(SessionError::NotDone(NotDone::UnknownKind)) => Err(too_old()),

@@ -16,7 +16,7 @@ use crate::wire::MAX_REASON_CHARS;
 // Never reword the errors that `Opaque` and the public encoding functions return. A custom resource can put
 // their text in its state, a reply or a panic message, so old and new servers would diverge.
 #[derive(Clone, PartialEq, Eq, Error)]
-#[error("{}", crate::error::cause::quoted_if_ambiguous("", .reason.to_string()))]
+#[error("{reason}")]
 pub struct EncodingError {
     reason: Box<str>,
     cause: Cause,

@@ -1,14 +1,11 @@
 //! The error type for calls that a resource can reject.
 
-use std::any::type_name;
 use std::fmt::{self, Display};
 
 use atomix_protocol::text::brief;
 use atomix_protocol::{Effect, HasEffect};
 
-use super::cause::quoted_if_ambiguous;
-use super::{REFUSED, ResourceError};
-use crate::wire::fencing::FenceRefusal;
+use super::ResourceError;
 
 /// The error returned by a call that the resource can reject with its own error type, `E`.
 ///
@@ -39,19 +36,10 @@ pub enum CallError<E> {
 }
 
 /// Formats the error, truncating the resource's message if it is long.
-///
-/// If the resource's message is identical to one that Atomix uses for a rejected fencing token, it is put in
-/// quotes. This keeps the two errors distinct after they are converted to `atomix::Error`.
 impl<E: Display> Display for CallError<E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            // Compare type names, because `TypeId` would require `E` to be `'static`.
-            CallError::Refused(refusal) if type_name::<E>() == type_name::<FenceRefusal>() => {
-                write!(f, "{REFUSED}{refusal}")
-            }
-            CallError::Refused(refusal) => {
-                write!(f, "{REFUSED}{}", quoted_if_ambiguous(REFUSED, brief(refusal)))
-            }
+            CallError::Refused(refusal) => write!(f, "refused: {}", brief(refusal)),
             CallError::Resource(error) => error.fmt(f),
         }
     }

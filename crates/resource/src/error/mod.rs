@@ -1,7 +1,7 @@
 //! The errors that operations on resources return to applications.
 
 pub(crate) mod call;
-pub(crate) mod cause;
+pub(crate) mod reason;
 #[doc(hidden)]
 pub mod shortage;
 
@@ -10,7 +10,7 @@ use std::fmt::{self, Display};
 use atomix_protocol::{Effect, HasEffect};
 use atomix_session::{NotDone, SessionError};
 
-use self::cause::Cause;
+use self::reason::Reason;
 use crate::client::grant::hold::Lost;
 use crate::client::grant::requests::Denied;
 use crate::client::stream::StreamEnd;
@@ -21,11 +21,7 @@ use crate::wire::grant::Refusal;
 use crate::wire::path::why_invalid;
 use crate::wire::permissions::PermissionRefusal;
 
-// The message fragments that the `cause` module parses.
-const NOT_DONE: &str = "not done: ";
-const PARTLY_DONE: &str = "partly done: ";
-const REFUSED: &str = "refused: ";
-const SENT_AGAIN: &str = "; the client sends it again";
+/// The start of the message of an error whose effect is *unknown*.
 const UNKNOWN: &str = "unknown whether it was done: ";
 
 /// The error returned when an operation on a resource fails without a usable reply.
@@ -45,9 +41,8 @@ const UNKNOWN: &str = "unknown whether it was done: ";
 pub enum ResourceError {
     /// The operation did not take effect and cannot take effect later. The value gives the reason.
     NotDone(NotDone),
-    /// The outcome is unknown: the operation may have taken effect, or may still do so. The string gives the
-    /// reason.
-    Unknown(String),
+    /// The outcome is unknown: the operation may have taken effect, or may still do so.
+    Unknown(Reason),
     /// The operation took effect, but the cluster didn't confirm that all affected clients received its
     /// events.
     Unconfirmed(String),
@@ -123,15 +118,14 @@ pub enum ResourceError {
         /// The number that identifies the operation within its resource type.
         operation: u16,
     },
-    /// The call took effect, but its result is not available. The string explains why.
-    Done(String),
+    /// The call took effect, but its result is not available.
+    Done(Reason),
     /// A call that consists of several steps failed, and some of the steps may have taken effect.
     ///
     /// The effect of this error is *unknown*.
-    PartlyDone(String),
-    /// The call changed nothing, and failed for a reason that no other variant covers. The string explains
-    /// why.
-    Declined(String),
+    PartlyDone(Reason),
+    /// The call changed nothing, and failed for a reason that no other variant covers.
+    Declined(Reason),
     /// The servers rejected the fencing token of a [fenced](crate::Handle::fenced) command, so nothing was
     /// changed.
     Fenced(FenceRefusal),
@@ -140,7 +134,7 @@ pub enum ResourceError {
 impl Display for ResourceError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::NotDone(reason) => write!(f, "{NOT_DONE}{reason}"),
+            Self::NotDone(reason) => write!(f, "not done: {reason}"),
             Self::Unknown(reason) => write!(f, "{UNKNOWN}{reason}"),
             Self::Unconfirmed(reason) => {
                 write!(f, "done, but some clients may not have been notified: {reason}")
@@ -176,7 +170,8 @@ impl Display for ResourceError {
             Self::OtherConfiguration { path, wanted, found } => {
                 write!(f, "{path} was created with the configuration {found}, not {wanted}")
             }
-            Self::Stopped(text) | Self::Done(text) | Self::Declined(text) => f.write_str(text),
+            Self::Stopped(text) => f.write_str(text),
+            Self::Done(reason) | Self::Declined(reason) => f.write_str(reason),
             Self::Deleted => write!(f, "the resource was deleted"),
             Self::InUse(path) => write!(f, "{path} is in use"),
             Self::NotOpen => write!(f, "the resource is not open in this session"),
@@ -188,8 +183,8 @@ impl Display for ResourceError {
                      upgrade status`"
                 )
             }
-            Self::PartlyDone(reason) => write!(f, "{PARTLY_DONE}{reason}"),
-            Self::Fenced(reason) => write!(f, "{REFUSED}{reason}"),
+            Self::PartlyDone(reason) => write!(f, "partly done: {reason}"),
+            Self::Fenced(reason) => write!(f, "refused: {reason}"),
         }
     }
 }
@@ -200,18 +195,21 @@ impl std::error::Error for ResourceError {
     fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
         match self {
             Self::NotDone(reason @ (NotDone::Full | NotDone::OverQuota)) => Some(reason),
-            _ => self.cause_in_text()?.shortage(),
+            _ => self.reason()?.shortage(),
         }
     }
 }
 
 impl ResourceError {
-    /// If this error only contains the message of another error, returns the cause that the message
-    /// describes.
-    fn cause_in_text(&self) -> Option<Cause> {
+    /// Returns the reason, if this variant has one.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn reason(&self) -> Option<&Reason> {
         match self {
-            Self::Declined(message) => Cause::of_message(message),
-            Self::PartlyDone(reason) | Self::Unknown(reason) => Cause::of_interruption(reason),
+            Self::Declined(reason)
+            | Self::PartlyDone(reason)
+            | Self::Unknown(reason)
+            | Self::Done(reason) => Some(reason),
             _ => None,
         }
     }
@@ -220,7 +218,7 @@ impl ResourceError {
     #[doc(hidden)]
     #[must_use]
     pub fn is_fenced(&self) -> bool {
-        matches!(self, Self::Fenced(_)) || self.cause_in_text() == Some(Cause::Fenced)
+        matches!(self, Self::Fenced(_)) || self.reason().is_some_and(Reason::is_fenced)
     }
 
     /// Replaces the type names in a `WrongKind` error with the names that users see, unless that would make
@@ -240,7 +238,10 @@ impl ResourceError {
         use NotDone::{Busy, Full, OverQuota, TooFast, TooManyBytes};
         match self {
             ResourceError::NotDone(reason @ (Busy | Full | OverQuota | TooFast | TooManyBytes)) => {
-                ResourceError::Unknown(format!("{reason}{SENT_AGAIN}"))
+                ResourceError::Unknown(Reason::interrupted(
+                    format!("{reason}; the client sends it again"),
+                    &self,
+                ))
             }
             error => error,
         }
@@ -307,7 +308,8 @@ impl ResourceError {
         self.effect() == Effect::Unknown
     }
 
-    /// Converts another error into a `ResourceError` that has the same effect and reports the same reason.
+    /// Converts another error into a `ResourceError` that has the same effect and message. Its [`Reason`]
+    /// keeps a clone of the original error.
     ///
     /// ```
     /// use atomix_resource::ResourceError;
@@ -316,13 +318,17 @@ impl ResourceError {
     /// assert!(ResourceError::with_effect_of(&Lost).is_unknown());
     /// ```
     #[must_use]
-    pub fn with_effect_of(error: &(impl HasEffect + Display)) -> Self {
+    pub fn with_effect_of(
+        error: &(impl HasEffect + std::error::Error + Clone + Send + Sync + 'static),
+    ) -> Self {
         let text = error.to_string();
+        let reason = |message| Reason::keeping(message, error.clone());
+        // The message must name the effect only once.
         match error.effect() {
-            Effect::NotDone => ResourceError::Declined(text),
-            Effect::Unknown => ResourceError::Unknown(text.strip_prefix(UNKNOWN).unwrap_or(&text).into()),
-            Effect::Done if text.starts_with("done") => ResourceError::Done(text),
-            Effect::Done => ResourceError::Done(format!("done, but {text}")),
+            Effect::NotDone => ResourceError::Declined(reason(text)),
+            Effect::Unknown => ResourceError::Unknown(reason(text.trim_start_matches(UNKNOWN).into())),
+            Effect::Done if text.starts_with("done") => ResourceError::Done(reason(text)),
+            Effect::Done => ResourceError::Done(reason(format!("done, but {text}"))),
         }
     }
 }
@@ -360,7 +366,7 @@ impl From<SessionError> for ResourceError {
     fn from(error: SessionError) -> Self {
         match error {
             SessionError::NotDone(reason) => ResourceError::NotDone(reason),
-            SessionError::Unknown(reason) => ResourceError::Unknown(reason),
+            SessionError::Unknown(reason) => ResourceError::Unknown(reason.into()),
             other => ResourceError::with_effect_of(&other),
         }
     }

@@ -52,7 +52,7 @@ impl LongWithin<'_> {
         let stored = base.is_none().then(|| self.0.read_before("get", &Get {}));
         async move {
             match stored {
-                Some(stored) => stored.and_then(sum).await,
+                Some(stored) => stored.and_then_keeping(sum).await,
                 None => Ok(sum(base.unwrap_or(0)).map_err(|error| ResourceError::with_effect_of(&error))?),
             }
         }

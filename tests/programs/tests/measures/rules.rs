@@ -24,10 +24,10 @@ impl Rules {
     }
 
     /// Removes the later features and operations. Features alone are not enough, because the suspensions of 0.1.3
-    /// came with operations of shards.
+    /// came with operations of shards. Queues always have the operations of 0.1.3, because clients need them.
     pub(super) fn restrict(self, registry: Registry) -> Registry {
         let (feature, registry) = match self {
-            Rules::V0_1_2 => (Feature::Transactions, registry.as_of("std/queue", 31).as_of("std/shards", 14)),
+            Rules::V0_1_2 => (Feature::Transactions, registry.as_of("std/queue", 44).as_of("std/shards", 14)),
             Rules::V0_1_3 => (Feature::TaskQueues, registry.as_of("std/queue", 44).as_of("std/shards", 18)),
             Rules::V0_1_4 => (Feature::Evidence, registry.as_of("std/queue", 46)),
             Rules::Present => return registry,

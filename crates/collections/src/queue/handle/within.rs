@@ -8,13 +8,14 @@ use std::sync::{Mutex, PoisonError};
 use atomix_resource::delegation::REQUEST;
 use atomix_resource::encoding::{EncodingError, decode_value};
 use atomix_resource::transaction::{Deferred, Scope};
-use atomix_resource::{Handle, Index, ResourceError, Sequence, Transaction, TransactionError};
+use atomix_resource::{Handle, Index, Reason, ResourceError, Sequence, Transaction, TransactionError};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::capacity::{Demand, Oversized};
 use super::tasks::TaskOptions;
 use super::{encoded, read};
+use crate::queue::error::QueueError;
 use crate::queue::op::{Add, Cancel, Done, Enqueue, Inspect, Peek, Pop, Rejected, Selector, Submitted};
 use crate::queue::state::Queue;
 
@@ -31,7 +32,7 @@ pub struct QueueWithin<'a, T> {
 impl<T: Serialize + DeserializeOwned> QueueWithin<'_, T> {
     /// Returns the first item without removing it, or `None` if no item is available.
     pub fn peek(&self) -> impl Future<Output = Result<Option<T>, TransactionError>> + Send + use<T> {
-        self.scope.read("peek", &Peek {}).and_then(|item| item.as_ref().map(read).transpose())
+        self.scope.read("peek", &Peek {}).and_then_keeping(|item| item.as_ref().map(read).transpose())
     }
 
     /// Returns the number of waiting items. Items that are taken or dead aren't counted.
@@ -83,12 +84,14 @@ impl<T: Serialize + DeserializeOwned> QueueWithin<'_, T> {
         if let Ok((task, _)) = &task {
             change_demand(&self.scope, self.queue, |demand| demand.add(task));
         }
-        let explain = |rejected: Rejected| rejected.to_string();
+        let explain = |rejected: &dyn Fn() -> Option<Rejected>| {
+            rejected().map(|rejected| Reason::keeping(rejected.to_string(), QueueError::from(rejected)))
+        };
         let all = match task {
             Ok((task, extras)) if extras.is_empty() => {
-                self.scope.try_effect(method, &Enqueue { tasks: vec![task] }, explain)
+                self.scope.explained_effect(method, &Enqueue { tasks: vec![task] }, explain)
             }
-            Ok(task) => self.scope.try_effect(method, &Add { tasks: vec![task] }, explain),
+            Ok(task) => self.scope.explained_effect(method, &Add { tasks: vec![task] }, explain),
             Err(error) => self.scope.fail_effect(method, error),
         };
         all.and_then(|mut all| {

@@ -4,11 +4,11 @@
 use std::pin::pin;
 
 use atomix_resource::grant::Wait;
-use atomix_resource::{Consistency, Index, Registry, ResourceError, Transaction};
+use atomix_resource::{Consistency, Index, Registry, Transaction};
 use atomix_testkit::loopback::{Loopback, ready};
 use bytes::Bytes;
 
-use super::tasks::{MS, SECOND, defaults, numbers, only, take, without_evidence};
+use super::tasks::{MS, defaults, numbers, only, take, without_evidence};
 use super::{Numbers, loopback, poll};
 use crate::queue::op::*;
 use crate::queue::*;
@@ -128,7 +128,9 @@ fn a_transaction_uses_the_key_and_the_place_of_the_task_that_it_completes() {
     let (task, txn) = (take(&tasks).unwrap(), Transaction::new());
     (2..4).for_each(|successor| _ = tasks.within(&txn).submit(&successor));
     task.within(&txn).done();
-    assert!(atomix_resource::is_shortage(&ready(txn.commit()).unwrap_err()), "it frees one place");
+    let error = ready(txn.commit()).unwrap_err();
+    assert!(atomix_resource::is_shortage(&error), "it frees one place");
+    assert_eq!(error.reason().unwrap().downcast_ref(), Some(&QueueError::Full));
 }
 
 #[test]
@@ -196,31 +198,6 @@ fn l18_hosts_that_disagree_about_a_zone_add_one_task_for_each_local_time() {
         .map(|(offset, local)| tick("t", offset, local));
     assert_eq!(added, [1, 1, 2, 2, 3, 3]);
     assert_eq!(tick("another zone", 0, 400), 4);
-}
-
-#[test]
-fn servers_of_0_1_2_serve_all_but_the_new_options() {
-    let loopback = Loopback::new(register(Registry::new()).as_of("std/queue", 31));
-    let tasks = numbers(&loopback, defaults().attempts(3).time_limit(SECOND));
-    ready(tasks.configure(defaults().attempts(4))).unwrap();
-    let id = ready(tasks.submit_with(&1, TaskOptions::new().key("k"))).unwrap().id;
-    assert_eq!((only(&tasks, TaskState::Waiting).id, ready(tasks.get(id)).unwrap().unwrap().id), (id, id));
-    assert_eq!(
-        (ready(tasks.inspect()).unwrap().settings.get_attempts(), ready(tasks.is_paused())),
-        (Some(4), Ok(false))
-    );
-    let refusals = [
-        ready(tasks.submit_with(&1, in_group("a"))).map(drop),
-        ready(tasks.configure(defaults().rate_limit(1, SECOND))),
-        ready(tasks.pause()).map(drop),
-        ready(tasks.revive_all()).map(drop),
-    ];
-    for refusal in refusals {
-        assert!(
-            matches!(refusal, Err(QueueError::Resource(ResourceError::NotUnderstood { .. }))),
-            "{refusal:?}"
-        );
-    }
 }
 
 #[test]

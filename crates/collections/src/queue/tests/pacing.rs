@@ -63,7 +63,7 @@ fn failures_beside(loopback: &Loopback, is_other_sound: bool) -> u32 {
     let [sick, other] = [(); 2].map(|()| numbers(loopback, settings));
     ready(sick.submit_all(vec![0; 900])).unwrap();
     let failures = Cell::new(0);
-    let mut worker = pin!(sick.work(async |_| Err(failures.replace(failures.get() + 1))));
+    let mut worker = pin!(sick.work(async |_| Err(failures.replace(failures.get() + 1).to_string())));
     for _ in 0..200 {
         let Some(task) = take(&other) else { break };
         assert!(poll(&mut worker).is_pending());

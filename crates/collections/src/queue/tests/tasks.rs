@@ -429,24 +429,11 @@ fn a_tick_gets_one_task_in_whichever_order_clients_report_it() {
 }
 
 #[test]
-fn earlier_servers_serve_the_released_calls_and_refuse_the_others() {
-    let loopback = Loopback::new(register(Registry::new()).as_of("std/queue", 17));
-    let tasks = numbers(&loopback, defaults().attempts(99));
-    let is_refused = |error| matches!(error, ResourceError::NotUnderstood { .. });
-    let limited = defaults().attempts(99).time_limit(SECOND);
-    assert!(ready(Numbers::open(&loopback.session(), "/q", limited)).is_err_and(is_refused));
-    assert!(
-        matches!(ready(tasks.worker().run(async |_, _| Ok(()))), Err(QueueError::Resource(error)) if is_refused(error.clone()))
-    );
-    ready(tasks.submit(&7)).unwrap();
-    assert_eq!(ready(tasks.inspect()).unwrap().ready, 1);
-    let attempts = Cell::new(0);
-    let mut work = pin!(tasks.work(async |_| Err(attempts.replace(attempts.get() + 1))));
-    // From the tenth attempt on, the worker pauses.
-    for expected in [10, 11] {
-        assert!(poll(&mut work).is_pending());
-        assert_eq!(attempts.get(), expected);
-        loopback.advance(SECOND);
+fn a_task_queue_is_not_done_until_the_upgrade_is_finished() {
+    for level in [17, 31] {
+        let loopback = Loopback::new(register(Registry::new()).as_of("std/queue", level));
+        let error = ready(Numbers::open(&loopback.session(), "/q", defaults())).unwrap_err();
+        assert!(matches!(error, ResourceError::NotUnderstood { .. }) && error.is_not_done(), "{error}");
     }
 }
 
@@ -463,6 +450,9 @@ fn workers_can_be_spawned_whatever_they_borrow() {
         let _ = tasks
             .work(async |address: String| sent.put(&address, &true).await.map(|_| count += host.len()))
             .await;
+        let _ = tasks.work(async |_| Err("a static message")).await;
+        let _ = tasks.work(async |_| Err(host)).await;
+        let _ = tasks.work(async |_| Err(Box::<dyn std::error::Error + Send + Sync>::from(host))).await;
         let _ = tasks
             .worker()
             .run(async |address, _| Ok(sent.put(&address, &host.is_empty()).await.map(drop)?))

@@ -73,7 +73,7 @@ impl Request<'_> {
     /// Returns a call that fails without being submitted, because its guard belongs to another cluster.
     pub(super) fn declined_for_foreign_guard(&self) -> UntypedCall {
         UntypedCall {
-            completion: Err(Box::new(ResourceError::Declined(format!("not done: {FOREIGN_GUARD}")))),
+            completion: Err(Box::new(ResourceError::Declined(format!("not done: {FOREIGN_GUARD}").into()))),
             kind: self.kind,
             operation: self.number,
             attempt: None,

@@ -296,9 +296,12 @@ fn own_conflict(read: &SeenRead, verb: &str) -> ResourceError {
         Some(_) => ("transaction", "add the write to the transaction with `within`"),
         None => ("update", "return the new value from the closure"),
     };
-    ResourceError::PartlyDone(format!(
-        "the closure made a write outside the {whole}, and that write {verb} {read}. The write was \
+    ResourceError::PartlyDone(
+        format!(
+            "the closure made a write outside the {whole}, and that write {verb} {read}. The write was \
          kept, but the {whole} wrote nothing and won't be retried. To fix this, {remedy}, or move the write \
          out of the closure"
-    ))
+        )
+        .into(),
+    )
 }

@@ -13,7 +13,6 @@ use crate::client::fencing::{FOREIGN_GUARD, is_foreign};
 use crate::client::handle::delivered;
 use crate::client::receipts::Attempt;
 use crate::error::ResourceError;
-use crate::state::resource::is_user_defined;
 use crate::wire::transaction::{
     Cause, Commit, Condition, Effect, EncodedOperation, Expectation, Failure, Reading, entry_in,
 };
@@ -119,7 +118,7 @@ impl Draft {
             && let Some(diagnose) = part.path().and_then(|path| self.changes.get_mut(path)?.diagnose.take())
             && let Some(text) = diagnose(refusal).await
         {
-            refusal.reword(text);
+            refusal.make_permanent(text);
         }
         error
     }
@@ -203,8 +202,7 @@ impl Draft {
             (Ok(_), None) if let Some(refusal) = self.nesting.refusals.get(&position) => refusal.clone(),
             (Ok(_), None) => TransactionError::Unmet(part),
             (Ok(reply), Some(effect)) => {
-                let is_custom = is_user_defined(self.targets.of(&effect.call).kind);
-                let refusal = Refusal::new((effect.explain)(&reply), effect.encoding, reply, is_custom);
+                let refusal = Refusal::new((effect.explain)(&reply), effect.encoding, reply);
                 TransactionError::Refused(part, refusal)
             }
         }

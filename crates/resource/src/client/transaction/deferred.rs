@@ -50,7 +50,7 @@ impl<T> Deferred<T> {
             return Err(ResourceError::Declined(reason.into()).into());
         };
         let unreadable =
-            |error| ResourceError::Done(format!("done, but the result can't be decoded: {error}"));
+            |error| ResourceError::Done(format!("done, but the result can't be decoded: {error}").into());
         Ok((self.decode)(reply).map_err(unreadable)?)
     }
 

@@ -20,6 +20,7 @@ use super::targets::{Target, Targets};
 use crate::client::own_writes::ClosureLog;
 use crate::encoding::{Encoding, EncodingError};
 use crate::error::ResourceError;
+use crate::error::reason::Reason;
 use crate::wire::fencing::FencingToken;
 use crate::wire::transaction::{Condition, EncodedOperation, Expectation, MOST_PARTS};
 
@@ -30,8 +31,8 @@ const PART_BYTES: usize = 8;
 /// can't be decoded.
 pub(super) type Reencode = fn(&[u8]) -> Option<Bytes>;
 
-/// Converts the reply with which a resource rejected a write into an error message.
-pub(super) type Explain = Box<dyn Fn(&[u8]) -> String + Send + Sync>;
+/// Converts the reply with which a resource rejected a write into the reason to report.
+pub(super) type Explain = Box<dyn Fn(&[u8]) -> Reason + Send + Sync>;
 
 /// Investigates a rejected write, and may return a more precise error message.
 pub(super) type Diagnose = Box<dyn Fn(&Refusal) -> BoxFuture<'static, Option<String>> + Send + Sync>;

@@ -10,8 +10,7 @@ use serde::de::DeserializeOwned;
 
 use crate::encoding::{Any, Encoding, decode_key, decode_postcard, decode_value};
 use crate::error::ResourceError;
-use crate::error::cause::Cause;
-use crate::wire::fencing::FenceRefusal;
+use crate::error::reason::Reason;
 
 /// The error returned when a transaction or one of its reads fails.
 ///
@@ -58,7 +57,7 @@ impl fmt::Display for TransactionError {
 impl std::error::Error for TransactionError {
     fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
         match self {
-            Self::Refused(_, refusal) => refusal.cause()?.shortage(),
+            Self::Refused(_, refusal) => refusal.0.reason.shortage(),
             Self::Failed(_, error) | Self::Resource(error) => error.source(),
             _ => None,
         }
@@ -102,21 +101,32 @@ impl TransactionError {
         self.effect() == Effect::Unknown
     }
 
+    /// Returns the reason, if this error has one.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn reason(&self) -> Option<&Reason> {
+        match self {
+            TransactionError::Unmet(_) | TransactionError::Conflict(_) => None,
+            TransactionError::Refused(_, refusal) => Some(&refusal.0.reason),
+            TransactionError::Failed(_, error) | TransactionError::Resource(error) => error.reason(),
+        }
+    }
+
     /// Implements `atomix::Error::is_fenced`.
     #[doc(hidden)]
     #[must_use]
     pub fn is_fenced(&self) -> bool {
         match self {
             TransactionError::Unmet(part) => part.0.is_guard,
-            TransactionError::Refused(_, refusal) => refusal.cause() == Some(Cause::Fenced),
+            TransactionError::Refused(_, refusal) => refusal.0.reason.is_fenced(),
             TransactionError::Conflict(_) => false,
             TransactionError::Failed(_, error) | TransactionError::Resource(error) => error.is_fenced(),
         }
     }
 
     /// Returns the error for a part that failed for a reason that has no dedicated error variant.
-    pub(super) fn declined(part: Part, reason: impl fmt::Display) -> Self {
-        TransactionError::Failed(part, ResourceError::Declined(reason.to_string()))
+    pub(super) fn declined(part: Part, reason: impl Into<Reason>) -> Self {
+        TransactionError::Failed(part, ResourceError::Declined(reason.into()))
     }
 }
 
@@ -235,33 +245,20 @@ pub struct Refusal(Box<Rejection>);
 
 #[derive(Clone, PartialEq, Eq)]
 struct Rejection {
-    text: String,
+    reason: Reason,
     encoding: Encoding,
     reply: Bytes,
-    /// Whether the message came from a custom resource. Such a message is never compared with the built-in
-    /// error messages to determine its cause.
-    is_custom: bool,
 }
 
 impl Refusal {
-    /// Creates a refusal from the rejected command's encoded `reply`, and the message `text` that explains
-    /// it.
-    pub(super) fn new(text: String, encoding: Encoding, reply: Bytes, is_custom: bool) -> Self {
-        Refusal(Box::new(Rejection { text, encoding, reply, is_custom }))
+    /// Creates a refusal from the rejected command's encoded `reply`, and the `reason` that explains it.
+    pub(super) fn new(reason: Reason, encoding: Encoding, reply: Bytes) -> Self {
+        Refusal(Box::new(Rejection { reason, encoding, reply }))
     }
 
-    /// Replaces the message with a more precise one.
-    pub(super) fn reword(&mut self, text: String) {
-        self.0.text = text;
-    }
-
-    fn cause(&self) -> Option<Cause> {
-        let Rejection { text, is_custom, .. } = &*self.0;
-        // Another error type's bytes could decode as a `FenceRefusal` by chance, so compare the text too.
-        if self.error::<FenceRefusal>().is_some_and(|refusal| refusal.to_string() == *text) {
-            return Some(Cause::Fenced);
-        }
-        if *is_custom { None } else { Cause::of_message(text) }
+    /// Replaces the message with one that explains why waiting for free space won't help.
+    pub(super) fn make_permanent(&mut self, message: String) {
+        self.0.reason.make_permanent(message);
     }
 
     /// Returns the error that the rejected command returned, or `None` if it can't be decoded as an `E`.
@@ -278,7 +275,7 @@ impl Refusal {
 
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let text = &self.0.text;
+        let text = self.0.reason.as_str();
         f.write_str(&brief(text.strip_prefix("not done: ").unwrap_or(text)))
     }
 }

@@ -77,7 +77,7 @@ pub(super) fn error_of_cause(part: Option<&Part>, cause: &Cause) -> TransactionE
         )
         .into();
     };
-    let reason = match cause {
+    let reason: String = match cause {
         Cause::Unmet | Cause::Reply(_) => return TransactionError::Unmet(part),
         Cause::NotAllowed => "this operation can't be part of a transaction".into(),
         Cause::ReadTooMuch => format!(

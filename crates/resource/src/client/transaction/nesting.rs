@@ -111,7 +111,7 @@ fn refusal(effect: &Part, read: &str, has_written: bool) -> TransactionError {
     );
     if has_written {
         let text = format!("the closure's earlier writes were kept, but {effect} was rejected: {reason}");
-        ResourceError::PartlyDone(text).into()
+        ResourceError::PartlyDone(text.into()).into()
     } else {
         TransactionError::declined(effect.clone(), reason)
     }

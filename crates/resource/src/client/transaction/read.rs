@@ -8,6 +8,7 @@ use super::draft::SharedDraft;
 use super::error::{Part, TransactionError};
 use super::reads::Key;
 use crate::encoding::EncodingError;
+use crate::error::reason::Reason;
 
 /// A future for the result of one read in a transaction.
 ///
@@ -31,7 +32,18 @@ impl<T> Read<T> {
         convert: impl FnOnce(T) -> Result<U, E>,
     ) -> Result<U, TransactionError> {
         let part = self.part.clone();
-        convert(self.await?).map_err(|error| TransactionError::declined(part, error))
+        convert(self.await?).map_err(|error| TransactionError::declined(part, error.to_string()))
+    }
+
+    /// Like [`Read::and_then`], but keeps the error from `convert`.
+    #[doc(hidden)]
+    pub async fn and_then_keeping<U, E: std::error::Error + Send + Sync + 'static>(
+        self,
+        convert: impl FnOnce(T) -> Result<U, E>,
+    ) -> Result<U, TransactionError> {
+        let part = self.part.clone();
+        convert(self.await?)
+            .map_err(|error| TransactionError::declined(part, Reason::keeping(error.to_string(), error)))
     }
 }
 

@@ -162,7 +162,7 @@ fn last_conflict(conflict: TransactionError, log: &ClosureLog) -> TransactionErr
          also writes outside the transaction, and each retry may have repeated those writes. Add them to \
          the transaction with `within`, or move them out of the closure"
     );
-    ResourceError::PartlyDone(text).into()
+    ResourceError::PartlyDone(text.into()).into()
 }
 
 /// Tracks one closure's conflicts, in order to pace and limit its retries.

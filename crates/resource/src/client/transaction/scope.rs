@@ -1,7 +1,7 @@
 //! The interface through which a handle adds reads, conditions and writes to a transaction.
 
 use std::any::Any;
-use std::fmt::{self, Display};
+use std::fmt;
 use std::sync::Arc;
 
 use atomix_protocol::Index;
@@ -23,6 +23,7 @@ use crate::client::generated::ExplainReply;
 use crate::client::handle::Handle;
 use crate::encoding::{self, Encoding, EncodingError};
 use crate::error::ResourceError;
+use crate::error::reason::Reason;
 use crate::state::fencing::{Fenceable, Fenced};
 use crate::state::operation::{Answer, Apply, Operation, Operations};
 use crate::state::resource::{CodecOf, Resource, growth, is_user_defined};
@@ -316,14 +317,34 @@ impl<R: Resource> Scope<'_, R> {
         R: Apply<O>,
         O: Operation<Reply = Result<T, E>>,
         T: DeserializeOwned + 'static,
+        E: DeserializeOwned + Send + Sync + 'static,
+    {
+        // `explain` consumes the error, so we need a second copy to keep.
+        self.explained_effect(label, command, move |error| {
+            Some(Reason::rejection(explain(error()?), error()?))
+        })
+    }
+
+    /// Like [`Scope::try_effect`], but `explain` chooses which error to keep. It receives a function that
+    /// decodes the command's error.
+    #[doc(hidden)]
+    pub fn explained_effect<O, T, E>(
+        &self,
+        label: impl Into<Label>,
+        command: &O,
+        explain: impl Fn(&dyn Fn() -> Option<E>) -> Option<Reason> + Send + Sync + 'static,
+    ) -> Deferred<T>
+    where
+        R: Apply<O>,
+        O: Operation<Reply = Result<T, E>>,
+        T: DeserializeOwned + 'static,
         E: DeserializeOwned + 'static,
     {
         let decode: Decode<Result<T, E>> = CodecOf::<R>::decode;
         let result = Deferred::new(move |reply| {
             decode(reply)?.map_err(|_| EncodingError::new("the operation returned an error"))
         });
-        let explain =
-            move |reply: &[u8]| decode(reply).ok().and_then(Result::err).map_or_else(unreadable, explain);
+        let explain = move |reply: &[u8]| explain(&|| decode(reply).ok()?.err()).unwrap_or_else(unreadable);
         self.add_effect(label.into(), self.encode(command), None, (oks::<R>(1), Box::new(explain)), &result);
         result
     }
@@ -361,7 +382,7 @@ impl<R: Resource> Scope<'_, R> {
     where
         R: Apply<O> + Apply<Fenced<O>>,
     {
-        self.add_write(label.into(), fence, command, None)
+        self.add_write(label.into(), fence, command, None::<fn(&[u8]) -> Reason>)
     }
 
     /// Adds a command whose reply is a `Result`. If `fence` is set, the transaction uses the command's
@@ -374,13 +395,14 @@ impl<R: Resource> Scope<'_, R> {
         label: impl Into<Label>,
         fence: Option<FencingToken>,
         command: O,
+        explain: impl Fn(E) -> Reason + Send + Sync + 'static,
     ) -> EffectId
     where
         R: Apply<O> + Apply<Fenced<O>>,
         O: Fenceable<Reply = Result<T, E>>,
-        E: DeserializeOwned + Display,
+        E: DeserializeOwned,
     {
-        self.add_write(label.into(), fence, command, Some(error_in::<E>))
+        self.add_write(label.into(), fence, command, Some(move |reply: &[u8]| error_in(reply, &explain)))
     }
 
     /// Removes a write that a later write in the same transaction replaces.
@@ -410,7 +432,8 @@ impl<R: Resource> Scope<'_, R> {
     }
 
     /// Sets a function that the commit calls if this resource rejects a write. The function can query the
-    /// resource, and return a message that replaces the original one.
+    /// resource, and return a message that says why the write could never fit. That message replaces the
+    /// original one, and the rejection no longer counts as a full queue.
     #[doc(hidden)]
     pub fn diagnose_with(
         &self,
@@ -428,26 +451,28 @@ impl<R: Resource> Scope<'_, R> {
     }
 
     /// Adds a write, in its fenced form if `fence` is set. If the command's reply is a `Result`, `error` must
-    /// convert an encoded `Err` into a message.
+    /// convert an encoded `Err` into a reason.
     fn add_write<O: Fenceable>(
         &self,
         label: Label,
         fence: Option<FencingToken>,
         operation: O,
-        error: Option<fn(&[u8]) -> String>,
+        error: Option<impl Fn(&[u8]) -> Reason + Send + Sync + 'static>,
     ) -> EffectId {
         let command = match fence {
             Some(token) => self.encode(&Fenced { token, operation }),
             None => self.encode(&operation),
         };
         let is_fenced = fence.is_some();
-        let explain = move |reply: &[u8]| match (is_fenced, reply.strip_prefix(&[0]), error) {
-            (true, None, _) => error_in::<FenceRefusal>(reply),
+        let success = oks::<R>(usize::from(is_fenced) + usize::from(error.is_some()));
+        let explain = move |reply: &[u8]| match (is_fenced, reply.strip_prefix(&[0]), &error) {
+            (true, None, _) => {
+                error_in(reply, |error: FenceRefusal| Reason::keeping(error.to_string(), error))
+            }
             (true, Some(reply), Some(error)) => error(reply),
             (false, _, Some(error)) => error(reply),
             (_, _, None) => unreadable(),
         };
-        let success = oks::<R>(usize::from(is_fenced) + usize::from(error.is_some()));
         self.add_effect(label, command, fence, (success, Box::new(explain)), &Deferred::new(|_| Ok(())))
     }
 
@@ -513,13 +538,13 @@ fn oks<R: Resource>(count: usize) -> Vec<u8> {
     ok.repeat(count)
 }
 
-/// Returns the message of the `Err` in a postcard-encoded reply.
-fn error_in<E: DeserializeOwned + Display>(reply: &[u8]) -> String {
+/// Explains the `Err` in a postcard-encoded reply.
+fn error_in<E: DeserializeOwned>(reply: &[u8], explain: impl Fn(E) -> Reason) -> Reason {
     let error = encoding::decode_postcard::<Result<(), E>>(reply).ok().and_then(Result::err);
-    error.map_or_else(unreadable, |error| error.to_string())
+    error.map_or_else(unreadable, explain)
 }
 
-fn unreadable() -> String {
+fn unreadable() -> Reason {
     "the reason can't be decoded".into()
 }
 
@@ -528,7 +553,7 @@ fn unreadable() -> String {
 pub fn describe<E: Serialize>(error: E) -> String {
     let any =
         encoding::encode_value(&error).and_then(|bytes| encoding::decode_value::<encoding::Any>(&bytes));
-    any.map_or_else(|_| unreadable(), |any| any.to_string())
+    any.map_or_else(|_| unreadable().into(), |any| any.to_string())
 }
 
 impl<R> Clone for Scope<'_, R> {

@@ -61,7 +61,7 @@ impl<T: Serialize + DeserializeOwned> ValueWithin<'_, T> {
         method: &'static str,
     ) -> impl Future<Output = Result<Option<Versioned<T>>, TransactionError>> + Send + use<T> {
         let rewrites = self.scope.rewrites();
-        self.scope.read_before(method, &Get {}).and_then(move |held| {
+        self.scope.read_before(method, &Get {}).and_then_keeping(move |held| {
             let Some(held) = held else { return Ok(None) };
             rewrites.note_read(&Bytes::new(), &held.value);
             read(Some(&held.value))

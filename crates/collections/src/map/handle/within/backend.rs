@@ -8,7 +8,7 @@ use std::mem::replace;
 
 use atomix_resource::fencing::FencingToken;
 use atomix_resource::transaction::{EffectId, Label, Read, Scope};
-use atomix_resource::{Index, ResourceError, Rewrites, Transaction, TransactionError};
+use atomix_resource::{Index, Reason, ResourceError, Rewrites, Transaction, TransactionError};
 use bytes::Bytes;
 
 use crate::legacy::map::{MapState, op};
@@ -197,15 +197,17 @@ impl<'a> Backend<'a> {
         let label = self.label(method, &key);
         let id = match (self, value) {
             (Backend::Table(scope), value) if keeps_deadline && when != When::Absent => {
-                scope.try_write(label, fence, table::WriteKeeping { key, value, when, keep_ms })
+                scope.try_write(label, fence, table::WriteKeeping { key, value, when, keep_ms }, refused)
             }
             (Backend::Table(scope), value) => {
-                scope.try_write(label, fence, Write { key, value, when, keep_ms })
+                scope.try_write(label, fence, Write { key, value, when, keep_ms }, refused)
             }
             (Backend::Legacy(_, path), _) if keep_ms.is_some() => {
                 return drop(self.fail(label, unsupported(path)));
             }
-            (Backend::Legacy(scope, _), Some(value)) => scope.try_write(label, fence, op::Put { key, value }),
+            (Backend::Legacy(scope, _), Some(value)) => {
+                scope.try_write(label, fence, op::Put { key, value }, refused)
+            }
             (Backend::Legacy(scope, _), None) => scope.write(label, fence, op::Remove { key }),
         };
         self.effects(|effects| {
@@ -228,6 +230,10 @@ impl<'a> Backend<'a> {
             Backend::Legacy(scope, _) => scope.write("clear", fence, op::Clear),
         };
     }
+}
+
+fn refused(refusal: table::MapRefusal) -> Reason {
+    Reason::keeping(refusal.to_string(), MapError::Refused(refusal))
 }
 
 fn unsupported(path: &str) -> ResourceError {

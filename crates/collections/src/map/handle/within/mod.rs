@@ -189,7 +189,7 @@ where
             };
             match source {
                 Either::Left(written) => Ok(decode(written).map_err(declined)?),
-                Either::Right(read) => read.and_then(decode).await,
+                Either::Right(read) => read.and_then_keeping(decode).await,
             }
         }
     }
@@ -397,8 +397,8 @@ fn unwritten(value: Bytes) -> Entry {
     Entry { value, version: Index::ZERO }
 }
 
-fn declined(error: impl fmt::Display) -> ResourceError {
-    ResourceError::Declined(format!("not done: {error}"))
+fn declined(error: crate::MapError) -> ResourceError {
+    ResourceError::Declined(atomix_resource::Reason::keeping(format!("not done: {error}"), error))
 }
 
 impl<K, V> fmt::Debug for MapWithin<'_, K, V> {

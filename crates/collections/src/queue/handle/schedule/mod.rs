@@ -328,19 +328,15 @@ pub(super) async fn run(
     }
 }
 
-/// Tells the queue about a tick, using `LocalTick` if it has task extras or a local time, and the older
-/// `Tick` command otherwise. Servers of version 0.1.2 or older don't support `LocalTick`, so we fall back to
-/// `Tick` unless that would lose the extras.
+/// Tells the queue about a tick, using `LocalTick` if it has task extras or a local time, and the smaller
+/// `Tick` command otherwise.
 async fn send(
     handle: &Handle<Queue>,
     tick: LocalTick,
 ) -> Result<Result<ScheduleRecord, Rejected>, ResourceError> {
     let has_extras = tick.task.as_ref().is_some_and(|(_, extras)| !extras.is_empty());
     if has_extras || tick.local.is_some() {
-        match handle.command(&tick).reply().await {
-            Err(ResourceError::NotUnderstood { .. }) if !has_extras => {}
-            reply => return reply,
-        }
+        return handle.command(&tick).reply().await;
     }
     let LocalTick { name, text, span, task, .. } = tick;
     handle.command(&Tick { name, text, span, task: task.map(|(task, _)| task) }).reply().await

@@ -1,6 +1,6 @@
 //! The methods that list, revive and discard dead tasks.
 
-use atomix_resource::{Apply, Consistency, Index, Operation, ResourceError};
+use atomix_resource::{Apply, Consistency, Index, Operation};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -63,8 +63,8 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// ```
     ///
     /// # Errors
-    /// Returns [`ResourceError::PartlyDone`] if a batch other than the first fails. Call the method again to
-    /// handle the remaining tasks.
+    /// Returns [`ResourceError::PartlyDone`](crate::ResourceError::PartlyDone) if a batch other than the first
+    /// fails. Call the method again to handle the remaining tasks.
     ///
     #[doc = atomix_resource::errors_doc!(effect)]
     #[doc(alias = "redrive")]
@@ -129,9 +129,9 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
             while next.is_some() {
                 let later = handle.command(&command(next));
                 let (_, progress) = later.await.map_err(|error| {
-                    ResourceError::PartlyDone(format!(
-                        "at least {tasks} dead tasks were handled before an error occurred: {error}"
-                    ))
+                    let progress =
+                        format!("at least {tasks} dead tasks were handled before an error occurred");
+                    QueueError::from(error).after_steps(&progress)
                 })?;
                 tasks += progress.tasks;
                 next = progress.next;

@@ -4,12 +4,11 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use atomix_resource::{Consistency, Index, ResourceError};
+use atomix_resource::{Consistency, Index};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::{DistributedTaskQueue, status};
-use crate::legacy;
 use crate::queue::error::QueueError;
 use crate::queue::handle::read;
 use crate::queue::handle::schedule::wall_clock::{WallTime, from_millis};
@@ -30,8 +29,7 @@ pub struct TaskInfo<T> {
     pub task: Result<T, QueueError>,
     /// The time since the task was submitted.
     ///
-    /// This is `None` if the task was added before any client used the queue as a task queue. Clients from
-    /// version 0.1.1 or older don't count for this purpose.
+    /// This is `None` if the task was added before any client used the queue as a task queue.
     pub age: Option<Duration>,
     /// The time remaining until the task is due. This is zero if the task is already due or isn't waiting.
     pub delay: Duration,
@@ -152,16 +150,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     ) -> impl Future<Output = Result<Vec<TaskInfo<T>>, QueueError>> + Send + use<T> {
         let after = after.unwrap_or(Index::ZERO);
         let list = self.handle().query(&ListExtras { state, after }, Consistency::Linearizable);
-        let handle = self.handle().clone();
-        async move {
-            let tasks = match list.await {
-                Err(ResourceError::NotUnderstood { .. }) => {
-                    Box::pin(legacy::queue::list(&handle, state, after)).await?
-                }
-                listed => listed?.1,
-            };
-            Ok(tasks.into_iter().map(TaskInfo::new).collect())
-        }
+        async move { Ok(list.await?.1.into_iter().map(TaskInfo::new).collect()) }
     }
 
     /// Returns the task with the given ID, or `None` if it isn't in the queue, for example because it was
@@ -201,9 +190,8 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
 
     /// Returns how long the oldest waiting task has waited since it became due.
     ///
-    /// The result is zero if no task is due. It is also zero while any server runs a version older than
-    /// 0.1.3. In a queue with task groups, the result can be too low, because the queue checks only some of
-    /// the tasks that had to wait for their group.
+    /// The result is zero if no task is due. In a queue with task groups, the result can be too low, because
+    /// the queue checks only some of the tasks that had to wait for their group.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(read)]
@@ -227,16 +215,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         &self,
         task: Selector,
     ) -> impl Future<Output = Result<Option<TaskInfo<T>>, QueueError>> + Send + use<T> {
-        let find = self.handle().query(&FindExtras { task: task.clone() }, Consistency::Linearizable);
-        let handle = self.handle().clone();
-        async move {
-            let found = match find.await {
-                Err(ResourceError::NotUnderstood { .. }) => {
-                    Box::pin(legacy::queue::find(&handle, task)).await?
-                }
-                found => found?.1,
-            };
-            Ok(found.map(TaskInfo::new))
-        }
+        let find = self.handle().query(&FindExtras { task }, Consistency::Linearizable);
+        async move { Ok(find.await?.1.map(TaskInfo::new)) }
     }
 }

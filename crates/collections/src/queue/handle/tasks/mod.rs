@@ -30,7 +30,6 @@ pub use self::submitting::TaskOptions;
 use super::DistributedQueue;
 use super::within::TaskQueueWithin;
 use super::worker::{LostAttempts, Shortage};
-use crate::legacy;
 use crate::queue::error::QueueError;
 use crate::queue::op::{Cancel, Pause, Reader, Reconfigure, Selector};
 use crate::queue::settings::QueueSettings;
@@ -170,28 +169,12 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// ```
     ///
     /// # Errors
-    /// Returns [`ResourceError::NotUnderstood`] if the settings include a rate limit and any server runs a
-    /// version older than 0.1.3.
-    ///
     #[doc = atomix_resource::errors_doc!(effect)]
-    ///
-    /// # Cancel safety
-    /// If you drop the future, the settings may or may not be replaced, because servers older than 0.1.3 need
-    /// a second command. You can safely retry the call.
     pub fn configure(
         &self,
         settings: QueueSettings,
     ) -> impl Future<Output = Result<(), QueueError>> + Send + use<T> {
-        let configuring = self.handle().command(&Reconfigure { settings: settings.into() });
-        let handle = self.handle().clone();
-        async move {
-            match configuring.await {
-                Err(ResourceError::NotUnderstood { .. }) if settings.rate.is_none() => {
-                    legacy::queue::configure(&handle, settings).reply().await
-                }
-                configured => Ok(configured.map(drop)?),
-            }
-        }
+        self.handle().command(&Reconfigure { settings: settings.into() }).reply()
     }
 }
 

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use atomix_resource::text::brief;
 use atomix_resource::{Consistency, Handle, NotDone, ResourceError, Session, Sharing, open_checked};
 
-use crate::legacy;
 use crate::queue::op::{Agree, Declare, QueueStatus, Status};
 use crate::queue::settings::QueueSettings;
 use crate::queue::state::Queue;
@@ -31,7 +30,8 @@ async fn agree(handle: &Handle<Queue>, wanted: Option<QueueSettings>) -> Result<
     // A client with the default settings is typically a producer, and capacity is the only setting that
     // affects producers. If the queue has a declared capacity, opening it must still fail, because existing
     // applications rely on that.
-    if own.is_none() && (found.get_capacity().is_none() || !are_declared(handle).await?) {
+    if own.is_none() && (found.get_capacity().is_none() || !status(handle).await?.overview.is_timing_declared)
+    {
         return Ok(());
     }
     let path = handle.path().to_owned();
@@ -56,16 +56,6 @@ async fn agree(handle: &Handle<Queue>, wanted: Option<QueueSettings>) -> Result<
     Ok(())
 }
 
-/// Returns whether a client has declared the queue's settings. A declaration can be reset when the queue is
-/// reopened while it is empty and unused. Returns `false` for servers of version 0.1.2 or older, which don't
-/// support the query.
-async fn are_declared(handle: &Handle<Queue>) -> Result<bool, ResourceError> {
-    match handle.query(&Status {}, Consistency::Linearizable).reply().await {
-        Err(ResourceError::NotUnderstood { .. }) => Ok(false),
-        status => Ok(status?.overview.is_timing_declared),
-    }
-}
-
 /// Enables the queue's task queue features if necessary, and sends the settings that aren't part of the
 /// request to open a queue. Returns the queue's resulting settings.
 async fn declare(
@@ -81,13 +71,9 @@ async fn declare(
     }
     match send(handle, wanted).await {
         Ok(settings) => Ok(settings),
-        // The command can fail because the servers run version 0.1.2 or older, the client has only read
-        // permission, or a disk is full. The client can still open the queue if it already has the wanted
-        // settings.
-        Err(
-            error @ (ResourceError::NotUnderstood { .. }
-            | ResourceError::NotDone(NotDone::Forbidden | NotDone::Full)),
-        ) => {
+        // The command can fail because the client has only read permission, or a disk is full. The client can
+        // still open the queue if it already has the wanted settings.
+        Err(error @ ResourceError::NotDone(NotDone::Forbidden | NotDone::Full)) => {
             let lacks_timing = wanted.is_some_and(|wanted| wanted.limits == found.limits && wanted != found);
             if lacks_timing { Err(error) } else { Ok(found) }
         }
@@ -95,29 +81,17 @@ async fn declare(
     }
 }
 
-/// Sends the wanted settings with `Agree`. Uses `Declare` instead if there are no settings to send, or if the
-/// servers run version 0.1.2 or older and the settings have no rate limit.
+/// Sends the wanted settings with `Agree`, or uses `Declare` if there are none.
 async fn send(handle: &Handle<Queue>, wanted: Option<QueueSettings>) -> Result<QueueSettings, ResourceError> {
-    if let Some(wanted) = wanted {
-        match handle.command(&Agree { settings: wanted.into() }).await {
-            Err(ResourceError::NotUnderstood { .. }) if wanted.rate.is_none() => {}
-            agreed => return Ok(agreed?.1.into()),
-        }
-    }
-    Ok(handle.command(&Declare { settings: wanted.map(Into::into) }).await?.1.into())
+    Ok(match wanted {
+        Some(wanted) => handle.command(&Agree { settings: wanted.into() }).await?.1.into(),
+        None => handle.command(&Declare { settings: None }).await?.1.into(),
+    })
 }
 
-/// Immediately queries the queue's settings and task counts. Falls back to older queries if the servers don't
-/// support `Status`.
+/// Immediately queries the queue's settings and task counts.
 pub(in crate::queue::handle) fn status(
     handle: &Handle<Queue>,
 ) -> impl Future<Output = Result<QueueStatus, ResourceError>> + Send + use<> {
-    let status = handle.query(&Status {}, Consistency::Linearizable);
-    let handle = handle.clone();
-    async move {
-        match status.reply().await {
-            Err(ResourceError::NotUnderstood { .. }) => Box::pin(legacy::queue::status(&handle)).await,
-            status => status,
-        }
-    }
+    handle.query(&Status {}, Consistency::Linearizable).reply()
 }

@@ -44,7 +44,6 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// - The queue was deleted.
     /// - The queue already has 1,000 other schedules, or `name` is longer than 1,024 bytes.
     /// - The session ended and the client doesn't recover.
-    /// - A server runs an older version that doesn't support the schedule.
     /// - The task is one that [`DistributedTaskQueue::submit`] could never add, for example because it is too
     ///   large.
     #[doc(alias = "cron", alias = "periodic")]

@@ -253,7 +253,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     ) -> impl Future<Output = Result<Vec<Submitted>, QueueError>> + Send + use<T> {
         self.enqueue(
             tasks.iter().map(|(task, options)| self.new_task(task, options.clone())).collect(),
-            |_, oversized| ResourceError::Declined(format!("not done: {oversized}")).into(),
+            |_, oversized| ResourceError::Declined(format!("not done: {oversized}").into()).into(),
         )
     }
 
@@ -348,9 +348,9 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
             Err(match (progress, oversized) {
                 (None, None) => error,
                 (None, Some(oversized)) => on_oversized(&queue, oversized),
-                (Some(progress), None) => ResourceError::PartlyDone(format!("{progress}: {error}")).into(),
+                (Some(progress), None) => error.after_steps(&progress),
                 (Some(progress), Some(oversized)) => {
-                    ResourceError::PartlyDone(format!("{progress}: {oversized}")).into()
+                    ResourceError::PartlyDone(format!("{progress}: {oversized}").into()).into()
                 }
             })
         }
@@ -371,8 +371,7 @@ struct Interruption {
     progress: Option<String>,
 }
 
-/// Immediately submits one batch of tasks. If no task has extras, this uses `Enqueue`, which servers of
-/// version 0.1.2 also support.
+/// Immediately submits one batch of tasks. If no task has extras, this uses `Enqueue`, which is smaller.
 fn add(queue: &Handle<Queue>, tasks: Vec<FullTask>) -> EnqueueCall {
     if tasks.iter().all(|(_, extras)| extras.is_empty()) {
         queue.command(&Enqueue { tasks: tasks.into_iter().map(|(task, _)| task).collect() })

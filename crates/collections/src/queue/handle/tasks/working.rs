@@ -8,7 +8,7 @@ use serde::de::DeserializeOwned;
 
 use super::DistributedTaskQueue;
 use crate::queue::error::QueueError;
-use crate::queue::handle::worker::{self, Worker};
+use crate::queue::handle::worker::{self, IntoFailure, Worker};
 
 /// # Running a worker
 impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
@@ -35,21 +35,18 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// If the client recovers from a lost session, the loop continues with the next task. If the client or
     /// the servers are applying backpressure, the loop waits.
     ///
-    /// The handler can return any error type, but the queue can only record the message of a
-    /// [`Failure`](crate::queue::Failure), a string, an `io::Error`, a `Box<dyn Error>` or an Atomix error.
-    /// For any other type, the queue records just the name of the type, and the attempt counts even if it
-    /// failed because a quota, disk or queue was full. You should therefore convert other errors to a
-    /// `Failure`.
+    /// The handler can return a [`Failure`](crate::queue::Failure), or [any error that converts into
+    /// one](IntoFailure).
     ///
     /// # Errors
     /// - Returns [`ResourceError::Deleted`](crate::ResourceError::Deleted) if the queue was deleted.
     /// - Returns [`ResourceError::NotDone`](crate::ResourceError::NotDone) if the session ended and the
     ///   client doesn't recover.
     #[track_caller]
-    pub fn work<E>(
+    pub fn work<E: IntoFailure<Via>, Via>(
         &self,
         worker: impl AsyncFnMut(T) -> Result<(), E>,
     ) -> impl Future<Output = Result<Infallible, QueueError>> {
-        worker::work(self, Location::caller(), worker)
+        worker::work(self, Location::caller(), worker, E::into_failure)
     }
 }

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use atomix_resource::encoding::decode_value;
 use atomix_resource::generated::Outline;
 use atomix_resource::grant::{Denied, Hold, Loss, Requests, Wait};
+use atomix_resource::shortage::Exhausted;
 use atomix_resource::{Backoff, Call, LocalTime, ResourceError};
 use futures_util::future::{BoxFuture, Either, select};
 use serde::de::DeserializeOwned;
@@ -17,7 +18,7 @@ use tokio::sync::watch;
 
 use super::attempt::{Attempt, Inner, Phase};
 use super::calling::unless_panic;
-use super::failure::{Exhausted, Failure};
+use super::failure::Failure;
 use super::lost::LostAttempts;
 use super::rejections::Rejections;
 use super::shortage::Shortage;

@@ -5,7 +5,7 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use atomix_resource::{Handle, Index, ResourceError};
+use atomix_resource::{Handle, Index};
 
 use crate::queue::handle::tasks::DistributedTaskQueue;
 use crate::queue::op::{Acquit, BATCH_TASKS};
@@ -51,8 +51,7 @@ impl LostAttempts {
         });
         async move {
             let Some((report, mut unconfirmed)) = report else { return };
-            // Servers of version 0.1.2 or older don't support the command, so a retry wouldn't help.
-            if matches!(report.await, Ok(_) | Err(ResourceError::NotUnderstood { .. })) {
+            if report.await.is_ok() {
                 unconfirmed.attempts.clear();
             }
         }

@@ -4,7 +4,6 @@ mod attempt;
 mod calling;
 mod claim;
 mod failure;
-mod legacy;
 mod lost;
 pub(super) mod rejections;
 mod shortage;
@@ -30,7 +29,7 @@ pub use self::attempt::Attempt;
 use self::attempt::Phase;
 use self::calling::{call_mut, call_shared};
 use self::claim::{Claimant, Report, TaskClaim};
-pub use self::failure::Failure;
+pub use self::failure::{Failure, IntoFailure};
 pub(super) use self::lost::LostAttempts;
 pub(super) use self::shortage::Shortage;
 pub use self::taken::TakenTask;
@@ -53,23 +52,18 @@ pub(super) async fn work<T: Serialize + DeserializeOwned, E>(
     tasks: &DistributedTaskQueue<T>,
     location: &'static Location<'static>,
     mut handler: impl AsyncFnMut(T) -> Result<(), E>,
+    into_failure: fn(E) -> Failure,
 ) -> Result<Infallible, QueueError> {
     let claimant = Claimant { location, phase: None };
     let mut report = None;
     loop {
         // Send the previous task's result and the request for the next task in one round trip. We can ignore
         // an error from the former, because any fatal error also makes the request fail.
-        let claimed = match join(OptionFuture::from(report.take()), tasks.next_claim(&claimant)).await.1 {
-            Err(QueueError::Resource(ResourceError::NotUnderstood { .. })) => {
-                Box::pin(legacy::attempt(&tasks.queue, location, &mut handler)).await?;
-                continue;
-            }
-            claimed => claimed?,
-        };
+        let claimed = join(OptionFuture::from(report.take()), tasks.next_claim(&claimant)).await.1?;
         let attempt = claimed.attempt.clone();
         let handling = async {
             let task = tasks.decode(&attempt)?;
-            call_mut(&mut handler, task).await.map_err(|error| Failure::of_any(&error))
+            call_mut(&mut handler, task).await.map_err(into_failure)
         };
         // Box the handler's future. Otherwise, each future that wraps it would reserve space for its own
         // copy.
@@ -240,9 +234,12 @@ impl<T: Serialize + DeserializeOwned> Worker<T> {
             None if running.reports.is_empty() => return Ok(()),
             None => "the cluster didn't respond in time".into(),
         };
-        Err(ResourceError::Unknown(format!(
-            "the worker stopped, but the results of its last tasks may not have been recorded: {cause}"
-        ))
+        Err(ResourceError::Unknown(
+            format!(
+                "the worker stopped, but the results of its last tasks may not have been recorded: {cause}"
+            )
+            .into(),
+        )
         .into())
     }
 

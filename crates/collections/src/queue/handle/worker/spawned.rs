@@ -64,8 +64,6 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Worker<T> {
     /// - Returns [`ResourceError::Deleted`](crate::ResourceError::Deleted) if the queue was deleted.
     /// - Returns [`ResourceError::NotDone`](crate::ResourceError::NotDone) if the session ended and the
     ///   client doesn't recover.
-    /// - Returns [`ResourceError::NotUnderstood`](crate::ResourceError::NotUnderstood) if a server runs an
-    ///   older version that doesn't support this type of worker.
     ///
     /// The worker shuts down gracefully before it returns an error.
     pub async fn run_spawned_until<H, F>(self, stop: impl Future, handler: H) -> Result<(), QueueError>

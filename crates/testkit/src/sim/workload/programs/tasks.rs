@@ -1,8 +1,7 @@
 //! A workload for task queues, including task options, leases, settings and schedules. It shares its queue
 //! with the workload that acts as an older client.
 //!
-//! While any server runs an older version, the cluster rejects most of these calls. Workers then fall back to
-//! the older operations.
+//! While any server runs an older version, the task queue can't be opened.
 
 use std::time::Duration;
 
