@@ -117,6 +117,7 @@ fn start(register: Register<'_>, storages: Storages<'_>) -> ExitCode {
         signals::hold_back_hangup(false);
     }
     crate::exit::changes::expect_of(&command);
+    denial::expect_of(&line);
     let mut runtime = match command {
         // A server uses a single-threaded runtime, because passing each write between threads on its way from
         // the socket to the log and back would cost more time than it saves.
@@ -131,7 +132,7 @@ fn start(register: Register<'_>, storages: Storages<'_>) -> ExitCode {
     // Don't wait for background tasks, which are no longer needed once the command has finished.
     runtime.shutdown_background();
     stderr::flush();
-    result.map_or_else(|failure| print_failure(&denial::of_command(&line, failure)).into(), ExitCode::from)
+    result.map_or_else(|failure| print_failure(&denial::of_command(failure)).into(), ExitCode::from)
 }
 
 /// Prints clap's output, which is either help text or a usage error, and exits the process.

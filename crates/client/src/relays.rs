@@ -19,7 +19,7 @@ use tokio::time::timeout;
 use crate::ClientError;
 use crate::connector::Connector;
 use crate::rpc::{Failure, RpcConnection};
-use crate::same_name::{OTHER_NAME, with_same_name};
+use crate::same_name::with_same_name;
 use crate::server_list::read_addresses;
 use crate::status::{status_on, within};
 
@@ -178,9 +178,8 @@ impl WithRelays {
     /// it doesn't. Returns `None` if the check or the relay fails.
     async fn verified(&self, connection: Connection, address: &str) -> Option<Connection> {
         let (mut rpc, hello) = match RpcConnection::open_on(connection).await {
-            Err(Failure::Other(reason)) if reason.contains(OTHER_NAME) => {
-                return self.through_any(address).await.ok();
-            }
+            // The handshake also fails if the server's cluster has a different name.
+            Err(Failure::Other(_)) => return self.through_any(address).await.ok(),
             opened => opened.ok()?,
         };
         let is_ours = self.clusters.lock().contains(&hello.cluster?);

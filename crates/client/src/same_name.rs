@@ -16,9 +16,6 @@ use parking_lot::Mutex;
 use crate::connector::Connector;
 use crate::name_request;
 
-/// Part of the error message for a rejected address. The `relays` module matches on this text.
-pub(crate) const OTHER_NAME: &str = "this client was sent to the cluster";
-
 /// Wraps a transport so that it rejects a server whose cluster name differs from that of the most recently
 /// accepted server. The servers at the `given` addresses may have any cluster name.
 pub(crate) fn with_same_name(inner: Arc<dyn Transport>, given: Vec<Address>) -> Arc<dyn Transport> {
@@ -66,7 +63,9 @@ impl Informants {
             && !self.given.contains(&address)
             && !self.accepted.iter().any(is_known)
         {
-            return Err(format!("its cluster is named `{theirs}`, but {OTHER_NAME} `{ours}`"));
+            return Err(format!(
+                "its cluster is named `{theirs}`, but this client was sent to the cluster `{ours}`"
+            ));
         }
         if let Some(directory) = directory {
             self.accepted.retain(|informant| informant.address != address || informant.cluster != cluster);

@@ -407,7 +407,8 @@ fn the_words_of_a_custom_resource_are_never_taken_for_a_cause() {
         reasons.iter().flat_map(|it| ["", "refused: ", "not done: "].map(|start| format!("{start}{it}")))
     {
         let direct = ready(visits.reject(words.clone())).expect_err("it is rejected").into();
-        for error in [direct, failure_of(|txn| _ = visits.within(txn).reject(words))] {
+        for error in [direct, failure_of(|txn| _ = visits.within(txn).reject(words.clone()))] {
+            assert_eq!(error.downcast_ref(), Some(&words));
             assert!(!error.is_fenced() && !resource::is_shortage(&error), "{error}");
         }
     }

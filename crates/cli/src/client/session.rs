@@ -104,22 +104,24 @@ async fn run(
 /// says why the session ended, if that was due to a restore, an access denial, an operator or an ignored
 /// revocation.
 pub(crate) fn explained<T>(atomix: &Atomix, result: Result<T>) -> Result<T> {
-    result.map_err(|failure| match (atomix.session_end(), atomix.missing_right()) {
-        (Some(end @ SessionEnd::Denied), Some(missing)) => Failure::new(
-            failure.exit,
-            format!("{end}; {}; the most recent rejection was: {missing}", failure.message),
-        ),
-        (
-            Some(
-                end @ (SessionEnd::Restored
-                | SessionEnd::Denied
-                | SessionEnd::EndedByOperator
-                | SessionEnd::RevocationIgnored),
+    result.map_err(|failure| {
+        match (atomix.session_end(), atomix.missing_right().map(denial::for_whole_command)) {
+            (Some(end @ SessionEnd::Denied), Some(missing)) => Failure::new(
+                failure.exit,
+                format!("{end}; {}; the most recent rejection was: {missing}", failure.message),
             ),
-            _,
-        ) => Failure::new(failure.exit, format!("{end}; {}", failure.message)),
-        (_, Some(missing)) => denial::naming(&missing, failure),
-        _ => failure,
+            (
+                Some(
+                    end @ (SessionEnd::Restored
+                    | SessionEnd::Denied
+                    | SessionEnd::EndedByOperator
+                    | SessionEnd::RevocationIgnored),
+                ),
+                _,
+            ) => Failure::new(failure.exit, format!("{end}; {}", failure.message)),
+            (_, Some(missing)) => denial::naming(&missing, failure),
+            _ => failure,
+        }
     })
 }
 

@@ -1,6 +1,7 @@
 //! Error messages that tell a rejected client which permission it is missing.
 
 use std::iter;
+use std::sync::OnceLock;
 
 use atomix::permissions::ANONYMOUS;
 use atomix::resource::text::shell_word;
@@ -19,6 +20,18 @@ const FIRST_RULE: &str =
 /// Tells the user where to find the client name for a new rule, because a client that uses an access token
 /// doesn't know its own name.
 const NAME: &str = "the server's log shows the name to use for CLIENT";
+
+/// The permission that this process's command needs, and its path unless the command's input chooses the paths.
+static NEEDED: OnceLock<(Right, Option<String>)> = OnceLock::new();
+
+/// Records which permission the command needs. Call `changes::expect_of` first.
+pub(crate) fn expect_of(line: &ArgMatches) {
+    if line.subcommand_name() == Some("import") && changes::is_expected() {
+        _ = NEEDED.set((Right::Write, None));
+    } else if let Some((right, path)) = needs(line) {
+        _ = NEEDED.set((right, Some(path)));
+    }
+}
 
 /// Converts the error from a request that requires the `manage` permission at `/`.
 pub(crate) fn of_manager(error: Error) -> Failure {
@@ -59,36 +72,28 @@ pub(crate) fn naming(missing: &MissingRight, failure: Failure) -> Failure {
 /// If an access denial doesn't say which permission the command needs at which path, adds those details.
 ///
 /// Servers don't provide these details to a client that has no rules, and older servers never provide them.
-pub(crate) fn of_command(line: &ArgMatches, failure: Failure) -> Failure {
-    if line.subcommand_name() == Some("import") && changes::is_expected() {
-        return instead_of_read(Right::Write, failure);
-    }
-    let Some((right, path)) = needs(line) else { return failure };
-    if failure.message.contains(&format!("`read` at {path}:")) {
-        return instead_of_read(right, failure);
-    }
+pub(crate) fn of_command(failure: Failure) -> Failure {
+    let Some((right, Some(path))) = NEEDED.get() else { return failure };
     let rule = format!(
         "the command needs the `{right}` permission at {path}, so ask an operator to run \
          `atomix permit add CLIENT {right} {}`",
-        shell_word(&path)
+        shell_word(path)
     );
     let unnamed = format!("no rule allows this request: {rule}; {NAME}");
     let message = failure.message.replacen(FIRST_RULE, &rule, 1);
     Failure { message: message.replacen(&Denial::Forbidden.to_string(), &unnamed, 1), ..failure }
 }
 
-/// Rewrites an access denial that mentions `read` so that it names the permission that the whole command
-/// needs. For example, `queue clear` first checks whether the queue exists, so the server only reports that
-/// `read` is missing.
-fn instead_of_read(right: Right, failure: Failure) -> Failure {
-    const REMEDY: &str = "ask an operator to run `atomix permit add ";
-    let Some((cause, rule)) = failure.message.split_once(REMEDY) else { return failure };
-    let Some((client, rest)) = rule.split_once(" read ").filter(|_| cause.contains("`read`")) else {
-        return failure;
-    };
-    let cause = cause.replacen("`read`", &format!("`{right}`"), 1);
-    let message = format!("{cause}{REMEDY}{client} {right} {rest}");
-    Failure { message, ..failure }
+/// Replaces a missing `read` permission with the one that the whole command needs. For example, `queue clear`
+/// first checks whether the queue exists, so the server only reports that `read` is missing.
+pub(crate) fn for_whole_command(missing: MissingRight) -> MissingRight {
+    let Some((right, path)) = NEEDED.get() else { return missing };
+    let is_same_path = path.as_ref().is_none_or(|path| path == missing.path());
+    if is_same_path && missing.right() == Right::Read && *right != Right::Read {
+        MissingRight::new(missing.client(), *right, missing.path())
+    } else {
+        missing
+    }
 }
 
 /// Returns the permission that a command line needs and the path at which it is needed.

@@ -77,7 +77,9 @@ fn a_parcel_moves_between_two_shelves_or_stays() {
         }))
     };
     ready(b.put(1, parcel("Bob"))).unwrap();
-    let Err(TransactionError::Refused(part, refusal)) = moved() else { panic!("the shelf is full") };
+    let error = moved().expect_err("the shelf is full");
+    assert_eq!(error.reason().and_then(|reason| reason.downcast_ref()), Some(&Refusal::Full(1)));
+    let TransactionError::Refused(part, refusal) = error else { panic!("{error}") };
     assert_eq!((part.method(), part.path()), ("put", Some("/b")));
     assert_eq!(refusal.to_string(), Refusal::Full(1).to_string());
     assert!(ready(a.get(7)).unwrap().is_some());
