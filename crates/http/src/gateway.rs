@@ -146,7 +146,7 @@ impl GatewayBuilder {
             reception,
             hosts,
             callers: Callers::new(&limits),
-            sessions: holding::Sessions::new(&limits),
+            sessions: holding::Sessions::new(),
             events: Arc::new(Budget::new(&limits)),
             arriving: Semaphore::new(limits.arriving_bytes.min(Semaphore::MAX_PERMITS)),
             examinations: Semaphore::new(operators::EXAMINATIONS),

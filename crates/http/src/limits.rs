@@ -31,10 +31,6 @@ pub struct Limits {
     /// The maximum number of callers with distinct access tokens or certificates. Defaults to 1,024.
     ///
     /// The gateway opens a session in the cluster for each caller.
-    ///
-    /// While an upgrade from version 0.1.2 is unfinished, each session that a caller opens needs a separate
-    /// connection. During that time, [`sessions`](Self::sessions) is therefore capped at this value or 128,
-    /// whichever is higher.
     pub callers: usize,
     /// The maximum number of sessions that callers can open through this gateway. Defaults to 8,192.
     ///

@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 
+use atomix::resource::shortage::FullQueue;
 use atomix::resource::text::brief;
 use atomix::transaction::TransactionError;
 use atomix::{Denial, Effect, Error, HasEffect, NotDone, ResourceError};
@@ -41,7 +42,6 @@ pub(crate) enum Code {
     Held,
     Lost,
     SessionEnded,
-    SessionElsewhere,
     ConditionFailed,
     Contended,
     KeyReused,
@@ -70,7 +70,6 @@ impl Code {
             }
             Code::Held | Code::Lost => StatusCode::CONFLICT,
             Code::SessionEnded => StatusCode::GONE,
-            Code::SessionElsewhere => StatusCode::MISDIRECTED_REQUEST,
             Code::ConditionFailed => StatusCode::PRECONDITION_FAILED,
             Code::Contended => StatusCode::TOO_MANY_REQUESTS,
             Code::KeyReused => StatusCode::UNPROCESSABLE_ENTITY,
@@ -105,6 +104,26 @@ pub(crate) enum Outcome {
     Done,
 }
 
+/// Why a request was rejected with the code `refused`. `queue-full` means that a queue is at its capacity.
+/// `other-parameters` means that the session already requested the same grant with other parameters.
+/// `key-used` means that the `Idempotency-Key` belongs to an item or task that the session no longer holds.
+/// Future versions may add reasons.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Reason {
+    QueueFull,
+    OtherParameters,
+    KeyUsed,
+}
+
+impl Reason {
+    /// Returns the reason that a library error reports through its sources, if any.
+    pub(crate) fn of(error: &(dyn std::error::Error + 'static)) -> Option<Self> {
+        let mut sources = std::iter::successors(Some(error), |error| (*error).source());
+        sources.any(|source| source.is::<FullQueue>()).then_some(Reason::QueueFull)
+    }
+}
+
 /// An error.
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = Problem)]
@@ -113,6 +132,10 @@ pub(crate) struct ProblemBody<'a> {
     title: &'static str,
     status: u16,
     code: Code,
+    /// Present only for some errors with the code `refused`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    reason: Option<Reason>,
     effect: Outcome,
     /// A human-readable explanation of what went wrong and how to fix it.
     detail: &'a str,
@@ -122,12 +145,17 @@ pub(crate) struct ProblemBody<'a> {
 #[derive(Clone, Debug)]
 pub(crate) struct Problem {
     pub(crate) code: Code,
+    pub(crate) reason: Option<Reason>,
     pub(crate) detail: String,
 }
 
 impl Problem {
     pub(crate) fn new(code: Code, detail: impl Display) -> Self {
-        Problem { code, detail: detail.to_string() }
+        Problem { code, reason: None, detail: detail.to_string() }
+    }
+
+    pub(crate) fn because(self, reason: impl Into<Option<Reason>>) -> Self {
+        Problem { reason: reason.into(), ..self }
     }
 
     /// Returns the problem for an invalid request. `detail` is shortened, because it may quote the caller's
@@ -165,6 +193,7 @@ impl Problem {
             title: status.canonical_reason().unwrap_or_default(),
             status: status.as_u16(),
             code: self.code,
+            reason: self.reason,
             effect: self.code.effect(),
             detail: &self.detail,
         }
@@ -212,7 +241,7 @@ impl<E: Into<Error>> From<E> for Problem {
         {
             return Problem::new(code, format!("{error}; {advice}"));
         }
-        Problem::new(code, error)
+        Problem::new(code, &error).because(Reason::of(&error).filter(|_| code == Code::Refused))
     }
 }
 

@@ -1,5 +1,5 @@
 //! Pins the messages that released Python clients and dashboards match on. If one of these tests fails, you
-//! must restore the original message.
+//! must restore the original message. The `reason` field identifies the same errors for new clients.
 
 use std::net::SocketAddr;
 
@@ -28,6 +28,7 @@ async fn a_second_request_for_a_grant_with_other_parameters() {
     holder.put("/v1/semaphores/holder/s?permits=3&count=1", "").await.ok();
     let reply = holder.put("/v1/semaphores/holder/s?permits=3&count=2", "").await;
     assert_says(&reply, "refused", "other parameters");
+    assert_eq!(reply.json["reason"], "other-parameters");
 }
 
 #[tokio::test]
@@ -38,7 +39,9 @@ async fn a_take_whose_key_was_used() {
     world.http.post("/v1/tasks/submit/q", 1).await.ok();
     let task = keyed.post("/v1/tasks/take/q", "").await.ok();
     worker.post(&format!("/v1/tasks/done/q?grant={}", task["grant"]), "").await.ok();
-    assert_says(&keyed.post("/v1/tasks/take/q", "").await, "refused", "Idempotency-Key");
+    let reply = keyed.post("/v1/tasks/take/q", "").await;
+    assert_says(&reply, "refused", "Idempotency-Key");
+    assert_eq!(reply.json["reason"], "key-used");
 }
 
 #[tokio::test]
@@ -47,6 +50,7 @@ async fn a_keyed_write_that_may_be_a_retry() {
     world.gateway.stop();
     let reply = world.http.with("idempotency-key", "k").post("/v1/numbers/add/n", 1).await;
     assert_says(&reply, "unavailable", "; an earlier request with this key may have taken effect");
+    assert_eq!(reply.json.get("reason"), None);
 }
 
 async fn with_full_queue() -> World {
@@ -59,18 +63,20 @@ async fn with_full_queue() -> World {
 #[tokio::test]
 async fn a_submission_to_a_full_queue() {
     let world = with_full_queue().await;
-    assert_says(&world.http.post("/v1/tasks/submit/q", 2).await, "refused", "not done: the queue is full");
+    for http in [&world.http, &world.http.with("idempotency-key", "k")] {
+        let reply = http.post("/v1/tasks/submit/q", 2).await;
+        assert_says(&reply, "refused", "not done: the queue is full");
+        assert_eq!(reply.json["reason"], "queue-full");
+    }
 }
 
 #[tokio::test]
 async fn a_transaction_that_submits_to_a_full_queue() {
     let world = with_full_queue().await;
     let transaction = json!({"then": [{"op": "tasks submit", "path": "/q", "value": 2}]});
-    assert_says(
-        &world.http.post("/v1/transactions", transaction).await,
-        "refused",
-        "not done: the queue is full",
-    );
+    let reply = world.http.post("/v1/transactions", transaction).await;
+    assert_says(&reply, "refused", "not done: the queue is full");
+    assert_eq!(reply.json["reason"], "queue-full");
 }
 
 #[tokio::test]

@@ -159,9 +159,7 @@ fn start_http(
 }
 
 fn gateway(replica: &Replica, args: &Flags) -> Gateway {
-    // Each caller uses up to two file descriptors, one for each end of its connection to this server. During
-    // an upgrade from 0.1.2, each session that a caller opens needs two as well. The gateway derives its
-    // limit for those sessions from the limit on callers.
+    // Each caller uses up to two file descriptors, one for each end of its connection to this server.
     let max = ConnectionLimits::default().usable_connections() / 2;
     let mut limits = Limits::default();
     limits.callers = limits.callers.min(max);

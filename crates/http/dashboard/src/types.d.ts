@@ -72,7 +72,6 @@ interface Participant {
   role: string;
   detail: string;
   token: number | null;
-  /** Absent if a proxy forwarded the request to a server older than 0.1.4. */
   token_text?: string | null;
   revoked: boolean;
   duration_ms: number | null;

@@ -118,11 +118,7 @@ where
     let feed = match client.kept::<Feed>(name).filter(|feed| !feed.ring.lock().has_ended()) {
         // Query the cluster before reusing an existing subscription. Otherwise, a partitioned server could
         // present its buffered events as current, or accept a token that was revoked.
-        Some(feed) => match client.atomix.sees_all_sessions().await {
-            // Servers up to 0.1.1 don't support this query.
-            Ok(_) | Err(Error::Resource(ResourceError::NotUnderstood { .. })) => feed,
-            Err(error) => return Err(error.into()),
-        },
+        Some(feed) => client.atomix.sees_all_sessions().await.map(|_| feed)?,
         None => {
             caller.shared.events.admit_feed()?;
             let source = subscribe.await?;

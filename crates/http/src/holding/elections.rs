@@ -9,9 +9,10 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use utoipa_axum::routes;
 
+use super::delegated::SessionRequest;
 use super::grant::{Grant, Kind, Wanted};
 use super::rejection::Rejection;
-use super::session_request::{SessionHeader, SessionRequest};
+use super::session_header::SessionHeader;
 use super::{Options, Release, Wait, contend, release};
 use crate::callers::Caller;
 use crate::events::{self, Content, Event, Resume};

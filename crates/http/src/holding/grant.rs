@@ -16,7 +16,6 @@ use crate::request::Fence;
 use crate::request::json::Data;
 
 /// The grant that a caller requests.
-#[derive(Clone)]
 pub(super) enum Wanted {
     Lock {
         is_shared: bool,
@@ -78,10 +77,6 @@ impl Ending {
             Ending::Fail(..) => 2,
         }
     }
-
-    pub(super) fn name(&self) -> &'static str {
-        Ending::NAMES[usize::from(self.code())]
-    }
 }
 
 /// What a grant gives.
@@ -108,15 +103,13 @@ impl Kind {
 }
 
 /// Why a grant was lost. `revoked` means that an operator revoked it. `withdrawn` means that the resource
-/// took it back, for example after an eviction, a deletion or a task's visibility timeout. `lapsed` means
-/// that the cluster didn't confirm the session in time.
+/// took it back, for example after an eviction, a deletion or a task's visibility timeout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 #[schema(as = LossCause)]
 pub(super) enum Cause {
     Revoked,
     Withdrawn,
-    Lapsed,
 }
 
 /// Something that a session holds: a lock, permits, leadership, group membership, a queue item or a task.

@@ -10,9 +10,10 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use utoipa_axum::routes;
 
+use super::delegated::SessionRequest;
 use super::grant::{Grant, Kind, Wanted};
 use super::rejection::Rejection;
-use super::session_request::{SessionHeader, SessionRequest};
+use super::session_header::SessionHeader;
 use super::{Options, Release, release};
 use crate::callers::Caller;
 use crate::events::{self, Content, Event, Resume};
@@ -89,7 +90,7 @@ async fn join_group(
     let wanted = Wanted::Membership { id, data: data.map_or(Any::Null, |data| data.0) };
     let left = || Problem::new(Code::Lost, "the session left the group while the request was in progress");
     request
-        .acquire(&path, wanted, None)
+        .acquire(&path, &wanted, None)
         .await
         .and_then(|grant| grant.ok_or_else(left))
         .map(Json)

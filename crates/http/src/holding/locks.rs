@@ -7,9 +7,10 @@ use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::routes;
 
+use super::delegated::SessionRequest;
 use super::grant::{Grant, Kind, Wanted};
 use super::rejection::Rejection;
-use super::session_request::{SessionHeader, SessionRequest};
+use super::session_header::SessionHeader;
 use super::{Release, contend, milliseconds, release};
 use crate::callers::Caller;
 use crate::gateway::Routes;

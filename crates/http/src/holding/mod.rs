@@ -10,22 +10,21 @@
 //! | Module | Purpose |
 //! |---|---|
 //! | `delegated` | Sessions that the cluster stores |
-//! | `legacy` | Bound sessions, which one gateway stores until an upgrade from 0.1.2 is finished |
-//! | `session_request`, `session_permits` | Opening and limiting sessions, and dispatching requests |
+//! | `opening`, `account`, `session_header` | Opening, limiting and identifying sessions |
 //! | `grant`, `refusals`, `rejection` | Request, response and error types |
 //! | All others | Routes |
 
+mod account;
 mod delegated;
 mod elections;
 mod grant;
 mod groups;
-mod legacy;
 mod locks;
+mod opening;
 mod refusals;
 mod rejection;
 mod semaphores;
-mod session_permits;
-mod session_request;
+mod session_header;
 mod sessions;
 mod takes;
 
@@ -38,10 +37,10 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use utoipa::IntoParams;
 
+use self::delegated::SessionRequest;
 use self::grant::{Ending, Grant, Kind, Wanted};
+pub(crate) use self::opening::Sessions;
 use self::rejection::Rejection;
-use self::session_request::SessionRequest;
-pub(crate) use self::session_request::Sessions;
 use crate::gateway::{Routes, Shared};
 use crate::json::milliseconds;
 use crate::problem::{Code, Problem, Result};
@@ -83,7 +82,7 @@ async fn contend(
     wanted: Wanted,
     wait_ms: Option<u64>,
 ) -> Result<Json<Grant>, Rejection> {
-    let grant = request.acquire(path, wanted, wait_ms).await.map_err(Rejection::of_request)?;
+    let grant = request.acquire(path, &wanted, wait_ms).await.map_err(Rejection::of_request)?;
     let held = || {
         Problem::new(
             Code::Held,
@@ -101,7 +100,7 @@ async fn release(
     grant: Option<u64>,
 ) -> Result<StatusCode, Rejection> {
     match grant {
-        Some(grant) => request.end(kind, &path, grant, Ending::Release).await?,
+        Some(grant) => request.end(kind, &path, grant, &Ending::Release).await?,
         None => request.withdraw(kind, &path).await?,
     }
     Ok(StatusCode::NO_CONTENT)

@@ -1,27 +1,21 @@
-//! Builds the errors for requests that involve a session or something that it holds. Both delegated sessions
-//! and legacy (bound) sessions use these errors.
-
-use std::fmt::Display;
+//! Builds the errors for requests that involve a session or something that it holds.
 
 use super::rejection::Rejection;
-use crate::problem::{Code, Problem};
-
-pub(super) fn ended(cause: impl Display) -> Problem {
-    Problem::new(
-        Code::SessionEnded,
-        format!("{cause}; stop using the session's locks and tasks, and open a new session"),
-    )
-}
+use crate::problem::{Code, Problem, Reason};
 
 pub(super) fn gone() -> Problem {
-    ended("the session was closed, wasn't renewed in time, or was ended by the cluster")
+    Problem::new(
+        Code::SessionEnded,
+        "the session was closed, wasn't renewed in time, or was ended by the cluster; stop using the \
+         session's locks and tasks, and open a new session",
+    )
 }
 
 pub(super) fn foreign() -> Problem {
     Problem::new(
         Code::Forbidden,
-        "this session belongs to another client: authenticate as the client that opened the session (until \
-         the upgrade to 0.1.4 is finished, you must use the same token or certificate that opened it)",
+        "this session belongs to another client: authenticate as the client that opened the session (while \
+         an upgrade is unfinished, you may have to use the same token or certificate that opened it)",
     )
 }
 
@@ -66,6 +60,7 @@ pub(super) fn other_terms(path: &str) -> Problem {
              it again"
         ),
     )
+    .because(Reason::OtherParameters)
 }
 
 pub(super) fn key_used() -> Problem {
@@ -75,6 +70,7 @@ pub(super) fn key_used() -> Problem {
         "this `Idempotency-Key` was used for an earlier request whose item or task is no longer held: send \
          a new key to take the next item or task",
     )
+    .because(Reason::KeyUsed)
 }
 
 pub(super) fn no_such_grant(number: u64, path: &str) -> Problem {

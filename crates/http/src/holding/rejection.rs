@@ -38,10 +38,10 @@ impl Rejection {
     /// Adjusts the error from a request that completes, fails or releases an item or task.
     ///
     /// Only the session records whether an earlier attempt at that request succeeded. If the session has
-    /// ended or is on another gateway, the effect is therefore *unknown*.
+    /// ended, the effect is therefore *unknown*.
     pub(super) fn of_report(self) -> Self {
         match self.problem.code {
-            Code::SessionEnded | Code::SessionElsewhere => Rejection::in_doubt(self.problem),
+            Code::SessionEnded => Rejection::in_doubt(self.problem),
             _ => self,
         }
     }

@@ -8,10 +8,11 @@ use serde::Deserialize;
 use utoipa::IntoParams;
 use utoipa_axum::routes;
 
+use super::delegated::SessionRequest;
 use super::grant::{Grant, Kind, Wanted};
 use super::locks::Contention;
 use super::rejection::Rejection;
-use super::session_request::{SessionHeader, SessionRequest};
+use super::session_header::SessionHeader;
 use super::{Release, contend, release};
 use crate::callers::Caller;
 use crate::gateway::Routes;

@@ -8,8 +8,10 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use utoipa_axum::routes;
 
+use super::delegated::SessionRequest;
 use super::grant::Renewal;
-use super::session_request::{Opened, SessionHeader, SessionRequest};
+use super::opening::Opened;
+use super::session_header::SessionHeader;
 use super::{Options, Sessions, milliseconds};
 use crate::callers::Caller;
 use crate::gateway::Routes;
@@ -47,7 +49,7 @@ struct SessionSettings {
 #[derive(Serialize, ToSchema)]
 struct OpenedSession {
     /// The secret to send in the `Atomix-Session` header. It works on any server, with any token or
-    /// certificate of the same client. Until an upgrade from 0.1.2 is finished, it only works on this server.
+    /// certificate of the same client.
     session: String,
     /// The session's public ID, which operators and other clients see.
     number: u64,
@@ -95,8 +97,6 @@ async fn open_session(
 #[utoipa::path(put, path = "/v1/sessions/current", tag = "sessions", params(SessionHeader), responses(
     (status = 200, description = "The session's grants and how long they remain valid", body = Renewal),
     (status = 410, description = "The session has ended"),
-    (status = 421, description = "The session belongs to a different server. The session's grants aren't \
-        released until they expire"),
 ))]
 async fn renew_session(request: SessionRequest, _: NoParams) -> Result<Json<Renewal>> {
     request.renew().await.map(Json)
@@ -105,8 +105,6 @@ async fn renew_session(request: SessionRequest, _: NoParams) -> Result<Json<Rene
 /// Closes the session and releases everything that it holds.
 #[utoipa::path(delete, path = "/v1/sessions/current", tag = "sessions", params(SessionHeader), responses(
     (status = 204, description = "The session has ended"),
-    (status = 421, description = "The session belongs to a different server. The session's grants aren't \
-        released until they expire"),
 ))]
 async fn close_session(request: Result<SessionRequest>, _: NoParams) -> Result<StatusCode> {
     match async { request?.close().await }.await {

@@ -12,9 +12,10 @@ use serde::Deserialize;
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::routes;
 
+use super::delegated::SessionRequest;
 use super::grant::{Ending, Grant, Kind, Wanted};
 use super::rejection::Rejection;
-use super::session_request::{SessionHeader, SessionRequest};
+use super::session_header::SessionHeader;
 use super::{Options, Wait};
 use crate::gateway::Routes;
 use crate::problem::{Problem, Result};
@@ -89,7 +90,7 @@ async fn take(
     wanted: Wanted,
     wait: Wait,
 ) -> Result<Response, Rejection> {
-    Ok(match request.acquire(path, wanted, wait.wait_ms).await.map_err(Rejection::of_request)? {
+    Ok(match request.acquire(path, &wanted, wait.wait_ms).await.map_err(Rejection::of_request)? {
         Some(grant) => Json(grant).into_response(),
         None => StatusCode::NO_CONTENT.into_response(),
     })
@@ -104,7 +105,7 @@ async fn report(
     ending: Ending,
 ) -> Result<StatusCode, Rejection> {
     let reported = match request {
-        Ok(request) => request.end(kind, path, grant, ending).await,
+        Ok(request) => request.end(kind, path, grant, &ending).await,
         Err(problem) => Err(problem.into()),
     };
     reported.map(|()| StatusCode::NO_CONTENT).map_err(Rejection::of_report)

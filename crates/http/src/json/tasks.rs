@@ -12,8 +12,7 @@ use super::milliseconds;
 /// The status and history of a task.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct TaskFacts {
-    /// `id` as a string. Prefer this field, because JavaScript may round the number. Servers before 0.1.4
-    /// omit it.
+    /// `id` as a string. Prefer this field, because JavaScript may round the number.
     #[schema(required = false)]
     id_text: String,
     /// The number of attempts so far, including any that is in progress.

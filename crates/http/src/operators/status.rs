@@ -79,7 +79,7 @@ struct ServerStatus {
     ready: bool,
     /// A message for the operator, or an empty string.
     notice: String,
-    /// The server's Atomix version. `null` if the server is too old to report it, or if you don't have the
+    /// The server's Atomix version. `null` if the server didn't report it, or if you don't have the
     /// `manage` permission at `/`.
     #[schema(required)]
     version: Option<String>,

@@ -47,7 +47,7 @@ struct Submit {
     #[param(example = r#"{"traceparent":"00-4bf92f-00f067-01"}"#)]
     headers: Option<String>,
     /// Keeps the task's outcome for `GET /v1/tasks/outcome`. If a task with the same `key` already exists,
-    /// keeps that task's outcome. Requires 0.1.5.
+    /// keeps that task's outcome.
     keep_outcome: Option<bool>,
 }
 
@@ -151,8 +151,7 @@ pub(super) fn one_id(number: Option<u64>, text: Option<u64>) -> Result<Option<u6
 struct SubmittedTask {
     /// The ID of the new task, or of the existing task with the same key.
     id: u64,
-    /// `id` as a string. Prefer this field, because JavaScript may round the number. Servers before 0.1.4
-    /// omit it.
+    /// `id` as a string. Prefer this field, because JavaScript may round the number.
     #[schema(required = false)]
     id_text: String,
     /// Whether the task was added.

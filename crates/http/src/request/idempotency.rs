@@ -100,7 +100,7 @@ pub(super) fn undecided(problem: Problem) -> Response {
         detail += ", so don't retry with a different access token, because the retry would be treated as a \
             new write";
     }
-    Problem::new(problem.code, detail).with_fields(json!({ "effect": Outcome::Unknown }))
+    Problem { detail, ..problem }.with_fields(json!({ "effect": Outcome::Unknown }))
 }
 
 async fn with_key(State(shared): State<Arc<Shared>>, request: Request, next: Next) -> Response {

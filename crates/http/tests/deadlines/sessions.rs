@@ -1,4 +1,4 @@
-//! Deadlines of requests in delegated and bound sessions.
+//! Deadlines of requests in sessions.
 
 use atomix::Cluster;
 use atomix_http::Gateway;
@@ -6,7 +6,6 @@ use serde_json::json;
 
 use super::Outage::{self, Down, Frozen};
 use super::{NOT_DONE, REPEAT, UNKNOWN, outcome, send};
-use crate::holding::Mode::{self, Bound, Delegated};
 use crate::holding::session;
 use crate::support::{Http, World, check_rows, sleep_ms, timed};
 
@@ -27,8 +26,8 @@ const HELD: &str = "409 held not-done";
 /// A session TTL that is too long to shorten any deadline.
 const LONG: u64 = 600_000;
 
-async fn start(mode: Mode) -> World {
-    World::in_memory(mode.apply(Cluster::dev(1)), |_| ()).await
+async fn start() -> World {
+    World::in_memory(Cluster::dev(1), |_| ()).await
 }
 
 /// Returns the number of sessions that hold or wait for the resource.
@@ -54,8 +53,8 @@ async fn prepare(session: &Http, request: &str) -> String {
 /// A request, the session's TTL, the outage, the deadline in milliseconds, and the expected response.
 type Row = (&'static str, u64, Outage, u64, &'static str);
 
-async fn check_outage(mode: Mode, &(request, ttl_ms, outage, deadline_ms, expected): &Row) {
-    let mut world = start(mode).await;
+async fn check_outage(&(request, ttl_ms, outage, deadline_ms, expected): &Row) {
+    let mut world = start().await;
     let session = session(&world.http, ttl_ms).await.with("idempotency-key", "take");
     let request = prepare(&session, request).await;
     let before = participants(&world).await;
@@ -76,7 +75,7 @@ async fn check_outage(mode: Mode, &(request, ttl_ms, outage, deadline_ms, expect
 }
 
 #[test]
-fn a_delegated_session_gives_up_on_a_server_that_does_not_respond() {
+fn a_session_gives_up_on_a_server_that_does_not_respond() {
     let rows = [
         (RENEW, LONG, Frozen, 10_000, NOT_DONE),
         (LOCK, LONG, Frozen, 10_000, REPEAT),
@@ -90,11 +89,11 @@ fn a_delegated_session_gives_up_on_a_server_that_does_not_respond() {
         // This request is still opening the semaphore, and hasn't asked for permits yet.
         (PERMIT, LONG, Frozen, 10_000, NOT_DONE),
     ];
-    check_rows(rows, async |row| check_outage(Delegated, row).await);
+    check_rows(rows, check_outage);
 }
 
 #[test]
-fn a_delegated_session_gives_up_without_a_connection() {
+fn a_session_gives_up_without_a_connection() {
     let rows = [
         // These requests fail after a quarter of the TTL, so that the caller can still try another gateway. A
         // request for a grant waits at least 2 seconds, which covers an election.
@@ -112,12 +111,12 @@ fn a_delegated_session_gives_up_without_a_connection() {
         (DONE, LONG, Down, 10_000, UNKNOWN),
         (CLOSE, LONG, Down, 10_000, UNKNOWN),
     ];
-    check_rows(rows, async |row| check_outage(Delegated, row).await);
+    check_rows(rows, check_outage);
 }
 
 /// Any gateway can serve a delegated session, even one that doesn't have a client for the caller yet.
 #[test]
-fn a_delegated_session_gives_up_on_a_gateway_that_cannot_connect() {
+fn a_session_gives_up_on_a_gateway_that_cannot_connect() {
     let rows = [
         (RENEW, 20_000, 5_000, NOT_DONE),
         (RENEW, 2_000, 2_000, NOT_DONE),
@@ -130,7 +129,7 @@ fn a_delegated_session_gives_up_on_a_gateway_that_cannot_connect() {
         (CLOSE, 20_000, 5_000, UNKNOWN),
     ];
     check_rows(rows, async |&(request, ttl_ms, deadline_ms, expected)| {
-        let mut world = start(Delegated).await;
+        let mut world = start().await;
         let opened = world.http.post("/v1/sessions", json!({"ttl_ms": ttl_ms})).await.ok();
         let in_session = |http: &Http| {
             http.with("atomix-session", opened["session"].as_str().unwrap()).with("idempotency-key", "take")
@@ -148,31 +147,9 @@ fn a_delegated_session_gives_up_on_a_gateway_that_cannot_connect() {
 }
 
 #[test]
-fn a_bound_session_gives_up_on_the_cluster() {
-    let rows = [
-        (RENEW, 20_000, Down, 5_000, NOT_DONE),
-        (RENEW, LONG, Down, 10_000, NOT_DONE),
-        // The gateway releases a grant that arrives too late, so these requests are not done.
-        (LOCK, LONG, Frozen, 10_000, NOT_DONE),
-        (LOCK, LONG, Down, 10_000, NOT_DONE),
-        (PERMIT, LONG, Frozen, 10_000, NOT_DONE),
-        (TAKE_TASK, LONG, Frozen, 10_000, NOT_DONE),
-        (JOIN, LONG, Frozen, 10_000, UNKNOWN),
-        // The session's client keeps trying to send these, even if it isn't connected.
-        (UNLOCK, LONG, Frozen, 10_000, UNKNOWN),
-        (UNLOCK, LONG, Down, 10_000, UNKNOWN),
-        (DONE, LONG, Down, 10_000, UNKNOWN),
-        (EXTEND, LONG, Down, 10_000, UNKNOWN),
-        (CLOSE, LONG, Frozen, 10_000, UNKNOWN),
-        (CLOSE, LONG, Down, 10_000, UNKNOWN),
-    ];
-    check_rows(rows, async |row| check_outage(Bound, row).await);
-}
-
-#[test]
 fn a_session_that_is_not_opened_in_time_does_not_count_toward_the_limit() {
-    check_rows([(Delegated, Frozen), (Bound, Frozen), (Delegated, Down)], async |&(mode, outage)| {
-        let mut world = World::in_memory(mode.apply(Cluster::dev(1)), |limits| limits.sessions = 1).await;
+    check_rows([Frozen, Down], async |&outage| {
+        let mut world = World::in_memory(Cluster::dev(1), |limits| limits.sessions = 1).await;
         world.http.get("/v1/cluster/status").await.ok();
         outage.start(&mut world).await;
         let (reply, elapsed_ms) = timed(world.http.post("/v1/sessions", json!({"ttl_ms": LONG}))).await;
@@ -182,11 +159,8 @@ fn a_session_that_is_not_opened_in_time_does_not_count_toward_the_limit() {
     });
 }
 
-async fn check_wait(
-    mode: Mode,
-    &(request, ttl_ms, wait_ms, deadline_ms, expected): &(&str, u64, u64, u64, &str),
-) {
-    let world = start(mode).await;
+async fn check_wait(&(request, ttl_ms, wait_ms, deadline_ms, expected): &(&str, u64, u64, u64, &str)) {
+    let world = start().await;
     let rival = session(&world.http, LONG).await;
     if expected == HELD {
         send(&rival, request).await.ok();
@@ -227,13 +201,8 @@ const WAITS: [(&str, u64, u64, u64, &str); 9] = [
 ];
 
 #[test]
-fn a_delegated_session_gets_nothing_after_its_wait_is_over() {
-    check_rows(WAITS, async |row| check_wait(Delegated, row).await);
-}
-
-#[test]
-fn a_bound_session_gets_nothing_after_its_wait_is_over() {
-    check_rows(WAITS, async |row| check_wait(Bound, row).await);
+fn a_session_gets_nothing_after_its_wait_is_over() {
+    check_rows(WAITS, check_wait);
 }
 
 #[test]
@@ -248,7 +217,7 @@ fn a_wait_for_an_outcome_ends_at_its_deadline_or_soon_after_the_task() {
         (30_000, 20_000, "done", 20_000..=20_500),
     ];
     check_rows(rows, async |(wait_ms, finish_ms, expected, times)| {
-        let world = start(Delegated).await;
+        let world = start().await;
         let id = world.http.post("/v1/tasks/submit/r?keep_outcome=true", 1).await.ok()["id"].clone();
         let worker = session(&world.http, LONG).await.with("idempotency-key", "take");
         let grant = send(&worker, TAKE_TASK).await.ok()["grant"].to_string();

@@ -1,16 +1,13 @@
 //! Tests delegated sessions, which are stored in the cluster so that any gateway can serve them (L31).
 
 use atomix::coordination::legacy::lock::LockState;
-use atomix::resource::Handle;
+use atomix::resource::{Feature, Handle};
 use atomix::{Cluster, Right, SessionId, Sharing, new_token};
 use atomix_http::Limits;
 use futures_util::future::join_all;
 use serde_json::json;
 
-use super::{
-    CURRENT, LONG, SHORT, as_of_0_1_3, eventually, numbered_session, session, until, until_waiters,
-    without_delegation,
-};
+use super::{CURRENT, LONG, SHORT, as_of_0_1_3, eventually, numbered_session, session, until, until_waiters};
 use crate::support::{Http, World};
 
 const LOCK: &str = "/v1/locks/holder/l";
@@ -224,20 +221,21 @@ async fn a_cluster_from_a_backup_serves_no_session_of_the_old_one() {
 }
 
 #[tokio::test]
-async fn sessions_stay_bound_until_the_upgrade_is_final() {
+async fn no_session_opens_until_the_upgrade_is_final() {
     let is_upgraded = std::sync::Arc::new(std::sync::atomic::AtomicBool::new(false));
     let flag = is_upgraded.clone();
     let cluster = Cluster::dev(1).configure(move |_, server| {
         if flag.load(std::sync::atomic::Ordering::Relaxed) {
             server
         } else {
-            server.registry(without_delegation)
+            server.registry(|registry| registry.as_of(Feature::Delegation.name(), 0))
         }
     });
     let mut world = World::of(cluster.await.unwrap(), |gateway| gateway).await;
     let other = world.other_gateway().await;
-    let [bound, stray] = session_at([&world.http, &other], LONG).await;
-    let grant = bound.put(LOCK, "").await.ok();
+    let reply = world.http.post("/v1/sessions", "").await;
+    assert_eq!((reply.problem(), &reply.json["effect"]), ((501, "needs-upgrade"), &json!("not-done")));
+    assert!(reply.json["detail"].as_str().unwrap().contains("`atomix upgrade finish`"), "{reply:?}");
 
     is_upgraded.store(true, std::sync::atomic::Ordering::Relaxed);
     world.cluster.kill(0).await.unwrap();
@@ -248,8 +246,6 @@ async fn sessions_stay_bound_until_the_upgrade_is_final() {
         (elsewhere.put(CURRENT, "").await.status == 200).then_some(())
     })
     .await;
-    assert_eq!(stray.put(CURRENT, "").await.problem(), (421, "session-elsewhere"));
-    assert_eq!(bound.put(CURRENT, "").await.ok()["grants"][0]["token"], grant["token"]);
 }
 
 #[tokio::test]

@@ -88,6 +88,8 @@ async fn a_worker_keeps_its_task_until_the_upgrade_is_final() {
     world.http.post("/v1/tasks/submit/t", 1).await.ok();
     let worker = session(&world.http, LONG).await;
     let task = take(&worker, "a").await;
-    assert_eq!(commit(&worker, "a", &[done(&task)]).await.problem(), (501, "needs-upgrade"));
+    let reply = commit(&worker, "a", &[done(&task)]).await;
+    assert_eq!(reply.problem(), (501, "needs-upgrade"));
+    assert!(reply.json["detail"].as_str().unwrap().contains("`atomix upgrade finish`"), "{reply:?}");
     report(&worker, "done", &task).await.ok();
 }

@@ -3,15 +3,14 @@
 use atomix::Revocation;
 use serde_json::json;
 
-use super::MODE;
-use crate::holding::{CURRENT, LONG, eventually, numbered_session, session, until, until_waiters};
+use super::{CURRENT, LONG, eventually, numbered_session, session, until, until_waiters};
 use crate::support::World;
 
 const LOCK: &str = "/v1/locks/holder/l";
 
 #[tokio::test]
 async fn repeated_and_late_requests_touch_only_their_own_grant() {
-    let World { atomix, http, cluster: _cluster, .. } = MODE.world(1).await;
+    let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
     let holder = session(&http, LONG).await;
     // A wait that is shorter than the way to the cluster still gets a free lock.
     let brief = format!("{LOCK}?wait_ms=1");
@@ -40,7 +39,7 @@ async fn repeated_and_late_requests_touch_only_their_own_grant() {
 
 #[tokio::test]
 async fn l25_a_late_release_does_not_end_a_grant_that_was_promised_again() {
-    let World { http, cluster: _cluster, .. } = MODE.world(1).await;
+    let World { http, cluster: _cluster, .. } = World::new(1).await;
     let (holder, rival) = (session(&http, LONG).await, session(&http, LONG).await);
     for (route, query) in
         [(LOCK, ""), ("/v1/semaphores/holder/s", "?permits=1"), ("/v1/elections/leader/e", "")]
@@ -64,7 +63,7 @@ async fn l25_a_late_release_does_not_end_a_grant_that_was_promised_again() {
 
 #[tokio::test]
 async fn a_waiter_keeps_its_place_between_polls() {
-    let World { atomix, http, cluster: _cluster, .. } = MODE.world(1).await;
+    let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
     let lock = atomix.lock("/l").await.unwrap();
     let guard = lock.lock().await.unwrap();
     let (waiter, number) = numbered_session(&http, LONG).await;
@@ -84,7 +83,7 @@ async fn a_waiter_keeps_its_place_between_polls() {
 
 #[tokio::test]
 async fn a_waiter_that_disconnects_does_not_keep_the_lock_although_its_session_lives() {
-    let World { atomix, http, cluster: _cluster, .. } = MODE.world(1).await;
+    let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
     let lock = atomix.lock("/l").await.unwrap();
     let guard = lock.lock().await.unwrap();
     let waiter = session(&http, LONG).await;
@@ -103,7 +102,7 @@ async fn a_waiter_that_disconnects_does_not_keep_the_lock_although_its_session_l
 
 #[tokio::test]
 async fn a_holder_hears_of_a_revocation_and_can_hand_over_at_once() {
-    let World { atomix, http, cluster: _cluster, .. } = MODE.world(1).await;
+    let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
     let holder = session(&http, LONG).await;
     let grant = holder.put(LOCK, "").await.ok();
     drop(atomix.revoke("/l", Revocation::new()).await.unwrap());
@@ -117,7 +116,7 @@ async fn a_holder_hears_of_a_revocation_and_can_hand_over_at_once() {
 
 #[tokio::test]
 async fn shares_and_permits_count_together_with_those_of_rust() {
-    let World { atomix, http, cluster: _cluster, .. } = MODE.world(1).await;
+    let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
     let (one, two) = (session(&http, LONG).await, session(&http, LONG).await);
     let lock = atomix.read_write_lock("/l").await.unwrap();
     let _reader = lock.read().await.unwrap();

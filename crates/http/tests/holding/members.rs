@@ -3,13 +3,12 @@
 use atomix::DistributedMembershipGroup;
 use serde_json::json;
 
-use super::MODE;
-use crate::holding::{CURRENT, LONG, eventually, numbered_session, session, until, until_waiters};
+use super::{CURRENT, LONG, eventually, numbered_session, session, until, until_waiters};
 use crate::support::World;
 
 #[tokio::test]
 async fn candidates_of_rust_and_of_http_take_turns() {
-    let World { atomix, http, cluster: _cluster, .. } = MODE.world(1).await;
+    let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
     let leader = "/v1/elections/leader/e";
     assert_eq!(http.get(leader).await.problem(), (404, "not-found"));
     let mut events = http.events("/v1/elections/events/e").await;
@@ -42,7 +41,7 @@ async fn candidates_of_rust_and_of_http_take_turns() {
 
 #[tokio::test]
 async fn a_member_joins_changes_is_removed_and_joins_again() {
-    let World { atomix, http, cluster: _cluster, .. } = MODE.world(1).await;
+    let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
     let members = "/v1/groups/members/g";
     let mut events = http.events("/v1/groups/events/g").await;
     events.expect("ready").await;

@@ -2,39 +2,19 @@
 
 mod across_gateways;
 mod completions;
-
-#[path = "."]
-mod delegated {
-    const MODE: super::Mode = super::Mode::Delegated;
-
-    mod locks;
-    mod members;
-    mod promises;
-    mod sessions;
-    mod takes;
-}
-
-#[path = "."]
-#[expect(clippy::duplicate_mod, reason = "both kinds of sessions must pass the same tests")]
-mod bound {
-    const MODE: super::Mode = super::Mode::Bound;
-
-    mod locks;
-    mod members;
-    mod promises;
-    mod sessions;
-    mod takes;
-}
+mod locks;
+mod members;
+mod promises;
+mod sessions;
+mod takes;
 
 use std::time::{Duration, Instant};
 
 use atomix::resource::{Feature, Registry};
-use atomix::{Cluster, ClusterBuilder};
-use atomix_http::{GatewayBuilder, Limits};
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 
-use crate::support::{Http, World};
+use crate::support::Http;
 
 /// A time to live that no test outlasts.
 const LONG: u64 = 600_000;
@@ -52,46 +32,8 @@ pub(crate) async fn session(http: &Http, ttl_ms: u64) -> Http {
     numbered_session(http, ttl_ms).await.0
 }
 
-/// The kind of sessions that a cluster has.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) enum Mode {
-    Delegated,
-    /// Those of a cluster whose upgrade is not final.
-    Bound,
-}
-
-fn without_delegation(registry: Registry) -> Registry {
-    registry.as_of(Feature::Delegation.name(), 0)
-}
-
 fn as_of_0_1_3(registry: Registry) -> Registry {
     registry.as_of(Feature::AbsentCallers.name(), 0)
-}
-
-impl Mode {
-    /// Configures a cluster to have this kind of sessions.
-    pub(crate) fn apply(self, cluster: ClusterBuilder) -> ClusterBuilder {
-        if self == Mode::Bound { cluster.registry(without_delegation) } else { cluster }
-    }
-
-    async fn world(self, servers: usize) -> World {
-        self.world_with(servers, |gateway| gateway).await
-    }
-
-    async fn world_with(
-        self,
-        servers: usize,
-        settings: impl FnOnce(GatewayBuilder) -> GatewayBuilder,
-    ) -> World {
-        World::of(self.apply(Cluster::dev(servers)).await.unwrap(), settings).await
-    }
-
-    /// Starts one server, with a gateway that soon gives up on it while it is frozen.
-    async fn impatient_world(self) -> World {
-        let mut limits = Limits::default();
-        limits.operation_time = Duration::from_secs(2);
-        self.world_with(1, |gateway| gateway.limits(limits)).await
-    }
 }
 
 /// Returns the end of a validity, as a caller counts it.

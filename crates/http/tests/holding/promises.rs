@@ -13,8 +13,7 @@ use hyper_util::service::TowerToHyperService;
 use serde_json::{Value, json};
 use tokio::runtime::Builder;
 
-use super::MODE;
-use crate::holding::{CURRENT, SHORT, eventually, numbered_session, session, until, valid_until};
+use super::{CURRENT, SHORT, eventually, numbered_session, session, until, valid_until};
 use crate::support::{Http, World, serve};
 
 /// Takes a lock. Returns the grant, and the end of its validity.
@@ -35,7 +34,7 @@ async fn succeed(atomix: &Atomix, path: &str, (grant, end): (Value, Instant)) {
 
 #[tokio::test]
 async fn l25_a_grant_outlasts_all_that_the_caller_has_not_asked_for() {
-    let World { atomix, http, cluster: _cluster, .. } = MODE.world(1).await;
+    let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
     let patient = || Revocation::new().grace(Duration::from_secs(600));
     let case = async |path: &str| {
         let (holder, number) = numbered_session(&http, SHORT).await;
@@ -60,7 +59,7 @@ async fn l25_a_grant_outlasts_all_that_the_caller_has_not_asked_for() {
 
 #[tokio::test]
 async fn l25_a_grant_outlasts_the_runtime_of_its_gateway() {
-    let World { atomix, cluster: _cluster, .. } = MODE.world(1).await;
+    let World { atomix, cluster: _cluster, .. } = World::new(1).await;
     let case = async |path: &str| {
         let runtime = Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
         let gateway = Gateway::builder(&atomix).build();
@@ -69,7 +68,6 @@ async fn l25_a_grant_outlasts_the_runtime_of_its_gateway() {
         if path == "/stopped" {
             gateway.stop();
         }
-        // A gateway that outlives its runtime keeps its table of sessions.
         let _kept = (path != "/dropped").then_some(gateway);
         runtime.shutdown_background();
         succeed(&atomix, path, held).await;
@@ -79,7 +77,7 @@ async fn l25_a_grant_outlasts_the_runtime_of_its_gateway() {
 
 #[tokio::test]
 async fn l25_a_grant_outlasts_a_gateway_that_is_stopped_and_dropped() {
-    let World { atomix, cluster: _cluster, .. } = MODE.world(1).await;
+    let World { atomix, cluster: _cluster, .. } = World::new(1).await;
     let gateway = Gateway::builder(&atomix).build();
     let call = async |request: axum::http::request::Builder, body: Value| {
         let service = TowerToHyperService::new(gateway.router());
@@ -100,7 +98,7 @@ async fn l25_a_grant_outlasts_a_gateway_that_is_stopped_and_dropped() {
 
 #[tokio::test]
 async fn an_evicted_leader_has_its_time_and_keeps_its_other_grants() {
-    let World { atomix, http, cluster: _cluster, .. } = MODE.world(1).await;
+    let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
     let holder = session(&http, SHORT).await;
     let (other, _) = hold(&holder, "/other").await;
     let election = atomix.election("/e").await.unwrap();
@@ -127,7 +125,7 @@ async fn an_evicted_leader_has_its_time_and_keeps_its_other_grants() {
 
 #[tokio::test]
 async fn a_validity_counts_from_the_request_also_after_a_long_wait() {
-    let World { atomix, http, cluster: _cluster, .. } = MODE.world(1).await;
+    let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
     let first = hold(&session(&http, SHORT).await, "/l").await;
     // The wait is longer than this time to live, and the session sends nothing else.
     let waiter = session(&http, SHORT / 2).await;
@@ -145,7 +143,7 @@ async fn a_validity_counts_from_the_request_also_after_a_long_wait() {
 
 #[tokio::test]
 async fn a_gateway_without_a_leader_renews_nothing_and_a_lapsed_grant_stays_lost() {
-    let World { http, mut cluster, .. } = MODE.world(1).await;
+    let World { http, mut cluster, .. } = World::new(1).await;
     let holder = session(&http, SHORT / 2).await;
     hold(&holder, "/l").await;
     cluster.freeze(0).unwrap();

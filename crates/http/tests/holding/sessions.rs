@@ -4,13 +4,12 @@ use atomix::{Right, SessionId, new_token};
 use atomix_http::Limits;
 use serde_json::json;
 
-use super::MODE;
-use crate::holding::{CURRENT, LONG, Mode, eventually, numbered_session, session, until};
+use super::{CURRENT, LONG, eventually, numbered_session, session, until};
 use crate::support::World;
 
 #[tokio::test]
 async fn closing_frees_all_at_once_and_another_server_does_not_take_a_session_for_ended() {
-    let world = MODE.world(1).await;
+    let world = World::new(1).await;
     let opened = world.http.post("/v1/sessions", json!({"ttl_ms": LONG, "label": "nightly"})).await.ok();
     let id = opened["session"].as_str().unwrap();
     let holder = world.http.with("atomix-session", id);
@@ -20,11 +19,10 @@ async fn closing_frees_all_at_once_and_another_server_does_not_take_a_session_fo
     assert!(listed["holders"][0]["client"].as_str().unwrap().contains("HTTP: nightly"), "{listed}");
 
     let elsewhere = world.other_gateway().await.with("atomix-session", id);
-    if MODE == Mode::Bound {
-        assert_eq!(elsewhere.put(CURRENT, "").await.problem(), (421, "session-elsewhere"));
-        assert_eq!(elsewhere.delete(CURRENT).await.problem(), (421, "session-elsewhere"));
-    } else {
-        assert_eq!(elsewhere.put(CURRENT, "").await.ok()["grants"][0]["path"], "/l");
+    assert_eq!(elsewhere.put(CURRENT, "").await.ok()["grants"][0]["path"], "/l");
+    for mistyped in [id[1..].to_owned(), format!("1{}", &id[1..]), format!("{id}0")] {
+        let stray = world.http.with("atomix-session", &mistyped);
+        assert_eq!(stray.delete(CURRENT).await.problem(), (400, "malformed"));
     }
     let lock = world.atomix.lock("/l").await.unwrap();
     assert!(lock.try_lock().await.unwrap().is_none());
@@ -38,7 +36,7 @@ async fn closing_frees_all_at_once_and_another_server_does_not_take_a_session_fo
 
 #[tokio::test]
 async fn a_waiter_whose_session_ends_gets_no_grant() {
-    let World { atomix, http, gateway, cluster: _cluster } = MODE.world(1).await;
+    let World { atomix, http, gateway, cluster: _cluster } = World::new(1).await;
     let lock = atomix.lock("/l").await.unwrap();
     let guard = lock.lock().await.unwrap();
     for (end, problem) in
@@ -66,7 +64,7 @@ async fn a_waiter_whose_session_ends_gets_no_grant() {
 
 #[tokio::test]
 async fn a_session_outlasts_a_change_of_the_leader() {
-    let World { http, mut cluster, .. } = MODE.world(3).await;
+    let World { http, mut cluster, .. } = World::new(3).await;
     let holder = session(&http, LONG).await;
     let grant = holder.put("/v1/locks/holder/l", "").await.ok();
     cluster.kill(cluster.leader().await.unwrap()).await.unwrap();
@@ -81,7 +79,7 @@ async fn limits_have_clear_refusals() {
     limits.session_grants = 1;
     limits.wait_time = std::time::Duration::from_millis(20);
     let World { atomix, http, cluster: _cluster, .. } =
-        MODE.world_with(1, |gateway| gateway.limits(limits)).await;
+        World::with(1, |gateway| gateway.limits(limits)).await;
     let label = "x".repeat(129);
     for wrong in [json!({"ttl_ms": 0}), json!({"ttl_ms": u64::MAX}), json!({"label": label}), json!([1, 2])] {
         assert_eq!(http.post("/v1/sessions", wrong).await.problem(), (400, "malformed"));
@@ -102,7 +100,7 @@ async fn limits_have_clear_refusals() {
 
 #[tokio::test]
 async fn a_session_has_the_rights_of_its_caller_and_ends_with_them() {
-    let World { atomix, http, cluster, .. } = MODE.world(1).await;
+    let World { atomix, http, cluster, .. } = World::new(1).await;
     let tokens = [(); 4].map(|()| new_token().unwrap());
     let rules = atomix.permissions().await.unwrap();
     let mut ids = Vec::new();
@@ -142,7 +140,7 @@ async fn a_session_that_the_cluster_has_ended_frees_its_place_but_not_its_grants
     let mut limits = Limits::default();
     limits.sessions = 1;
     let World { atomix, http, cluster: _cluster, .. } =
-        MODE.world_with(1, |gateway| gateway.limits(limits)).await;
+        World::with(1, |gateway| gateway.limits(limits)).await;
     let (holder, number) = numbered_session(&http, LONG).await;
     holder.put("/v1/locks/holder/l", "").await.ok();
     drop(atomix.end_session(SessionId(number)).await.unwrap());
@@ -156,7 +154,7 @@ async fn one_token_gets_half_of_the_sessions() {
     let mut limits = Limits::default();
     limits.sessions = 4;
     let World { atomix, http, cluster: _cluster, .. } =
-        MODE.world_with(1, |gateway| gateway.limits(limits)).await;
+        World::with(1, |gateway| gateway.limits(limits)).await;
     let tokens = [(); 2].map(|()| new_token().unwrap());
     let rules = atomix.permissions().await.unwrap();
     for (name, token) in ["greedy", "other"].into_iter().zip(&tokens) {
@@ -178,7 +176,7 @@ async fn one_token_gets_half_of_the_sessions() {
 async fn a_program_in_a_crash_loop_leaves_sessions_for_others() {
     let mut limits = Limits::default();
     limits.sessions = 8;
-    let World { http, cluster: _cluster, .. } = MODE.world_with(1, |gateway| gateway.limits(limits)).await;
+    let World { http, cluster: _cluster, .. } = World::with(1, |gateway| gateway.limits(limits)).await;
     let crashing = json!({"ttl_ms": LONG, "program": "crashing"});
     for _ in 0..7 {
         http.post("/v1/sessions", &crashing).await.ok();

@@ -4,14 +4,14 @@ use std::time::{Duration, Instant};
 
 use atomix::queue::Returned;
 use atomix::{DistributedQueue, DistributedTaskQueue, QueueSettings};
+use atomix_http::Limits;
 use axum::body::Body;
 use axum::http::Request;
 use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
 use serde_json::{Value, json};
 
-use super::MODE;
-use crate::holding::{CURRENT, LONG, Mode, SHORT, eventually, session, until, until_waiters, valid_until};
+use super::{CURRENT, LONG, SHORT, eventually, session, until, until_waiters, valid_until};
 use crate::support::{Http, Reply, World};
 
 type Tasks = DistributedTaskQueue<u32>;
@@ -26,7 +26,7 @@ async fn report(worker: &Http, verb: &str, grant: &Value, body: Value) -> Reply 
 
 #[tokio::test]
 async fn a_take_and_its_result_can_be_repeated() {
-    let World { atomix, http, cluster: _cluster, .. } = MODE.world(1).await;
+    let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
     let tasks: Tasks = atomix.task_queue("/t", QueueSettings::default()).await.unwrap();
     tasks.submit_all([1, 2, 3]).await.unwrap();
     let worker = session(&http, LONG).await;
@@ -63,7 +63,7 @@ async fn a_take_and_its_result_can_be_repeated() {
 
 #[tokio::test]
 async fn a_poll_that_has_ended_takes_nothing() {
-    let World { atomix, http, cluster: _cluster, .. } = MODE.world(1).await;
+    let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
     let tasks: Tasks = atomix.task_queue("/t", QueueSettings::default().attempts(1)).await.unwrap();
     let worker = session(&http, LONG).await;
     assert_eq!(worker.with("idempotency-key", "a").post("/v1/tasks/take/t?wait_ms=20", "").await.status, 204);
@@ -79,7 +79,7 @@ async fn a_poll_that_has_ended_takes_nothing() {
 
 #[tokio::test]
 async fn a_poll_ends_with_its_queue_and_the_next_one_finds_the_new_queue() {
-    let World { atomix, http, cluster: _cluster, .. } = MODE.world(1).await;
+    let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
     let worker = session(&http, LONG).await;
     let delete = async {
         until_waiters(&atomix, "/t", 1).await;
@@ -92,7 +92,7 @@ async fn a_poll_ends_with_its_queue_and_the_next_one_finds_the_new_queue() {
 
 #[tokio::test]
 async fn l25_a_validity_ends_before_the_patience_and_a_late_result_does_not_count() {
-    let World { atomix, http, cluster: _cluster, .. } = MODE.world(1).await;
+    let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
     let settings = QueueSettings::default().patience(Duration::from_millis(400));
     let tasks: Tasks =
         atomix.task_queue("/t", settings.backoff(Duration::ZERO, Duration::ZERO)).await.unwrap();
@@ -116,7 +116,7 @@ async fn l25_a_validity_ends_before_the_patience_and_a_late_result_does_not_coun
 
 #[tokio::test]
 async fn the_task_of_a_silent_worker_returns_after_its_validity_as_a_failed_attempt() {
-    let World { atomix, http, cluster: _cluster, .. } = MODE.world(1).await;
+    let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
     let settings = QueueSettings::default().backoff(Duration::ZERO, Duration::ZERO);
     let tasks: Tasks = atomix.task_queue("/t", settings).await.unwrap();
     tasks.submit(&7).await.unwrap();
@@ -130,7 +130,7 @@ async fn the_task_of_a_silent_worker_returns_after_its_validity_as_a_failed_atte
 
 #[tokio::test]
 async fn an_item_stays_in_its_queue_until_it_is_done() {
-    let World { atomix, http, cluster: _cluster, .. } = MODE.world(1).await;
+    let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
     let queue: DistributedQueue<u32> = atomix.queue("/q").await.unwrap();
     let worker = session(&http, LONG).await;
     let take =
@@ -152,7 +152,7 @@ async fn an_item_stays_in_its_queue_until_it_is_done() {
 
 #[tokio::test]
 async fn a_late_copy_of_an_empty_take_takes_nothing() {
-    let World { http, cluster: _cluster, .. } = MODE.world(1).await;
+    let World { http, cluster: _cluster, .. } = World::new(1).await;
     let worker = session(&http, LONG).await;
     for (key, wait_ms) in [("a", 0), ("b", 20)] {
         let uri = format!("/v1/tasks/take/t?wait_ms={wait_ms}");
@@ -167,7 +167,7 @@ async fn a_late_copy_of_an_empty_take_takes_nothing() {
 
 #[tokio::test]
 async fn an_item_that_the_caller_has_not_seen_uses_up_no_attempt() {
-    let World { atomix, http, gateway, cluster: _cluster } = MODE.world(1).await;
+    let World { atomix, http, gateway, cluster: _cluster } = World::new(1).await;
     let _settings: Tasks = atomix.task_queue("/q", QueueSettings::default().attempts(1)).await.unwrap();
     let queue: DistributedQueue<u32> = atomix.queue("/q").await.unwrap();
     let opened = http.post("/v1/sessions", json!({"ttl_ms": LONG})).await.ok();
@@ -196,7 +196,7 @@ async fn an_item_that_the_caller_has_not_seen_uses_up_no_attempt() {
 
 #[tokio::test]
 async fn an_item_is_lost_after_the_patience_of_its_queue() {
-    let World { atomix, http, cluster: _cluster, .. } = MODE.world(1).await;
+    let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
     let settings = QueueSettings::default().patience(Duration::from_millis(400));
     let _settings: Tasks = atomix.task_queue("/q", settings).await.unwrap();
     http.post("/v1/queues/push/q", 7).await.ok();
@@ -211,7 +211,9 @@ async fn an_item_is_lost_after_the_patience_of_its_queue() {
 
 #[tokio::test]
 async fn a_repeated_result_gets_a_late_answer_and_is_unknown_without_its_session() {
-    let world = MODE.impatient_world().await;
+    let mut limits = Limits::default();
+    limits.operation_time = Duration::from_secs(2);
+    let world = World::with(1, |gateway| gateway.limits(limits)).await;
     let elsewhere = world.other_gateway().await;
     let World { http, mut cluster, .. } = world;
     http.post("/v1/tasks/submit/t", 7).await.ok();
@@ -229,9 +231,7 @@ async fn a_repeated_result_gets_a_late_answer_and_is_unknown_without_its_session
     until(async || Some(done(&worker).await).filter(|reply| reply.status != 504)).await.ok();
 
     worker.delete(CURRENT).await.ok();
-    let ended = (410, "session-ended");
-    let elsewhere = if MODE == Mode::Bound { (421, "session-elsewhere") } else { ended };
-    for (reply, problem) in [(done(&worker).await, ended), (done(&stray).await, elsewhere)] {
-        assert_eq!((reply.problem(), &reply.json["effect"]), (problem, &json!("unknown")));
+    for reply in [done(&worker).await, done(&stray).await] {
+        assert_eq!((reply.problem(), &reply.json["effect"]), ((410, "session-ended"), &json!("unknown")));
     }
 }

@@ -18,7 +18,7 @@ use utoipa_axum::routes;
 use self::schema::TransactionBody;
 use crate::callers::{Caller, Client};
 use crate::gateway::Routes;
-use crate::problem::{Code, Problem, Result};
+use crate::problem::{Code, Problem, Reason, Result};
 use crate::request::idempotency::{Writes, is_replay};
 use crate::request::json::{Data, Json};
 use crate::request::{Fence, FenceHeader, NoParams};
@@ -118,12 +118,7 @@ fn done(report: &Report, keyed: Option<&KeyedRequest>) -> Response {
 
 /// Prefixes a problem's message with the part of the transaction that caused it.
 fn blame(place: &Place, problem: Problem) -> Problem {
-    if problem.code == Code::NeedsUpgrade && place.completes_task() {
-        let remedy = "completing a task in a transaction requires Atomix 0.1.4 or later: update every \
-            server and then finish the cluster upgrade";
-        return Problem::new(problem.code, format!("{place}: {remedy}"));
-    }
-    Problem::new(problem.code, format!("{place}: {}", problem.detail))
+    Problem { detail: format!("{place}: {}", problem.detail), ..problem }
 }
 
 impl<'a> Run<'a> {
@@ -174,8 +169,9 @@ impl<'a> Run<'a> {
                     "not done: this read kept conflicting with concurrent writes; retry, or move it to \
                      a read-only transaction",
                 ),
-                TransactionError::Refused(_, reason) => {
-                    Problem::new(Code::Refused, format!("not done: {reason}; nothing was changed"))
+                TransactionError::Refused(_, ref refusal) => {
+                    Problem::new(Code::Refused, format!("not done: {refusal}; nothing was changed"))
+                        .because(Reason::of(&error))
                 }
                 TransactionError::Failed(_, error) => client.explain(&place.path, error.into()),
                 error => error.into(),

@@ -8,14 +8,14 @@
 //! | 16 | The session's number |
 //! | 4 | A quarter of the session's TTL, in milliseconds |
 //! | 24 | The secret |
-//! | 4 | A checksum, which distinguishes the ID from that of a bound session |
+//! | 4 | A checksum, which detects a mistyped ID |
 
 use std::time::Duration;
 
 use atomix::SessionId;
 use atomix::resource::delegation::{Key, digest};
 
-use crate::holding::session_request::random;
+use crate::holding::opening::random;
 use crate::json::milliseconds;
 use crate::problem::Result;
 
@@ -41,8 +41,8 @@ impl Id {
         Ok(format!("{text}{}", checksum(&text)))
     }
 
-    /// Parses a session ID. `identity` identifies the caller that sent it. Returns `None` if `id` isn't the
-    /// ID of a delegated session.
+    /// Parses a session ID. `identity` identifies the caller that sent it. Returns `None` if `id` isn't a
+    /// valid ID.
     pub(super) fn read(id: &str, identity: &str) -> Option<Self> {
         let (text, _) = id.split_at_checked(CHECKED).filter(|(text, sum)| checksum(text) == *sum)?;
         let number = |digits| u64::from_str_radix(text.get(digits)?, 16).ok();

@@ -22,9 +22,9 @@ use tokio::time::timeout;
 
 use self::id::Id;
 use super::grant::{Cause, Ending, Grant, Kind, LostGrant, Renewal, shorten_for_drift};
+use super::opening::{Connection, Opened};
 use super::refusals;
 use super::rejection::Rejection;
-use super::session_request::{Connection, Opened};
 use crate::callers::{Caller, Client};
 use crate::json::milliseconds;
 use crate::problem::{Code, Problem, Result};
@@ -35,7 +35,7 @@ const RECONNECTION: Duration = Duration::from_secs(2);
 
 /// Turns a connection's session into a delegated session, and drops the connection.
 pub(super) async fn open(caller: &Caller, connection: Connection) -> Result<Opened> {
-    let Connection { cluster, ttl, permit, .. } = &connection;
+    let Connection { cluster, ttl, account, .. } = &connection;
     let (sessions, identity) = (&caller.shared.sessions, caller.identity());
     // Connect the client that will carry this session's requests first. Otherwise, a caller at its session
     // limit could open this session but never be able to use it.
@@ -43,12 +43,12 @@ pub(super) async fn open(caller: &Caller, connection: Connection) -> Result<Open
     let id = Id::make(cluster.id(), *ttl)?;
     let Id { key, .. } = Id::read(&id, &identity).expect("a newly created session ID should be valid");
     let max = caller.shared.limits.sessions;
-    let share = permit.account.share_of(max);
+    let share = account.share_of(max);
     let terms = Terms {
         secret: key.secret,
         caller: key.caller,
         ttl_ms: milliseconds(*ttl),
-        origin: Origin { gateway: sessions.gateway, caller: permit.account.number },
+        origin: Origin { gateway: sessions.gateway, caller: account.number },
         gateway_sessions: max as u64,
         caller_sessions: share as u64,
     };
@@ -67,7 +67,7 @@ pub(super) async fn open(caller: &Caller, connection: Connection) -> Result<Open
     }
 }
 
-/// One HTTP request in a delegated session.
+/// One HTTP request in the session that its `Atomix-Session` header identifies.
 pub(in crate::holding) struct SessionRequest {
     caller: Caller,
     id: Id,
@@ -109,7 +109,7 @@ fn in_doubt(problem: Problem) -> Problem {
 }
 
 impl SessionRequest {
-    /// Starts a request in the session `id`, or returns `None` if that isn't the ID of a delegated session.
+    /// Starts a request in the session `id`, or returns `None` if that isn't a valid ID.
     pub(super) fn of(id: &str, caller: Caller) -> Option<Self> {
         Some(SessionRequest { id: Id::read(id, &caller.identity())?, caller })
     }
@@ -134,6 +134,7 @@ impl SessionRequest {
         Ok(sent.await.map_err(in_doubt)?.answer)
     }
 
+    /// Renews the session and everything that it holds.
     pub(super) async fn renew(&self) -> Result<Renewal> {
         let contact = self.contact().await?;
         let Reply { answer, sent, .. } = tokio::select! {
@@ -156,10 +157,12 @@ impl SessionRequest {
         })
     }
 
+    /// Ends the session and releases everything that it holds.
     pub(super) async fn close(&self) -> Result<()> {
         self.send("", Action::Close).await.map(drop)
     }
 
+    /// Cancels a request that is still waiting.
     pub(super) async fn withdraw(&self, kind: Kind, path: &str) -> Result<(), Rejection> {
         match self.send(path, Action::Withdraw(kinds::name(kind, path, None))).await? {
             Answer::StillHeld(number) => Err(refusals::held(number, path)),
@@ -167,6 +170,8 @@ impl SessionRequest {
         }
     }
 
+    /// Releases a grant, or reports the result of an item or task. A release succeeds even if the grant is
+    /// already gone.
     pub(super) async fn end(
         &self,
         kind: Kind,
@@ -196,6 +201,7 @@ impl SessionRequest {
         Err(problem.into())
     }
 
+    /// Extends a task's visibility timeout.
     pub(super) async fn extend(&self, path: &str, number: u64, by: Duration) -> Result<Grant> {
         let contact = self.contact().await?;
         let call = Call::of(&Extend { request: REQUEST, by_ms: milliseconds(by) });
