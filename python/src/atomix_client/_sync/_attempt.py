@@ -204,8 +204,6 @@ class AttemptWithin(Within):
 
         If you no longer own the task, the commit raises `Lost` and changes nothing. The transaction's writes
         therefore take effect exactly once for this task, even if its handler runs several times.
-
-        The servers must run Atomix 0.1.4 or later.
         """
         if self._attempt._holding.is_inherited:
             raise self._attempt._lost()

@@ -74,8 +74,7 @@ class TaskQueue(Handle, Generic[V]):
             group: The name of a task group. Tasks in the same group run one at a time, in the order in which
                 they were submitted.
             headers: Metadata for the handler, such as a trace context.
-            keep_outcome: Whether to record the task's outcome, so that any client can `wait` for it. The
-                cluster must have finished upgrading to Atomix 0.1.5 or later.
+            keep_outcome: Whether to record the task's outcome, so that any client can `wait` for it.
 
         Returns:
             The ID of the task, and whether the task is new or a duplicate.
@@ -87,17 +86,7 @@ class TaskQueue(Handle, Generic[V]):
         query = {"delay_ms": milliseconds(delay), **_options(priority, key, rerun, group, headers)}
         query["keep_outcome"] = keep_outcome or None
         request = Request("POST", f"tasks/submit{self.path}", query, self._codec.encode(task))
-        try:
-            return write(self._link, request, lambda reply: Submitted(reply.data["id"], reply.data["is_new"]))
-        except NotDone as error:
-            # This must match the text that older servers send, so never reword it.
-            if error.code == "malformed" and "unknown field `keep_outcome`" in str(error):
-                advice = (
-                    "the task wasn't submitted, because waiting for its outcome requires servers that run "
-                    "Atomix 0.1.5 or later"
-                )
-                raise NotDone(advice, "needs-upgrade") from error
-            raise
+        return write(self._link, request, lambda reply: Submitted(reply.data["id"], reply.data["is_new"]))
 
     def submit_and_wait(
         self,
@@ -118,7 +107,7 @@ class TaskQueue(Handle, Generic[V]):
         the same `key`, this method waits for the existing task.
 
         The outcome doesn't include the handler's return value. If you need a result, have the handler store
-        it in a map. The cluster must have finished upgrading to Atomix 0.1.5 or later.
+        it in a map.
 
         Raises:
             TimeoutError: The task didn't finish within `timeout`. It remains in the queue.

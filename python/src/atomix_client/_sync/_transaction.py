@@ -97,16 +97,9 @@ class Transaction:
             holding.is_completing = True
         try:
             return write(self._link, request, self._conclude)
-        except (NotDone, Lost) as error:
+        except (NotDone, Lost):
             for holding in fresh:
                 holding.is_completing = False
-            # This must match the text that older servers send, so never reword it.
-            if error.code == "malformed" and 'no operation "tasks done"' in str(error):
-                raise NotDone(
-                    "completing a task in a transaction requires servers that run Atomix 0.1.4 or "
-                    f"later: {error}",
-                    "needs-upgrade",
-                ) from None
             raise
 
     def __enter__(self) -> "Transaction":
