@@ -147,20 +147,8 @@ impl Caller {
     where
         Store: Apply<O>,
     {
-        self.command_if_known(command).await?.ok_or_else(refusals::servers_lack_the_store)
-    }
-
-    /// Like [`Caller::command`], but returns `None` if the command wasn't applied because some servers don't
-    /// support it.
-    pub(super) async fn command_if_known<O: Operation>(
-        &self,
-        command: &O,
-    ) -> Result<Option<(Index, O::Reply)>>
-    where
-        Store: Apply<O>,
-    {
-        let done = self.writer.call(|store| store.command(command)).await?;
-        Ok(done.inspect(|(index, _)| self.local.note_shown(*index)))
+        let done = self.writer.call(|store| store.command(command)).await;
+        done.inspect(|(index, _)| self.local.note_shown(*index))
     }
 
     /// Returns a view for a linearizable read. It includes every write that completed before this call.
@@ -217,7 +205,6 @@ async fn serve_reads(
     let mut batch = Vec::new();
     while waiting.recv_many(&mut batch, usize::MAX).await > 0 {
         let answer = link.call(|store| store.query(&Barrier {}, Consistency::Linearizable)).await;
-        let answer = answer.and_then(|answer| answer.ok_or_else(refusals::servers_lack_the_store));
         if answer.as_ref().err().is_none_or(refusals::is_denial) {
             *verdict.lock() = Some((answer.clone().map(drop), Instant::now()));
         }
@@ -252,12 +239,11 @@ impl Link {
         Link { builder, servers, open: OnDemand::new(|open| *open.states.borrow() == ClientState::Ended) }
     }
 
-    /// Performs an operation on the store, connecting first if necessary. Returns `None` if some servers
-    /// don't support the operation.
+    /// Performs an operation on the store, connecting first if necessary.
     async fn call<T: serde::de::DeserializeOwned>(
         &self,
         call: impl Fn(&Handle<Store>) -> Call<T>,
-    ) -> Result<Option<(Index, T)>> {
+    ) -> Result<(Index, T)> {
         let mut may_repeat = true;
         loop {
             let open = match self.open.present() {
@@ -276,10 +262,7 @@ impl Link {
                 ) if std::mem::take(&mut may_repeat) => {
                     self.open.discard(&open);
                 }
-                Err(ResourceError::NotUnderstood { .. } | ResourceError::NotDone(NotDone::UnknownKind)) => {
-                    return Ok(None);
-                }
-                outcome => return outcome.map(Some).map_err(|error| refusals::of_client(error.into())),
+                outcome => return outcome.map_err(|error| refusals::of_client(error.into())),
             }
         }
     }

@@ -8,8 +8,8 @@ use atomix::{Denial, Error, NotDone, ResourceError};
 use tonic::{Code, Status};
 
 use crate::PATH;
+use crate::store::MANY_KEYS;
 use crate::store::op::Refusal;
-use crate::store::{MANY_KEYS, MAX_KEYS};
 
 /// Returns an error that etcd also has. `text` must match etcd's message.
 pub(super) fn known(code: Code, text: &str) -> Status {
@@ -55,22 +55,11 @@ pub(super) fn invalid_token() -> Status {
     known(Code::Unauthenticated, "invalid auth token")
 }
 
-pub(super) fn servers_lack_the_store() -> Status {
+fn servers_lack_the_store() -> Status {
     own(
         Code::Unavailable,
         "some servers don't support the etcd key space: run a build with the `etcd` feature on every \
-         server",
-    )
-}
-
-pub(super) fn too_many_keys_for_earlier_servers() -> Status {
-    let limit = format!(
-        "writes and leases are limited to {MAX_KEYS} keys each until the cluster's upgrade is \
-            finished"
-    );
-    own(
-        Code::ResourceExhausted,
-        format!("{limit}, so nothing was done; use fewer keys or finish the upgrade"),
+         server, and run `atomix upgrade finish` if an upgrade is on hold",
     )
 }
 

@@ -101,7 +101,7 @@ fn explain<T>(outcome: Result<(atomix::Index, Result<T, Refusal>), ResourceError
         Err(ResourceError::NotUnderstood { .. }) => {
             format!(
                 "a lease has more than {MAX_KEYS} keys, which this cluster doesn't support until its \
-                 upgrade is finished: finish the upgrade, then run the import again"
+                 upgrade is finished: run `atomix upgrade finish`, then run the import again"
             )
         }
         Ok((_, Err(refusal))) => format!("the source sent data that isn't valid for etcd: {refusal:?}"),

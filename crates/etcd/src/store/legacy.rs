@@ -1,5 +1,4 @@
-//! Enforces the limits of older releases, so that their logs replay identically and their servers can share a
-//! cluster with this one.
+//! Enforces the limits of older releases, so that their logs replay identically.
 
 use atomix::resource::{Context, Feature};
 

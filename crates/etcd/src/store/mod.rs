@@ -41,5 +41,6 @@ pub const PATH: &str = "/.atomix/etcd";
 ///
 /// Each full KiB in a key or a compared value counts as one additional key.
 pub(crate) const MANY_KEYS: usize = 1_000_000;
-/// The lower limit that replaces `MANY_KEYS` in the commands that 0.1.2 servers also support.
+/// The lower limit that replaces `MANY_KEYS` in the original commands, such as `Write`. Logs contain those
+/// commands, so the limit must never change.
 pub(crate) const MAX_KEYS: usize = 25_000;

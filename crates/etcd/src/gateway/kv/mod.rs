@@ -12,7 +12,7 @@ pub(super) use self::steps::span;
 use super::call::{CallContext, in_background};
 use super::local::View;
 use super::{Result, refusals, reply_budget};
-use crate::store::op::{Compact, Done, Output, Refusal, Remove, RemoveMany, Write, WriteMany};
+use crate::store::op::{Compact, Done, Output, Refusal, RemoveMany, WriteMany};
 use crate::store::txn::{Detail, Step, Txn};
 use crate::store::{Budget, Finished};
 use crate::wire::messages::{
@@ -112,25 +112,12 @@ pub(super) async fn run(call: &CallContext, txn: &Txn, is_serializable: bool) ->
 }
 
 /// Sends a transaction as a command.
-///
-/// The command that 0.1.2 servers also support is tried first. The variant with the higher key limit is sent
-/// only if the store rejects the transaction as too large.
 async fn write(call: &CallContext, txn: &Txn) -> Result<(atomix::Index, std::result::Result<Done, Refusal>)> {
-    let (caller, quota) = (&call.caller, call.shared.quota());
-    let usual = if txn.has_puts() {
-        caller.command(&Write { txn: txn.clone(), quota }).await?
+    if txn.has_puts() {
+        call.caller.command(&WriteMany { txn: txn.clone(), quota: call.shared.quota() }).await
     } else {
-        caller.command(&Remove { txn: txn.clone() }).await?
-    };
-    if !matches!(usual.1, Err(Refusal::TooManyKeys | Refusal::LeaseFull)) {
-        return Ok(usual);
+        call.caller.command(&RemoveMany { txn: txn.clone() }).await
     }
-    let large = if txn.has_puts() {
-        caller.command_if_known(&WriteMany { txn: txn.clone(), quota }).await?
-    } else {
-        caller.command_if_known(&RemoveMany { txn: txn.clone() }).await?
-    };
-    large.ok_or_else(refusals::too_many_keys_for_earlier_servers)
 }
 
 /// Converts a command's response into the final result, or returns the response as an error if it contains

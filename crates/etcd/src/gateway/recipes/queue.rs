@@ -12,7 +12,6 @@ use tonic::Status;
 use super::{changed, contenders, deletion, if_created, put, run};
 use crate::gateway::call::{CallContext, in_background};
 use crate::gateway::{Result, leases, refusals};
-use crate::store::op::RemoveMany;
 use crate::store::txn::{Block, Condition, Detail, NO_LEASE, Operand, Put, Read, Relation, Span, Step, Txn};
 use crate::wire::messages::{LeaderKey, LeaseGrantRequest};
 
@@ -58,13 +57,8 @@ impl QueuedKey {
         };
         let if_last =
             |step| Block { conditions: vec![is_last.clone()], success: vec![step], failure: vec![] };
-        // A 0.1.2 gateway answers a retried call without writing the key, so the key at the head of the queue
-        // could be in use even though our write is the latest. Send this deletion as `RemoveMany`, which is
-        // rejected while the cluster has 0.1.2 servers. The fallback below never deletes the head.
-        let anywhere = RemoveMany { txn: Txn { blocks: vec![if_last(deletion(key.clone()))] } };
-        if !may_be_held && call.caller.command_if_known(&anywhere).await?.is_some() {
-            call.shared.written.notify_one();
-            return Ok(());
+        if !may_be_held {
+            return run(&call, &Txn { blocks: vec![if_last(deletion(key))] }).await.map(drop);
         }
         let is_head = Condition {
             span: contenders(&name),
