@@ -10,7 +10,7 @@ use atomix::resource::Registry;
 use atomix_service::internal::variables::Reader;
 use clap::{ArgMatches, FromArgMatches};
 
-use crate::args::{Command, as_released, command_line, move_after_command};
+use crate::args::{Command, command_line, move_after_command};
 use crate::exit::{Exit, Failure, Result, denial, failure, print_failure};
 use crate::operations::{backup, cert, doctor, log, member, permit, session, status, upgrade};
 use crate::output::{stderr, warnings};
@@ -97,9 +97,7 @@ pub fn check_arguments(words: &[String]) -> Result<(), String> {
 fn parse(words: Vec<OsString>) -> Result<ArgMatches, clap::Error> {
     let atomix = command_line();
     let words = move_after_command(&atomix, words);
-    atomix
-        .try_get_matches_from(&words)
-        .or_else(|error| as_released().try_get_matches_from(words).or(Err(error)))
+    atomix.try_get_matches_from(words)
 }
 
 /// A callback that adds an application's custom resource types to the registry.

@@ -31,7 +31,7 @@ use clap::{Args, CommandFactory, Parser};
 
 pub(crate) use self::backup::Backup;
 pub(crate) use self::global::move_after_command;
-pub(crate) use self::output::{Output, as_released};
+pub(crate) use self::output::Output;
 use self::values::{addresses, duration};
 pub(crate) use self::{
     access::*, coordination::*, data::*, doctor::*, etcd::*, list::*, log::*, member::*, revocation::*,

@@ -63,14 +63,6 @@ pub(super) fn with_option(mut command: clap::Command, path: &str) -> clap::Comma
     })
 }
 
-/// Returns a fallback parser in which `map put` treats `-o` and `--output` as the value to store, as it did
-/// before 0.1.3.
-pub(crate) fn as_released() -> clap::Command {
-    let without =
-        |put: clap::Command| put.mut_arg("output", |output| output.short(None).long("unused-output"));
-    super::command_line().mut_subcommand("map", |map| map.mut_subcommand("put", without))
-}
-
 fn is_json_for_output(arg: &clap::Arg) -> bool {
     arg.get_id() == "json" && arg.get_help().is_some_and(|help| help.to_string().starts_with("Print JSON"))
 }

@@ -46,6 +46,6 @@ pub(super) async fn allow_input(builder: AtomixBuilder, cluster: &Cluster) -> Re
             return Ok(builder.command_bytes(limit));
         }
     }
-    // No server reported its limit (servers older than 0.1.4 never do), so let the leader check the size.
+    // No server reported its limit, so let the leader check the size.
     Ok(builder.command_bytes(COMMAND_BYTES_MAX))
 }

@@ -318,10 +318,6 @@ fn resource(error: &ResourceError) -> (Exit, &'static str) {
         ResourceError::NotDone(NotDone::OverQuota) => {
             "nothing was changed; `atomix list --sort bytes` finds the largest resources"
         }
-        ResourceError::NotUnderstood { .. } => {
-            "if all servers already run the new version, the upgrade may be on hold: run `atomix upgrade finish` to \
-             enable the new features, after which you can no longer roll back"
-        }
         ResourceError::InUse(_) => {
             "if its holders are still working, let them finish (`atomix holders` lists them); otherwise use --force to revoke what they hold and delete it"
         }

@@ -2,7 +2,7 @@
 
 use atomix::permissions::{ANONYMOUS, Listing, PATH, Rule};
 use atomix::resource::CallError;
-use atomix::{Atomix, DistributedPermissions, Error, ResourceError, Right, SessionEnd, new_token};
+use atomix::{Atomix, DistributedPermissions, Right, SessionEnd, new_token};
 use serde_json::{Value, json};
 
 use crate::args::{Cluster, ClusterQuery, LockoutGuard, Permit, PermitToken, Rules, rights};
@@ -70,16 +70,7 @@ async fn with<T>(
     cluster: &Cluster,
     command: impl AsyncFnOnce(&Atomix, DistributedPermissions) -> Result<T>,
 ) -> Result<T> {
-    session::with(cluster, async |atomix| match atomix.permissions().await {
-        Err(Error::Resource(ResourceError::UnknownKind(_))) => {
-            bail!(
-                "permissions require a newer version on all servers: run `atomix upgrade status` to see \
-                 whether you need to upgrade a server, start one, or finish a held upgrade"
-            )
-        }
-        permissions => command(atomix, permissions?).await,
-    })
-    .await
+    session::with(cluster, async |atomix| command(atomix, atomix.permissions().await?).await).await
 }
 
 async fn add(atomix: &Atomix, all: &DistributedPermissions, rules: &Rules, added: Vec<Rule>) -> Result {

@@ -7,7 +7,6 @@ use serde_json::{Value, json};
 use crate::args::{ClusterQuery, Session, SessionOrder};
 use crate::client::session;
 use crate::exit::{Result, failure, note, say};
-use crate::legacy::explain_version;
 use crate::output::clients::{
     CLIENT_HEADS, activity, client_cells, client_name, elapsed, json_line, participant_json,
 };
@@ -31,8 +30,7 @@ async fn list(
 ) -> Result {
     let mut sessions = session::with(cluster, async |atomix| {
         let own = atomix.session().await?.id();
-        let (mut sessions, are_all) =
-            tokio::try_join!(atomix.sessions(), atomix.sees_all_sessions()).map_err(explain_version)?;
+        let (mut sessions, are_all) = tokio::try_join!(atomix.sessions(), atomix.sees_all_sessions())?;
         if !are_all {
             note(
                 "showing only the sessions that have this client's name: to see the others, you need the \
@@ -67,8 +65,7 @@ async fn list(
 }
 
 async fn show(id: SessionId, ClusterQuery { cluster, json }: &ClusterQuery) -> Result {
-    let found =
-        session::with(cluster, async |atomix| atomix.session_details(id).await.map_err(explain_version));
+    let found = session::with(cluster, async |atomix| Ok(atomix.session_details(id).await?));
     let causes = "either the session has ended, or it belongs to another client and you don't have the `manage` \
          permission at /";
     let details = found.await?.ok_or_else(|| failure!("can't show session {id}: {causes}"))?;
@@ -113,10 +110,7 @@ fn as_text(SessionDetails { summary, participants, .. }: &SessionDetails) -> Str
         facts.row(["reported version", &text(&reported.version)]);
         facts.row(["reported label", &text(&reported.label)]);
     } else {
-        facts.row([
-            "reported",
-            "nothing (the client is running an older version or hasn't connected to this leader yet)",
-        ]);
+        facts.row(["reported", "nothing (the client hasn't connected to this leader yet)"]);
     }
     if participants.is_empty() {
         return format!("{facts}\nThe session isn't holding, waiting for, or watching anything.");

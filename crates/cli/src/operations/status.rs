@@ -102,7 +102,7 @@ fn version(counters: &[(String, u64)]) -> Option<String> {
     counters.iter().find(|(name, _)| name == "version_number").map(|(_, number)| format_version(*number))
 }
 
-/// Formats a numeric version. For example, 1003 becomes `0.1.3`.
+/// Formats a numeric version. For example, 2001 becomes `0.2.1`.
 pub(crate) fn format_version(number: u64) -> String {
     format!("{}.{}.{}", number / 1_000_000, number / 1_000 % 1_000, number % 1_000)
 }

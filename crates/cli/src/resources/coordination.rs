@@ -7,7 +7,7 @@ use atomix::coordination::latch::{self, DistributedCountDownLatch};
 use atomix::coordination::semaphore::{self, DistributedSemaphore};
 use atomix::coordination::{DistributedLeaderElection, Holder, Permit, ReadGuard, election};
 use atomix::resource::encoding::Any;
-use atomix::{Atomix, Error, LockError, LockGuard, ResourceError, SessionEnd};
+use atomix::{Atomix, Error, LockGuard, ResourceError, SessionEnd};
 use atomix_http::json::Data;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -16,7 +16,7 @@ use crate::args::{
     self, At, Barrier, Election, Latch, Lock, ResourceQuery, Semaphore, StatusQuery, WaitLimit,
 };
 use crate::client::session;
-use crate::exit::{Exit, Failure, Result, bail, ensure, failure, print, say};
+use crate::exit::{Exit, Result, bail, ensure, failure, print, say};
 use crate::job;
 use crate::legacy;
 use crate::output::stderr;
@@ -77,12 +77,6 @@ pub(super) async fn share(atomix: &Atomix, at: &At, wait: &WaitLimit) -> Result<
             let advice = "to use --shared, choose another path, or wait until no client is using this lock and \
                  then delete it";
             bail!("{} is a lock created by an older version, so it can't be shared; {advice}", at.path)
-        }
-        Err(Error::Resource(ResourceError::UnknownKind(_))) => {
-            bail!(
-                "--shared requires a newer version on all servers: upgrade them, or finish a held \
-                 upgrade; see `atomix upgrade status`"
-            )
         }
         lock => lock?,
     };
@@ -234,7 +228,7 @@ async fn campaign(at: &At, data: Option<&Any>, job: &args::Job) -> Result<u8> {
             client = Some(atomix.clone());
             let election = atomix.election(&at.path).await?;
             let mut elections = match data {
-                Some(data) => election.on_election_with(data).await.map_err(explain_version)?,
+                Some(data) => election.on_election_with(data).await?,
                 None => election.on_election().await?,
             };
             let leadership = announced(atomix, &at.path, elections.next()).await?;
@@ -258,16 +252,6 @@ async fn campaign(at: &At, data: Option<&Any>, job: &args::Job) -> Result<u8> {
             bail!(Interrupted, "interrupted");
         }
     }
-}
-
-fn explain_version(error: LockError) -> Failure {
-    if matches!(error, LockError::Resource(ResourceError::NotUnderstood { .. })) {
-        return failure!(
-            "--data requires a newer version on all servers: upgrade them, or finish a held upgrade; see \
-             `atomix upgrade status`"
-        );
-    }
-    error.into()
 }
 
 #[derive(Serialize)]

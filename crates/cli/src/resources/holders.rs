@@ -16,7 +16,6 @@ use tokio::time::{sleep, timeout};
 use crate::args::{At, HolderOrder, Holders};
 use crate::client::session;
 use crate::exit::{Result, note, say};
-use crate::legacy::{self, explain_version};
 use crate::output::clients::{activity, elapsed, json_line, participant_json, participant_table};
 use crate::output::stderr;
 use crate::output::text::name;
@@ -33,9 +32,7 @@ const MAX_PAUSE: Duration = Duration::from_secs(8);
 
 /// Runs `atomix holders`.
 pub(crate) async fn run(Holders { under, look, sort, limit }: &Holders) -> Result {
-    let found = session::with(&look.cluster, async |atomix| {
-        atomix.participants(under).await.map_err(explain_version)
-    });
+    let found = session::with(&look.cluster, async |atomix| Ok(atomix.participants(under).await?));
     let mut found = found.await?;
     match sort {
         HolderOrder::Path => {}
@@ -59,19 +56,18 @@ pub(crate) fn cut_to<T>(rows: &[T], limit: Option<usize>) -> &[T] {
     &rows[..shown]
 }
 
-/// The holders and waiters to show in a resource's status. Contains `None` if the servers are too old to list
-/// them.
-pub(crate) struct Participants(Option<Vec<Participant>>);
+/// The holders and waiters to show in a resource's status.
+pub(crate) struct Participants(Vec<Participant>);
 
 impl Participants {
     /// Reads the holders and waiters of a resource.
     pub(crate) async fn at(atomix: &Atomix, path: &str) -> Result<Self> {
-        legacy::participants(atomix, path).await.map(Participants)
+        Ok(Participants(atomix.participants_at(path).await?))
     }
 
     /// Appends a table of the holders and waiters to the text of a status.
     pub(crate) fn below(&self, text: String) -> String {
-        let found = self.0.as_deref().unwrap_or_default();
+        let found = &self.0;
         let Some(first) = found.first() else { return text };
         let (shown, rest) = found.split_at(found.len().min(MAX_STATUS_LINES));
         let text = format!("{text}\n\n{}", participant_table(shown, false));
@@ -88,9 +84,9 @@ impl Participants {
         struct StatusWithParticipants<T> {
             #[serde(flatten)]
             status: T,
-            participants: Option<Vec<Value>>,
+            participants: Vec<Value>,
         }
-        let participants = self.0.as_ref().map(|found| found.iter().map(participant_json).collect());
+        let participants = self.0.iter().map(participant_json).collect();
         json_line(&StatusWithParticipants { status, participants })
     }
 

@@ -14,7 +14,7 @@ async fn options_may_stand_before_the_command() {
     assert_eq!(shell.out(&format!("-o json map --cluster {all} get /users ada")).await, "\"1\"\n");
     shell.run(&format!("--cluster {all} --token-file missing status")).await.check(2, &["token file"]);
     for value in ["-o", "--output", "--output=json"] {
-        shell.out(&format!("map put /users option {value} --cluster {all}")).await;
+        shell.out(&format!("map put --cluster {all} /users option -- {value}")).await;
         assert_eq!(shell.out(&format!("map get /users option --cluster {all}")).await.trim(), value);
     }
     shell.out(&format!("--cluster {all} cert init prod")).await;

@@ -110,8 +110,8 @@ impl Operator {
         status::query_one(&(self.without_token)()?, address, STATUS_TIMEOUT).await.or(Err(failure))
     }
 
-    /// Rejects a new server whose version is too old for the features that the cluster uses. A server that asks
-    /// to join also detects this itself and stops.
+    /// Rejects a new server whose version is too old for the features that the cluster uses. Such a server
+    /// would also detect this itself and stop.
     ///
     /// The check passes if either server doesn't respond, because later steps will report that.
     pub(super) async fn check_version(&self, address: &str, view: &View) -> Result {

@@ -48,8 +48,8 @@ fn value(task: &Task) -> String {
     task.task.as_ref().map_or_else(|error| format!("({error})"), |value| shown(value, false))
 }
 
-/// Returns the task's last error message. Workers running 0.1.1 or older report no message, so this falls
-/// back to the reason why the task was returned.
+/// Returns the task's last error message. If no worker reported one, this falls back to the reason why the
+/// task was returned.
 fn last_error(task: &Task) -> Option<&str> {
     let kept = task.errors.last().map(|error| error.text.as_str());
     kept.or_else(|| task.returned.is_some().then(|| reason(task.returned)))

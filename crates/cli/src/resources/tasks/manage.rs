@@ -78,9 +78,8 @@ pub(super) async fn revive(DeadTasks { at, id, .. }: &DeadTasks) -> Result {
         if tasks.revive(Index(*id)).await? {
             return Ok(true);
         }
-        // Look up the task's deduplication key to explain the rejection. Ignore errors: servers running 0.1.1
-        // or older don't support this query, but they don't support keys either.
-        let dead = tasks.get(Index(*id)).await.ok().flatten().filter(|task| task.state == TaskState::Dead);
+        // Look up the task's deduplication key to explain the rejection.
+        let dead = tasks.get(Index(*id)).await?.filter(|task| task.state == TaskState::Dead);
         let Some(key) = dead.and_then(|task| task.key) else { return Ok(false) };
         let holder = tasks.get_by_key(&key).await.ok().flatten();
         let holder = holder.map_or("another task".into(), |task| format!("task {}", task.id));

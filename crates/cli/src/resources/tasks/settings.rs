@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use atomix::collections::queue::QueueSettings;
 use atomix::queue::Queue;
+use atomix::queue::op::Status;
 use atomix::resource::{Handle, Sharing};
-use atomix::{Atomix, Error, ResourceError};
+use atomix::{Atomix, Consistency, Error, ResourceError};
 use atomix_http::json::MAX_EXACT;
 use serde_json::{Value, json};
 use tokio::time::sleep;
@@ -16,7 +17,6 @@ use super::AnyTasks;
 use super::forms::milliseconds;
 use crate::args::{ResourceQuery, TaskSettings};
 use crate::exit::{Result, bail, note, say};
-use crate::legacy;
 use crate::output::durations::exact;
 
 /// How long to wait before each retry if we can't replace an empty queue's settings. The replacement can fail
@@ -43,7 +43,7 @@ pub(super) async fn open(atomix: &Atomix, path: &str, given: &TaskSettings) -> R
             }
         }
         // If `--attempts` or `--patience` wasn't passed, use "no limit" rather than the queue's previous
-        // value. Older releases behave the same way.
+        // value.
         let attempts = given.attempts.or(Some(None));
         let patience = given.patience.or(Some(None));
         let wanted = changed(found, &TaskSettings { attempts, patience, ..*given });
@@ -86,7 +86,7 @@ async fn open_with(atomix: &Atomix, path: &str, wanted: QueueSettings) -> Result
     let session = atomix.session().await?;
     let queue = Handle::<Queue>::open(&session, path, &None, Sharing::Shared).await?;
     // Only the queue's status shows whether a client explicitly requested the current settings.
-    let Some(status) = legacy::queue_status(&queue).await? else { return Ok(tasks) };
+    let (_, status) = queue.query(&Status {}, Consistency::Linearizable).await?;
     let found = QueueSettings::from(status.settings);
     if found == wanted || status.overview.is_configured || !status.overview.is_timing_declared {
         return Ok(tasks);

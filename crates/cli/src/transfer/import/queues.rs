@@ -97,7 +97,7 @@ fn report_repeats(pass: &Pass<'_>, imported: u64, counts_tasks: bool) {
     if counts_tasks && is_piped_export {
         note(&format!(
             "warning: running this export and import again may duplicate the tasks of {path}, because the \
-             export or this cluster is from a version before 0.1.4. To retry safely, save the export to a \
+             export is from a version before 0.1.4. To retry safely, save the export to a \
              file and import that same file each time"
         ));
     }

@@ -38,9 +38,8 @@ pub(super) async fn check(session: &Arc<dyn Session>, input: &Input) -> Result {
         return Ok(());
     }
     check_maximum(bytes, line)?;
-    // Test the limit by sending a no-op of the same size. This works even with servers older than 0.1.4,
-    // which don't report their limit. The leader checks the size before anything else, so any other rejection
-    // means that the size is acceptable.
+    // Test the limit by sending a no-op of the same size. The leader checks the size before anything else, so
+    // any other rejection means that the size is acceptable.
     let path = input.any_path();
     let probe = format!("{path}/{}", "x".repeat(bytes - path.len()));
     if no_op(session, &probe).await == Err(ResourceError::NotDone(NotDone::TooLarge)) {

@@ -3,7 +3,6 @@
 
 mod attempt;
 mod feedback;
-mod legacy;
 #[cfg(test)]
 mod second_occurrence;
 mod shutdown;
@@ -14,7 +13,7 @@ use std::time::Duration;
 
 use atomix::collections::queue::TakenTask;
 use atomix::resource::encoding::Any;
-use atomix::{Atomix, Index, QueueError, ResourceError, SessionEnd};
+use atomix::{Atomix, Index, QueueError, SessionEnd};
 use futures_util::future::OptionFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use rustix::process::Signal;
@@ -55,13 +54,7 @@ pub(super) async fn run_one(
             _ = signals.next() => bail!(Interrupted, "interrupted"),
             taken = announced(&atomix, &at.path, take(&tasks, wait)) => taken,
         };
-        let task = match taken {
-            Err(QueueError::Resource(ResourceError::NotUnderstood { .. })) if legacy::suffices(handler) => {
-                return legacy::run(&atomix, &attempts, wait, &mut signals).await;
-            }
-            taken => taken?,
-        };
-        let Some(task) = task else { bail!("{} has no task", at.path) };
+        let Some(task) = taken? else { bail!("{} has no task", at.path) };
         let shutdown = Shutdown::of_run(signals, handler.stop_timeout);
         match attempts.make(task, shutdown.clone()).await? {
             End::Exited { code, .. } if shutdown.has_begun() => {
@@ -136,7 +129,7 @@ impl Worker<'_> {
         let path = &self.attempts.at.path;
         let open = async {
             let tasks = settings::open(atomix, path, self.given.unwrap_or(&TaskSettings::default())).await?;
-            // Fail early on older servers, which reject this query and would also reject taking a task.
+            // Fail early during an unfinished upgrade that would also reject taking a task.
             tasks.get_by_key("").await?;
             Ok::<_, Failure>(tasks)
         };
