@@ -19,7 +19,7 @@ pub use atomix_protocol::{Configuration, EntryId, EntryKind, GroupId, HardState,
 use atomix_storage_file::inspect;
 pub use atomix_storage_file::inspect::{
     Finding, ManifestCopy, Mark, Part, Place, Record, RecordKind, RecordState, Report, SegmentFile,
-    SnapshotFile, SnapshotState, Standing, Verdict,
+    SnapshotFile, SnapshotState, Verdict,
 };
 
 use crate::{Error, Index};

@@ -47,13 +47,5 @@ pub use crate::set::{DistributedSet, SetChange, SetStream};
 /// Internal types of maps, sets and multimaps, exposed for `atomix export` and `atomix import`.
 #[doc(hidden)]
 pub mod tables {
-    pub use crate::map::table::{Maps, MultiMaps, Sets, Table, op, stored_entries};
-}
-
-#[doc(hidden)]
-#[deprecated(
-    note = "use `DistributedMap`, `DistributedSet` or `DistributedMultiMap`; the limit is `map::KEY_BYTES`"
-)]
-pub mod table {
-    pub use crate::map::table::*;
+    pub use crate::map::table::{Maps, MultiMaps, Sets, Span, Table, op, stored_entries};
 }

@@ -19,7 +19,6 @@
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 pub mod bus;
-mod legacy;
 mod register;
 pub mod topic;
 

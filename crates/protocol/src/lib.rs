@@ -110,7 +110,6 @@ pub mod text;
 pub mod time;
 #[doc(hidden)]
 pub mod too_old;
-pub mod trace;
 pub mod trouble;
 pub mod upgrade;
 

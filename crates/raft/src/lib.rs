@@ -76,6 +76,4 @@ pub use output::{Output, Refused};
 pub use raft::Raft;
 pub use role::Role;
 pub use server::Recovered;
-#[expect(deprecated, reason = "released name")]
-pub use stats::Marks;
 pub use stats::Stats;

@@ -91,10 +91,6 @@ pub struct Stats {
     pub change_refused_no_quorum: u64,
 }
 
-/// The former name of [`Stats`].
-#[deprecated(note = "use `Stats`")]
-pub type Marks = Stats;
-
 impl Stats {
     pub(crate) fn note_refused_change(&mut self, refused: &ChangeRefused) {
         self.change_refused += 1;

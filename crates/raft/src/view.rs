@@ -177,13 +177,6 @@ impl Raft {
         self.server.repair_until
     }
 
-    /// The former name of [`Raft::repair_until`].
-    #[deprecated(note = "use `repair_until`")]
-    #[must_use]
-    pub fn abstains_until(&self) -> Option<Index> {
-        self.repair_until()
-    }
-
     /// Returns the voters that rejected this server's pre-vote because their log is more up to date or
     /// because they are repairing it.
     ///
@@ -342,12 +335,5 @@ impl Raft {
     #[must_use]
     pub fn stats(&self) -> &Stats {
         &self.server.stats
-    }
-
-    /// The former name of [`Raft::stats`].
-    #[deprecated(note = "use `stats`")]
-    #[must_use]
-    pub fn marks(&self) -> &Stats {
-        self.stats()
     }
 }

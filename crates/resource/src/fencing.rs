@@ -24,18 +24,14 @@
 //! # Fencing a custom resource
 //!
 //! [`Handle::fenced`](crate::Handle::fenced) works for every resource type. The handles that
-//! [`#[resource]`](crate::resource) generates offer it as [`FencedHandle::fenced`]. Both require servers that
-//! can check a token with its lock, which older versions of Atomix can't do.
+//! [`#[resource]`](crate::resource) generates offer it as [`FencedHandle::fenced`].
 //!
-//! # Compatibility with older versions
+//! # Fenced operations
 //!
-//! Older servers and clients support only [`Fenced`] operations, which don't consult the lock. Instead, the
-//! protected resource records the highest token that it has seen from each lock (see [`Fences`]), and rejects
-//! lower ones.
-//!
-//! [`Handle::command_fenced`](crate::Handle::command_fenced) works with both old and new servers, and
-//! provides mutual exclusion between old and new clients. It starts checking tokens with the lock as soon as
-//! all servers support that. Maps, sets, multimaps and values use this method.
+//! A [`Fenced`] operation carries its token itself, and [`Handle::command_fenced`](crate::Handle::command_fenced)
+//! sends it. Maps, sets, multimaps and values use this method. The protected resource records the highest token
+//! that it has seen from each lock (see [`Fences`]), and rejects lower ones. The servers also check the token
+//! with the lock, except in log entries from before the cluster enabled that feature.
 //!
 //! To give a command a [`Fenced`] form, add it to the `fenced` list of your operations:
 //!

@@ -227,9 +227,8 @@ pub use crate::error::reason::Reason;
 pub use crate::error::shortage;
 #[doc(hidden)]
 pub use crate::error::shortage::is_shortage;
-pub use crate::legacy::kinds::CurrentOrLegacy;
-#[expect(deprecated, reason = "applications written for older releases use these names")]
-pub use crate::legacy::names::{Following, News, Renewed, Replaced};
+#[doc(hidden)]
+pub use crate::legacy::CurrentOrLegacy;
 pub use crate::server::registry::Registry;
 pub use crate::server::registry::local::SharedState;
 #[doc(hidden)]

@@ -27,8 +27,6 @@ pub use client::locals::Locals;
 #[doc(hidden)]
 pub use client::marks;
 pub use client::outcome::{NotDone, Outcome, SessionError};
-#[expect(deprecated, reason = "released name")]
-pub use client::recovery::Sessions;
 pub use client::recovery::{
     CallKind, ClientState, Guard, GuardOrigin, RecoveringSession, RecoveryPolicy, Renewal, Renewing,
 };

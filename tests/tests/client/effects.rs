@@ -51,7 +51,7 @@ fn an_unreadable_entry_is_done_only_if_the_call_has_written() {
     check(ready(texts.get(&1)), Effect::NotDone);
 
     let legacy = ready(Handle::open(&session, "/legacy", &(), Sharing::Shared)).expect("it opens");
-    check_map(&DistributedMap::from_handle(legacy.clone()), &DistributedMap::from_handle(legacy));
+    check_map(&DistributedMap::from_legacy(legacy.clone()), &DistributedMap::from_legacy(legacy));
 
     let texts: DistributedMultiMap<u8, String> = opened(&session, "/multimap");
     ready(texts.put(&1, "text")).expect("done");

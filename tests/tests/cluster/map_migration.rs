@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use atomix::collections::legacy::map::MapState;
-use atomix::resource::{Handle, ResourceHandle, Sharing};
+use atomix::resource::{Handle, Sharing};
 use atomix::{Cluster, DistributedMap};
 use atomix_tests::{Cable, ClusterExt as _};
 use tokio::sync::RwLock;
@@ -38,7 +38,7 @@ async fn no_write_is_lost_when_a_map_of_the_first_release_moves() {
     let client = client.connect(cluster.addresses()).await.expect("connected");
     let session = client.session().await.expect("open");
     let old = Handle::<MapState>::open(&session, "/old", &(), Sharing::Shared).await.expect("created");
-    let old = Numbers::from_handle(old);
+    let old = Numbers::from_legacy(old);
     // More than a copy keeps in flight.
     let entries = test_sizes::pick(1_200, 4_000);
     for write in Vec::from_iter((1_000..1_000 + entries).map(|key| old.put(&key, &key))) {

@@ -151,7 +151,7 @@ fn of_any<T>(call: impl Future<Output = Result<T, impl Into<Error>>>) -> Written
 /// Writes each resource that earlier servers can guard too.
 fn write_released(session: &Arc<dyn Session>, token: FencingToken) -> Vec<Written> {
     let map = opened::<DistributedMap<u8, u8>>(session, "/map").fenced(&token);
-    let legacy = DistributedMap::<u8, u8>::from_handle(handle(session, "/legacy")).fenced(&token);
+    let legacy = DistributedMap::<u8, u8>::from_legacy(handle(session, "/legacy")).fenced(&token);
     let value = opened::<DistributedValue<u8>>(session, "/value").fenced(&token);
     vec![
         of_map(map.put(&1, &1)),
@@ -231,7 +231,7 @@ fn a_lock_refuses_earlier_and_forged_tokens() {
 
 #[test]
 fn a_legacy_lock_refuses_earlier_and_forged_tokens() {
-    let lock = |session: &_| DistributedLock::from_handle(handle::<LockState>(session, "/legacy-lock"));
+    let lock = |session: &_| DistributedLock::from_legacy(&handle::<LockState>(session, "/legacy-lock"));
     check_grantor(|session| ready(lock(session).lock()).expect("it is free"));
 }
 

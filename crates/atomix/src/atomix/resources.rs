@@ -141,8 +141,7 @@ impl Atomix {
     /// ```
     ///
     /// # Errors
-    /// Fails with [`ResourceError::NotUnderstood`] if the leader's version is too old to report sizes, and
-    /// for the same reasons as [`Atomix::keys`].
+    /// Fails for the same reasons as [`Atomix::keys`].
     pub async fn sizes(&self, under: &str) -> Result<Vec<ResourceSize>, Error> {
         Ok(sizes(&self.session().await?, under).await?)
     }

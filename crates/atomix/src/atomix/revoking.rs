@@ -37,8 +37,8 @@ impl Atomix {
     /// ```
     ///
     /// # Errors
-    /// Fails if the resource type has nothing that can be revoked, or if a server's version is too old to
-    /// support revocation. Also fails for the same reasons as [`Atomix::get`].
+    /// Fails if the resource type has nothing that can be revoked, or if an unfinished upgrade keeps
+    /// revocation disabled. Also fails for the same reasons as [`Atomix::get`].
     ///
     /// If the effect of the error is *unknown*, you can safely retry a revocation that specifies a fencing
     /// token.
@@ -72,8 +72,8 @@ impl Atomix {
     /// ```
     ///
     /// # Errors
-    /// Fails if `session` is this client's own session, if a server's version is too old to support the
-    /// request, or if the cluster can't be reached.
+    /// Fails if `session` is this client's own session, if an unfinished upgrade keeps the request
+    /// disabled, or if the cluster can't be reached.
     pub async fn end_session(&self, session: SessionId) -> Result<Option<EndingSession>, Error> {
         Ok(end_session(&self.session().await?, session).await?)
     }

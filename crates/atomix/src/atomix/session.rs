@@ -44,7 +44,7 @@ impl Atomix {
     /// which permission it needed, and at which path.
     ///
     /// Call this method to get the details after [`NotDone::Forbidden`](crate::NotDone::Forbidden) or
-    /// [`SessionEnd::Denied`]. It returns `None` if the server's version is too old to report them.
+    /// [`SessionEnd::Denied`].
     ///
     /// ```no_run
     /// # async fn example(atomix: atomix::Atomix) {

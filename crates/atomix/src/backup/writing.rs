@@ -84,27 +84,6 @@ impl Atomix {
         Ok(saved)
     }
 
-    /// Writes a backup to a file, logs any warnings, and returns the index of the backup's last log entry.
-    ///
-    /// Use [`Atomix::save_backup`] instead, which returns the warnings to you.
-    ///
-    /// # Errors
-    /// Fails for the same reasons as [`Atomix::save_backup`].
-    #[deprecated(note = "use `save_backup` instead, which returns both the index and the warnings that \
-         this method only logs")]
-    pub async fn back_up(&self, file: impl AsRef<Path>) -> Result<Index, Error> {
-        let saved = self.save_backup(file).await?;
-        if let Some(aside) = saved.set_aside() {
-            tracing::warn!(file = %aside.display(),
-                "kept the previous backup under another name, because it came from different servers or is \
-                 ahead of the cluster's log");
-        }
-        if let Some(loss) = saved.lost_access() {
-            tracing::warn!("{loss}");
-        }
-        Ok(saved.index())
-    }
-
     /// Saves a backup without recording it as the cluster's latest one, so that you can run additional checks
     /// first.
     ///

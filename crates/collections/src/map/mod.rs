@@ -128,9 +128,6 @@
 //! fencing token with each write. Once the lock has a newer holder, the servers reject those writes. Fencing
 //! doesn't affect reads, or writes that carry no token.
 //!
-//! The protection is weaker while a server still runs an older version of Atomix. In that case, the servers
-//! only start rejecting the previous holder's writes after the newer holder has written to this map.
-//!
 //! # When a session ends
 //!
 //! Entries belong to the map, so they remain when the session that wrote them ends. The session's watches are
@@ -154,7 +151,7 @@
 //! In the following cases, the map remains until you delete it:
 //!
 //! - The map has had an entry or received a fenced write.
-//! - A client with an older version of Atomix opened the map.
+//! - The map was created by an older version of Atomix that didn't remove empty maps.
 //! - The ACL allows some client to read the map but not to create it.
 //!
 //! # Limits
@@ -169,7 +166,7 @@
 //! - If too many changes are in flight from the servers to a client, the client loses its streams but keeps
 //!   its session. The limit is the changes from 16,384 writes, or 32 MiB.
 //!
-//! The limit on changes in flight is lower while a server still runs an older version of Atomix: 5,000
+//! The limit on changes in flight is lower until an upgrade from 0.1.1 or older is finished: 5,000
 //! writes, 8 MiB in total, or 1.5 MiB for a single change.
 //!
 //! # Maps created by Atomix 0.1.0
@@ -205,13 +202,3 @@ pub(crate) use self::handle::{read::read_key, table_map};
 #[doc(hidden)]
 pub use self::table::op::When;
 pub use self::table::op::{KEY_BYTES, MOST_WATCHES, MapRefusal};
-
-#[doc(hidden)]
-#[deprecated(note = "use `legacy::map::MapState`")]
-pub type MapState = crate::legacy::map::MapState;
-
-#[doc(hidden)]
-#[deprecated(note = "use `legacy::map::op`")]
-pub mod op {
-    pub use crate::legacy::map::op::*;
-}

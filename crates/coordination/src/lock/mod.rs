@@ -80,13 +80,3 @@ mod tests;
 pub use self::handle::DistributedLock;
 pub use self::state::Lock;
 pub use crate::guard::LockGuard;
-
-#[doc(hidden)]
-#[deprecated(note = "use `legacy::lock::LockState`")]
-pub type LockState = crate::legacy::lock::LockState;
-
-#[doc(hidden)]
-#[deprecated(note = "use `legacy::lock::op`")]
-pub mod op {
-    pub use crate::legacy::lock::op::*;
-}

@@ -17,8 +17,7 @@
 //! [`DistributedSemaphore::set_permits`] changes the number while the semaphore is in use. After that call,
 //! the cluster keeps the semaphore until you delete it, so the new number survives an outage of your service.
 //! Clients can then also open the semaphore with any number, so an instance that runs an older version of
-//! your application can still start. The exception is a client built with a version of Atomix that predates
-//! `set_permits`, which must pass the current number.
+//! your application can still start.
 //!
 //! To deploy a version of your application that uses a new number, open the semaphore with
 //! [`DistributedSemaphore::open_as_is`] and then call `set_permits`.

@@ -171,8 +171,7 @@ fn only_a_handle_that_was_opened_as_is_recovers_with_a_number_that_was_never_set
 fn earlier_servers_refuse_to_set_the_number() {
     let session = Loopback::new(crate::register(Registry::new()).as_of(Semaphore::KIND, 4)).session();
     let _old = open(&session, 3);
-    let other = ready(DistributedSemaphore::open(&session, "/s", 5)).unwrap_err();
-    assert_eq!(other.to_string(), "/s was created with the configuration 3, not 5");
+    assert!(ready(DistributedSemaphore::open(&session, "/s", 5)).unwrap_err().is_not_done());
     let new = open_as_is(&session, 5);
     let error = ready(new.set_permits(5)).unwrap_err();
     assert!(

@@ -42,7 +42,7 @@ operations! {
         8: Unwatch(watch: Sequence) -> () [for_readers, frees],
         /// Adds a process together with its [`Terms`], and otherwise works like [`Join`].
         15: JoinWith(join: Join, terms: Terms) -> Result<bool, ShardsRefusal> [without_data],
-        /// Sets the [`Terms`] of a process that joined before the servers supported them. `process`
+        /// Sets the [`Terms`] of a process that joined without them. `process`
         /// identifies an earlier [`Join`] from the same resource instance.
         16: SetTerms(process: Sequence, terms: Terms) -> () [without_data],
         /// Reports that a shard's handler failed. `claim` identifies an earlier [`Claim`] from the same

@@ -108,7 +108,7 @@ fn a_candidate_and_a_watch_go_on_after_a_recovery() {
 }
 
 #[test]
-fn released_servers_refuse_data_and_still_name_the_leader() {
+fn data_is_rejected_until_an_upgrade_enables_it() {
     let loopback = Loopback::new(register(Registry::new()).as_of(Election::KIND, RELEASED));
     let election = open(&loopback.session());
     let refusal = ready(election.on_election_with("address")).unwrap_err();
@@ -116,7 +116,7 @@ fn released_servers_refuse_data_and_still_name_the_leader() {
         matches!(refusal, LockError::Resource(ResourceError::NotUnderstood { .. })) && refusal.is_not_done()
     );
     let _candidate = ready(election.on_election()).unwrap();
-    assert_eq!(next(&mut ready(election.watch_with_data()).unwrap()), Poll::Ready(Some(None)));
+    assert!(ready(election.inspect()).unwrap().leader.is_some());
 }
 
 #[test]

@@ -11,7 +11,7 @@ use atomix_coordination::{
 };
 use atomix_resource::management::{delete, exists};
 use atomix_resource::revocation::{Handover, Revocation, Revoked, end_session, revoke};
-use atomix_resource::{Handle, Registry, ResourceError, ResourceHandle, Session, SessionId, Sharing};
+use atomix_resource::{Handle, Registry, ResourceError, Session, SessionId, Sharing};
 use atomix_testkit::loopback::{Loopback, ready};
 
 use crate::support::{lock, loopback, open, poll};
@@ -25,8 +25,8 @@ fn begun(operator: &Arc<dyn Session>, path: &str, revocation: Revocation) -> Han
 
 fn legacy_lock(loopback: &Loopback) -> DistributedLock {
     let session = loopback.session();
-    DistributedLock::from_handle(
-        ready(Handle::<LockState>::open(&session, "/lock", &(), Sharing::Shared)).unwrap(),
+    DistributedLock::from_legacy(
+        &ready(Handle::<LockState>::open(&session, "/lock", &(), Sharing::Shared)).unwrap(),
     )
 }
 

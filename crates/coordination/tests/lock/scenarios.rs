@@ -6,7 +6,7 @@ use std::time::Duration;
 use atomix_coordination::legacy::lock::LockState;
 use atomix_coordination::{DistributedLock, LockError, LockGuard, NotDone, ResourceError, Token};
 use atomix_resource::management::{Deleted, delete, exists};
-use atomix_resource::{Handle, Registry, Resource, ResourceHandle, Session, Sharing, limits};
+use atomix_resource::{Handle, Registry, Resource, Session, Sharing, limits};
 use atomix_testkit::loopback::{Loopback, ready};
 
 use crate::support::{Disturbed, Trouble, bulk_loopback, is_free, lock, loopback, open, poll};
@@ -368,7 +368,7 @@ fn the_state_of_a_lock_of_the_first_release_never_changes() {
     let loopback = loopback();
     let open = || {
         let handle = Handle::<LockState>::open(&loopback.session(), "/lock", &(), Sharing::Shared);
-        DistributedLock::from_handle(ready(handle).unwrap())
+        DistributedLock::from_legacy(&ready(handle).unwrap())
     };
     let _in_use = in_use(&open(), &open());
     // Holder and token; the queue; its places; its time limits; not being deleted.

@@ -68,12 +68,6 @@
 //!
 //! In practice, a consumer's queue is usually much shorter than its limit, because a producer stops sending
 //! once it has 4 MiB of requests waiting there.
-//!
-//! # Older clients
-//!
-//! Clients that run Atomix 0.1.1 or older don't report abandoned requests, and don't hand queued requests
-//! back to be redirected. Their consumers queue up to 1,024 requests. When a consumer's queue is full, their
-//! producers fail with [`BusError::Busy`] instead of waiting.
 
 mod error;
 mod handle;

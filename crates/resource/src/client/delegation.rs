@@ -7,7 +7,7 @@ use atomix_protocol::envelope::OpenReply;
 use atomix_protocol::feature::Feature;
 use atomix_protocol::question::KindState;
 use atomix_protocol::{Index, codec};
-use atomix_session::{NotDone, Session, SessionError, Subscription};
+use atomix_session::{Session, Subscription};
 use bytes::Bytes;
 use tokio::sync::Notify;
 
@@ -20,8 +20,8 @@ use crate::state::operation::Operation;
 use crate::state::resource::Resource;
 use crate::wire::delegation::{Action, Answer, Command, Key, Name, wake_address};
 
-/// Returns `true` if the cluster supports delegated sessions. The feature is disabled until the upgrade that
-/// adds it is finished.
+/// Returns `true` if the cluster supports delegated sessions. It doesn't if its data is from a version without
+/// them and the upgrade isn't finished.
 ///
 /// A newly formed cluster enables its features once all servers have reported, and enables its resource types
 /// after that. `R` must be a resource type that the first release already had. Waiting for `R` to be enabled
@@ -30,26 +30,21 @@ use crate::wire::delegation::{Action, Answer, Command, Key, Name, wake_address};
 /// # Errors
 /// Returns an error if the cluster doesn't respond, or if it is still forming after a short wait.
 pub async fn is_available<R: Resource>(session: &dyn Session) -> Result<bool, ResourceError> {
-    let state = async |name| match state_of(session, name).await {
-        // If the cluster has ACL rules, a leader running 0.1.2 or older rejects unknown queries as forbidden.
-        Err(SessionError::NotDone(NotDone::Forbidden)) => Ok(None),
-        state => state,
-    };
     let give_up = session.now() + KIND_SUPPORT_TIMEOUT;
-    while state(R::KIND).await? == Some(KindState::Pending) {
+    while state_of(session, R::KIND).await? == Some(KindState::Pending) {
         if give_up <= session.now() {
             return Err(ResourceError::UnknownKind(R::KIND));
         }
         session.sleep_until(session.now() + KIND_SUPPORT_PAUSE).await;
     }
-    Ok(state(Feature::Delegation.name()).await? == Some(KindState::On))
+    Ok(state_of(session, Feature::Delegation.name()).await? == Some(KindState::On))
 }
 
 /// Checks that the cluster supports completing a delegated session's task in a transaction.
 ///
 /// # Errors
-/// Returns [`ResourceError::NotUnderstood`] until the upgrade to 0.1.4 is finished. The call also fails if
-/// the cluster doesn't respond.
+/// Returns [`ResourceError::NotUnderstood`] if an unfinished upgrade keeps that feature disabled. The call
+/// also fails if the cluster doesn't respond.
 pub async fn check_completions(session: &dyn Session) -> Result<(), ResourceError> {
     let kind = Feature::AbsentCallers.name();
     match state_of(session, kind).await? {

@@ -154,7 +154,7 @@ pub fn no_op(
 /// A long list is fetched in pages, and each page is a separate linearizable read.
 ///
 /// # Errors
-/// Returns [`ResourceError::NotUnderstood`] if a server runs an older version that doesn't support this call.
+/// Returns [`ResourceError::NotUnderstood`] if the leader's response can't be decoded.
 ///
 /// The call also fails if the cluster can't respond, for example because the session ended. You can safely
 /// retry it.
@@ -182,7 +182,7 @@ pub fn list(
 /// Lists the resources that are stopped or have dead tasks, sorted by path.
 ///
 /// # Errors
-/// Returns [`ResourceError::NotUnderstood`] if a server runs an older version that doesn't support this call.
+/// Returns [`ResourceError::NotUnderstood`] if the leader's response can't be decoded.
 ///
 /// The call also fails if the cluster can't respond, for example because the session ended. You can safely
 /// retry it.

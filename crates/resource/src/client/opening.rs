@@ -171,7 +171,7 @@ fn encode_opening(path: &str, kind: Kind, configuration: Bytes, sharing: Sharing
 /// calls wait until then.
 ///
 /// This works only for a custom resource type that some server supports. Built-in types are excluded, because
-/// their handles either query the resource while they open it or fall back to an older type.
+/// their handles either query the resource while they open it or may find one of an older type.
 async fn defer(session: Arc<dyn Session>, request: OpenRequest) -> Result<Arc<OpenInstance>, ResourceError> {
     let unknown = ResourceError::UnknownKind(request.kind);
     if !is_user_defined(request.kind) || !is_offered(&*session, request.kind).await {

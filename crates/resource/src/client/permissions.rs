@@ -34,8 +34,7 @@ impl DistributedPermissions {
     /// Opens a handle to the cluster's ACL rules and access tokens.
     ///
     /// # Errors
-    /// Returns [`ResourceError::UnknownKind`] if a server runs an older version that doesn't support
-    /// permissions.
+    /// Returns [`ResourceError::UnknownKind`] if an unfinished upgrade hasn't enabled permissions.
     ///
     /// The call also fails if the cluster can't respond, for example because the session ended. You can
     /// safely retry it.

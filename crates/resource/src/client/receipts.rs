@@ -44,7 +44,7 @@ pub enum Finding {
     Reused,
     /// The key is new, but was rejected because there is no space for more idempotency records.
     Full,
-    /// A server runs an older version that doesn't support idempotency keys.
+    /// An unfinished upgrade keeps idempotency keys disabled.
     Unsupported,
 }
 

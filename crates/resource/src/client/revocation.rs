@@ -11,7 +11,7 @@ use atomix_protocol::text::brief;
 use atomix_protocol::{Index, SessionId, codec};
 use atomix_session::{NotDone, Session, SessionError};
 
-use crate::error::ResourceError;
+use crate::error::{ResourceError, UPGRADE_ADVICE};
 use crate::state::permissions;
 use crate::wire::millis;
 use crate::wire::path::{full_path, is_valid_path};
@@ -213,7 +213,7 @@ impl fmt::Debug for EndingSession {
 ///
 /// # Errors
 /// Returns [`ResourceError::Declined`] if the resource has nothing that can be revoked, as is the case for a
-/// map. The same error is returned if a server runs an older version that doesn't support revocation.
+/// map. The same error is returned if an unfinished upgrade keeps revocation disabled.
 ///
 /// If the error's `is_unknown()` returns `true`, the revocation may have started. You can safely retry a
 /// revocation that [specifies a token](Revocation::token), because it can't affect the next holder.
@@ -307,7 +307,7 @@ fn submit(
         let too_old = || {
             let reason = "the cluster can't revoke grants or terminate sessions yet, because a server is \
                 too old, a server hasn't reported its version, or an upgrade is on hold";
-            ResourceError::Declined(format!("{reason}; see `atomix upgrade status`").into())
+            ResourceError::Declined(format!("{reason}; {UPGRADE_ADVICE}").into())
         };
         match completion.await {
             Err(SessionError::NotDone(NotDone::UnknownKind)) => Err(too_old()),

@@ -18,7 +18,7 @@ use crate::wire::path::full_path;
 /// such a resource lags behind changes by about a second, or longer if the resource is very large.
 ///
 /// # Errors
-/// Returns [`ResourceError::NotUnderstood`] if a server runs an older version that doesn't support this call.
+/// Returns [`ResourceError::NotUnderstood`] if the leader's response can't be decoded.
 ///
 /// The call also fails if the cluster can't respond, for example because the session ended. You can safely
 /// retry it.

@@ -20,7 +20,6 @@ use crate::client::handle::Handle;
 use crate::client::own_writes::ClosureLog;
 use crate::client::retry::pause_after_conflict;
 use crate::error::ResourceError;
-use crate::legacy::turns::TurnSupport;
 use crate::state::operation::{Answer, Apply, Operation};
 use crate::state::resource::Resource;
 use crate::state::turns::MAX_HOLD_MS;
@@ -52,7 +51,6 @@ pub struct Updates(Mutex<Queues>);
 struct Queues {
     keys: BTreeMap<KeyHash, Queue>,
     last_ticket: u64,
-    turn_support: TurnSupport,
 }
 
 /// The queued updates of one key. The first one is running, and the others are waiting.
@@ -202,18 +200,13 @@ impl Update<'_> {
         P: Operation<Reply = (G::Reply, bool)>,
     {
         self.note_read(handle, get)?;
-        if self.attempts == 0 && self.may_have_turns() {
-            match handle.query(probe, Consistency::Linearizable).await {
-                Ok((_, (held, false))) => {
-                    self.begin_attempt();
-                    return Ok(held);
-                }
-                Ok(_) => {}
-                Err(ResourceError::NotUnderstood { .. }) => self.note_turns_unsupported(),
-                Err(error) => return Err(error),
-            }
+        if self.attempts == 0
+            && let (_, (held, false)) = handle.query(probe, Consistency::Linearizable).await?
+        {
+            self.begin_attempt();
+            return Ok(held);
         }
-        if self.may_have_turns() && self.take_turn(handle.present()).await {
+        if self.take_turn(handle.present()).await {
             self.begin_attempt();
             return Ok(handle.query(get, Consistency::Linearizable).await?.1);
         }
@@ -289,16 +282,6 @@ impl Update<'_> {
         self.attempted_at = self.session.now();
     }
 
-    fn may_have_turns(&self) -> bool {
-        let now = self.session.now();
-        self.updates.queues().turn_support.is_possible(now)
-    }
-
-    fn note_turns_unsupported(&self) {
-        let now = self.session.now();
-        self.updates.queues().turn_support.note_refusal(now);
-    }
-
     /// Requests a reservation and waits for it to start. Returns `false` if the update has to continue
     /// without one.
     ///
@@ -329,10 +312,6 @@ impl Update<'_> {
         match take.await {
             Ok((_, Turn::Now)) => true,
             Ok((_, Turn::Later)) => await_turn(&**self.session, begun).await,
-            Err(ResourceError::NotUnderstood { .. }) => {
-                self.note_turns_unsupported();
-                false
-            }
             Ok((_, Turn::Refused)) | Err(_) => false,
         }
     }

@@ -131,6 +131,10 @@ pub enum ResourceError {
     Fenced(FenceRefusal),
 }
 
+/// The end of every message about a feature that the cluster hasn't enabled.
+pub(crate) const UPGRADE_ADVICE: &str = "see `atomix upgrade status`, and end a hold with `atomix upgrade finish` \
+    once you no longer need to roll back";
+
 impl Display for ResourceError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -156,7 +160,7 @@ impl Display for ResourceError {
             Self::UnknownKind(kind) => write!(
                 f,
                 "the resource type {} isn't available, because not all servers support it or an upgrade \
-                 isn't finished; see `atomix upgrade status`",
+                 isn't finished; {UPGRADE_ADVICE}",
                 kind_name(kind)
             ),
             Self::BadPath(path) => write!(f, "not a path: {}", why_invalid(path)),
@@ -179,8 +183,7 @@ impl Display for ResourceError {
                 write!(
                     f,
                     "the cluster does not understand operation {operation} of a {kind}, because a server is \
-                     running a different version than this client or an upgrade is on hold; see `atomix \
-                     upgrade status`"
+                     running a different version than this client or an upgrade is on hold; {UPGRADE_ADVICE}"
                 )
             }
             Self::PartlyDone(reason) => write!(f, "partly done: {reason}"),

@@ -45,7 +45,6 @@ pub(crate) trait AnyEntryContext: fmt::Debug {
     /// Returns the total size of the events that this log entry has published so far, in bytes. Returns zero
     /// until the [`EVENT_ROOM`] feature is enabled.
     fn entry_event_bytes(&mut self) -> u64;
-    fn hold_reply(&mut self);
     fn intervene(&mut self, intervention: atomix_session::Intervention);
     fn confirm_delivery(&mut self);
     fn random(&mut self) -> &mut Xoshiro256PlusPlus;
@@ -94,10 +93,6 @@ impl AnyEntryContext for atomix_session::Context<'_> {
 
     fn entry_event_bytes(&mut self) -> u64 {
         if self.level(EVENT_ROOM) > 0 { self.published_bytes() } else { 0 }
-    }
-
-    fn hold_reply(&mut self) {
-        atomix_session::Context::hold_reply(self);
     }
 
     fn confirm_delivery(&mut self) {

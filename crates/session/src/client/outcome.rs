@@ -59,7 +59,10 @@ pub enum NotDone {
     )]
     Malformed,
     /// The call uses a resource type or an operation that not all servers are known to support.
-    #[error("some servers don't support that resource type or operation; see `atomix upgrade status`")]
+    #[error(
+        "some servers don't support that resource type or operation; see `atomix upgrade status`, and \
+         end a hold with `atomix upgrade finish` once you no longer need to roll back"
+    )]
     UnknownKind,
     /// The session ended before the command was sent, and retrying won't help.
     ///

@@ -40,10 +40,6 @@ use atomix_protocol::Index;
 use atomix_storage::StorageError;
 
 use self::records::SegmentContents;
-// Keep the old name as a re-export. With a type alias, imports such as `use Standing::Served` would no longer
-// compile.
-#[deprecated(note = "use `RecordState`")]
-pub use self::records::RecordState as Standing;
 pub use self::records::{Record, RecordKind, RecordState};
 pub use self::report::{ManifestCopy, Part, Place, Report, SegmentFile, SnapshotFile, SnapshotState};
 pub use crate::format::Mark;

@@ -63,7 +63,7 @@ fn play(world: &mut World, rules: Rules, situation: &Situation) {
     world.run_for(SECOND);
     match situation.workload {
         Workload::Tasks(load) => tasks::run(world, situation, load),
-        Workload::Shards(load) => shards::run(world, situation, load),
+        Workload::Shards(load) => shards::run(world, rules, situation, load),
     }
 }
 

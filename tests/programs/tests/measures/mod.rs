@@ -14,6 +14,7 @@ mod rules;
 mod shards;
 mod situation;
 mod tasks;
+mod without_terms;
 
 use std::time::Duration;
 

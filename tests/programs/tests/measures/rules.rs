@@ -15,10 +15,9 @@ impl Rules {
     /// Returns the rules for the checks of promises: the present ones, unless the variable `RULES` names a release.
     pub(super) fn chosen() -> Self {
         match std::env::var("RULES").as_deref() {
-            Ok("0.1.2") => Rules::V0_1_2,
             Ok("0.1.3") => Rules::V0_1_3,
             Ok("0.1.4") => Rules::V0_1_4,
-            Ok(other) => panic!("RULES is {other}, but must be 0.1.2, 0.1.3 or 0.1.4"),
+            Ok(other) => panic!("RULES is {other}, but must be 0.1.3 or 0.1.4"),
             Err(_) => Rules::Present,
         }
     }

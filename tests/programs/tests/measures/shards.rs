@@ -4,13 +4,17 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use atomix::shards::{HandlerResult, Shard};
+use atomix::{DistributedShards, Session};
 use atomix_sim::{Result, World, mark};
 
 use super::fleet::{DONE, Fleet, Instance};
+use super::rules::Rules;
 use super::situation::Situation;
+use super::without_terms::WithoutTerms;
 
 /// The mark for a shard that starts at another member during the measurement.
 pub(super) const MOVED: &str = "a shard moves";
@@ -34,11 +38,12 @@ struct Ledger {
     progress: BTreeMap<u32, u64>,
 }
 
-pub(super) fn run(world: &mut World, situation: &Situation, load: Load) {
+pub(super) fn run(world: &mut World, rules: Rules, situation: &Situation, load: Load) {
     let count = load.share * situation.instances;
     let ledger = Rc::new(RefCell::new(Ledger::default()));
     let shared = ledger.clone();
-    let fleet = Fleet::start(world, situation, async move |instance| serve(&instance, count, &shared).await);
+    let fleet =
+        Fleet::start(world, situation, async move |instance| serve(&instance, rules, count, &shared).await);
 
     // Releases assign shards differently. So the owners decide which shards are bad, and both runs begin alike.
     let by_owner = BTreeSet::from_iter(ledger.borrow().owners.iter().map(|(shard, owner)| (*owner, *shard)));
@@ -48,9 +53,14 @@ pub(super) fn run(world: &mut World, situation: &Situation, load: Load) {
     fleet.measure(world);
 }
 
-async fn serve(instance: &Instance, count: u32, ledger: &RefCell<Ledger>) -> Result {
+async fn serve(instance: &Instance, rules: Rules, count: u32, ledger: &RefCell<Ledger>) -> Result {
     let atomix = instance.process.atomix().await?;
-    let shards = atomix.shards::<()>("/orders", count).await?;
+    let shards = if matches!(rules, Rules::V0_1_2) {
+        let session: Arc<dyn Session> = Arc::new(WithoutTerms(atomix.session().await?));
+        DistributedShards::<()>::open(&session, "/orders", count).await?
+    } else {
+        atomix.shards::<()>("/orders", count).await?
+    };
     let member = shards.member(&instance.process.name(), &());
     let ended = member.run(async move |shard: Shard| consume(instance, ledger, shard).await).await;
     panic!("the member has ended: {ended:?}")

@@ -77,13 +77,6 @@ async fn updates_of_many_tasks_in_one_client_need_one_attempt() -> Result {
 }
 
 #[tokio::test]
-async fn servers_without_turns_lose_no_update() -> Result {
-    let earlier = |registry: atomix::resource::Registry| registry.as_of("std/map", 13).as_of("std/value", 6);
-    let cluster = atomix_sim::cluster(1).registry(earlier).await?;
-    most_attempts(&clients(&cluster, 5).await?, 2).await.map(drop)
-}
-
-#[tokio::test]
 async fn a_slow_update_does_not_starve_beside_a_quick_one() -> Result {
     let cluster = atomix_sim::cluster(1).await?;
     let slow = cluster.client().await?.map::<u8, u32>("/map").await?;

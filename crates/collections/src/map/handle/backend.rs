@@ -48,15 +48,6 @@ pub(crate) enum WriteReply {
     Other(WriteFuture<Written>),
 }
 
-impl WriteReply {
-    pub(super) fn boxed(self) -> WriteFuture<Written> {
-        match self {
-            WriteReply::Plain(_) => Box::pin(self),
-            WriteReply::Other(write) => write,
-        }
-    }
-}
-
 impl Future for WriteReply {
     type Output = Result<(Index, Written), MapError>;
 

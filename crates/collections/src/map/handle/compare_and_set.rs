@@ -35,9 +35,6 @@ enum Next<T> {
 /// most about two attempts, even if a hundred clients are incrementing the same counter. If the client at the
 /// front takes more than half a second, the next one goes ahead, and the slow client is allowed more time
 /// when it retries. Plain writes such as `put` never wait in this line.
-///
-/// While a server still runs an older version of Atomix, clients pause after a failed attempt instead of
-/// waiting in line.
 impl<K, V> DistributedMap<K, V>
 where
     K: Serialize + DeserializeOwned,

@@ -56,7 +56,6 @@ use self::range::Read;
 use super::error::MapError;
 use super::table::op::{Entry, Write};
 use super::table::{Span, Table, When};
-use crate::legacy::set_support::SetSupport;
 
 /// Wraps lines of code in a complete doc example. The code can use two variables: `session`, a loopback
 /// session, and `map`, an empty map that was opened in that session.
@@ -112,7 +111,6 @@ pub struct DistributedMap<K, V> {
     lifetime: Lifetime,
     updates: Arc<Updates>,
     erased_fields: ErasedFields,
-    set_support: Arc<SetSupport>,
     watching: Arc<PerSession<SessionWatches>>,
     types: PhantomData<fn() -> (K, V)>,
 }
@@ -270,7 +268,6 @@ impl<K, V> From<MapBackend> for DistributedMap<K, V> {
             watching: Arc::default(),
             updates: backend.updates(),
             erased_fields: ErasedFields::new(backend.path()),
-            set_support: Arc::default(),
             backend,
             consistency: Consistency::default(),
             queue: limits::STREAM_EVENTS,
@@ -298,7 +295,6 @@ impl<K, V> Clone for DistributedMap<K, V> {
             watching: self.watching.clone(),
             updates: self.updates.clone(),
             erased_fields: self.erased_fields.clone(),
-            set_support: self.set_support.clone(),
             ..*self
         }
     }

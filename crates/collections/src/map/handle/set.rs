@@ -86,16 +86,16 @@ assert_eq!(map.get_and_put("a", &2).await?, Some(1));
     }
 
     fn submit_set(&self, key: Bytes, value: Bytes) -> WriteFuture<()> {
-        let table = match &self.backend {
+        match &self.backend {
             // `Set` can't preserve a deadline. Also avoid it for a request with an idempotency key, because a
-            // retry must use the same operation, and may come from a handle that doesn't use `Set` yet.
-            MapBackend::Table(table) if !self.lifetime.keeps_deadline && !table.is_keyed() => Some(table),
-            _ => None,
-        };
-        if let Some(table) = table.filter(|_| self.set_support.is_known()) {
-            return sent(table, self.fence, Set { key, value, keep_ms: self.lifetime.keep_ms }, |done| done);
+            // retry must use the same operation, and may come from a 0.1.6 client, which sends `Write`.
+            MapBackend::Table(table) if !self.lifetime.keeps_deadline && !table.is_keyed() => {
+                sent(table, self.fence, Set { key, value, keep_ms: self.lifetime.keep_ms }, |done| done)
+            }
+            _ => {
+                let write = self.submit(key, Some(value), When::Always).reply;
+                Box::pin(async move { Ok((write.await?.0, ())) })
+            }
         }
-        let write = self.submit(key, Some(value), When::Always).reply;
-        self.set_support.clone().probe_after(write.boxed(), table)
     }
 }

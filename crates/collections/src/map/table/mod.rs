@@ -14,8 +14,8 @@ mod state;
 #[cfg(test)]
 mod tests;
 
-pub use self::op::{KEY_BYTES, TableOperations, When, Written};
+pub(crate) use self::op::{When, Written};
 pub use self::span::Span;
 pub use self::state::export::stored_entries;
 pub(crate) use self::state::page::page;
-pub use self::state::{Maps, MultiMaps, Sets, Table, TableKind};
+pub use self::state::{Maps, MultiMaps, Sets, Table};

@@ -24,8 +24,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use atomix_resource::{
-    Caller, Consistency, Handle, Index, InstanceId, NotDone, Registry, ResourceError, ResourceHandle,
-    Session, SessionId, Sharing, StateMachine, limits,
+    Caller, Consistency, Handle, Index, InstanceId, NotDone, Registry, ResourceError, Session, SessionId,
+    Sharing, StateMachine, limits,
 };
 use atomix_testkit::loopback::{Loopback, ready};
 use bytes::Bytes;
@@ -41,11 +41,29 @@ use crate::register::loopback;
 
 /// A map of the first release.
 fn map<V: Serialize + DeserializeOwned>(session: &Arc<dyn Session>) -> DistributedMap<String, V> {
-    DistributedMap::from_handle(handle(session))
+    DistributedMap::from_legacy(handle(session))
 }
 
 fn handle(session: &Arc<dyn Session>) -> Handle<MapState> {
     ready(Handle::open(session, "/map", &(), Sharing::Shared)).unwrap()
+}
+
+#[test]
+fn a_legacy_map_opens_but_none_is_created_while_an_upgrade_is_held() {
+    let loopback = Loopback::new(register(Registry::new()).as_of("std/map", 0));
+    let session = loopback.session();
+    ready(map::<u8>(&session).put("k", &1)).unwrap();
+    let existing = ready(DistributedMap::<String, u8>::open(&session, "/map")).unwrap();
+    assert_eq!(ready(existing.get("k")), Ok(Some(1)));
+
+    let mut opening = std::pin::pin!(DistributedMap::<String, u8>::open(&session, "/new"));
+    let opened = (0..300).find_map(|_| {
+        loopback.advance(std::time::Duration::from_millis(20));
+        if let Poll::Ready(opened) = poll_once(opening.as_mut()) { Some(opened) } else { None }
+    });
+    let error = opened.expect("the wait should end").unwrap_err();
+    assert!(error.is_not_done() && error.to_string().contains("`atomix upgrade finish`"), "{error}");
+    assert_eq!(ready(atomix_resource::management::exists(&session, "/new")), Ok(None));
 }
 
 fn bytes(bytes: &'static [u8]) -> Bytes {
@@ -112,7 +130,7 @@ proptest! {
         let loopback = loopback();
         let session = loopback.session();
         let handle = handle(&session);
-        let map = DistributedMap::<String, u8>::from_handle(handle.clone());
+        let map = DistributedMap::<String, u8>::from_legacy(handle.clone());
         ready(map.put("k", &1)).unwrap();
         let bytes = envelope(handle.instance(), number, &body);
         let answer = ready(session.query(bytes.clone(), Consistency::Linearizable)).unwrap();
@@ -278,7 +296,7 @@ fn handles_and_futures_can_be_sent_between_threads() {
     fn sent<T: Send + 'static>(_: T) {}
     let session = loopback().session();
     let handle = ready(Handle::open(&session, "/map", &(), Sharing::Shared)).unwrap();
-    let map = DistributedMap::<String, std::rc::Rc<str>>::from_handle(handle);
+    let map = DistributedMap::<String, std::rc::Rc<str>>::from_legacy(handle);
     shared(&map);
     assert_eq!(session.id(), SessionId(1));
     let numbers = self::map::<u8>(&session);

@@ -208,7 +208,7 @@ fn maps_and_their_streams_match_a_reference_model() {
         let maps: [DistributedMap<u16, u16>; 2] = [(), ()].map(|()| {
             let session = loopback.session();
             match is_earlier {
-                true => DistributedMap::from_handle(handle(&session)),
+                true => DistributedMap::from_legacy(handle(&session)),
                 false => ready(DistributedMap::open(&session, "/map")).unwrap(),
             }
         });

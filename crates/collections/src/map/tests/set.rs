@@ -1,5 +1,4 @@
-//! Tests of `DistributedMap::set`. A handle's first two calls use `Write`, before it learns that the servers
-//! support `Set`.
+//! Tests of `DistributedMap::set`.
 
 use std::time::Duration;
 
@@ -20,21 +19,28 @@ fn open(loopback: &Loopback) -> DistributedMap<u8, String> {
 }
 
 #[test]
-fn set_has_the_effects_of_put_also_with_earlier_servers() {
-    for level in [21, u16::MAX] {
-        let loopback = Loopback::new(register(Registry::new()).as_of("std/map", level));
-        let map = open(&loopback);
-        let mut changes = ready(map.watch()).unwrap();
-        for round in 0..4 {
-            let value = round.to_string();
-            ready(map.with_ttl(SECOND).set(&0, &value)).unwrap();
-            ready(map.keeping_ttl().set(&0, &value)).unwrap();
-            assert_eq!(ready(map.ttl(&0)), Ok(Ttl::Remaining(SECOND)));
-            ready(map.set(&0, &value)).unwrap();
-            assert_eq!((ready(map.get(&0)), ready(map.ttl(&0))), (Ok(Some(value)), Ok(Ttl::Unlimited)));
-            assert_eq!(taken(&mut changes).len(), 3);
-        }
+fn set_has_the_effects_of_put() {
+    let loopback = loopback();
+    let map = open(&loopback);
+    let mut changes = ready(map.watch()).unwrap();
+    for round in 0..4 {
+        let value = round.to_string();
+        ready(map.with_ttl(SECOND).set(&0, &value)).unwrap();
+        ready(map.keeping_ttl().set(&0, &value)).unwrap();
+        assert_eq!(ready(map.ttl(&0)), Ok(Ttl::Remaining(SECOND)));
+        ready(map.set(&0, &value)).unwrap();
+        assert_eq!((ready(map.get(&0)), ready(map.ttl(&0))), (Ok(Some(value)), Ok(Ttl::Unlimited)));
+        assert_eq!(taken(&mut changes).len(), 3);
     }
+}
+
+#[test]
+fn set_is_not_done_until_an_upgrade_enables_it() {
+    let loopback = Loopback::new(register(Registry::new()).as_of("std/map", 21));
+    let map = open(&loopback);
+    let error = ready(map.set(&0, "a")).unwrap_err();
+    assert!(error.is_not_done() && error.to_string().contains("`atomix upgrade finish`"), "{error}");
+    assert_eq!(ready(map.get(&0)), Ok(None));
 }
 
 #[test]

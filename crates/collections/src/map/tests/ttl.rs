@@ -96,9 +96,13 @@ fn earlier_servers_take_heartbeats_and_refuse_the_other_calls() {
         assert_eq!(ready(set.add_for(&0, SECOND * 2)), Ok(beat == 0));
         loopback.advance(SECOND);
     }
-    assert_eq!(ready(map.update(&0, |_| Some(1))), Ok(Some(1)));
-    let refused =
-        [ready(map.keeping_ttl().put(&0, &2)).err(), ready(map.ttl(&0)).err(), ready(map.persist(&0)).err()];
+    ready(map.put(&0, &1)).unwrap();
+    let refused = [
+        ready(map.update(&0, |_| Some(2))).err(),
+        ready(map.keeping_ttl().put(&0, &2)).err(),
+        ready(map.ttl(&0)).err(),
+        ready(map.persist(&0)).err(),
+    ];
     for error in refused {
         assert!(matches!(error, Some(MapError::Resource(ResourceError::NotUnderstood { .. }))), "{error:?}");
     }

@@ -109,17 +109,6 @@ fn an_update_that_is_not_polled_is_overtaken_by_the_next_one_of_its_client() {
 }
 
 #[test]
-fn an_update_asks_for_no_turn_once_the_servers_are_known_to_lack_them() {
-    let loopback = Loopback::new(register(Registry::new()).as_of("std/map", 13));
-    let map = ready(DistributedMap::<u8, u8>::open(&loopback.session(), "/map")).unwrap();
-    for count in 1..=3 {
-        let before = loopback.applied().0;
-        assert_eq!(ready(map.update(&0, raise)), Ok(Some(count)));
-        assert_eq!(loopback.applied().0, before.next(), "the write is the only entry");
-    }
-}
-
-#[test]
 fn turns_in_a_snapshot_never_change() {
     let state = [
         // No entries, watches, locks or deadlines.

@@ -429,7 +429,7 @@ fn streams_can_be_sent_between_threads() {
     fn sent<T: Send + Unpin + 'static>(_: &T) {}
     let session = loopback().session();
     let handle = handle(&session);
-    let map = DistributedMap::<String, u8>::from_handle(handle);
+    let map = DistributedMap::<String, u8>::from_legacy(handle);
     let watch = map.watch();
     let of_key = map.watch_key("k");
     let watch = Box::pin(watch);

@@ -1,7 +1,7 @@
 //! Reads and watches the elected leader together with its data.
 //!
-//! The data isn't sent in an event, because older clients can't decode new event types. Instead, a watch
-//! queries the leader whenever one of the existing events reports a change (L24).
+//! The data isn't sent in an event, because the format of events can't change. Instead, a watch queries the
+//! leader whenever an event reports a change (L24).
 
 use std::fmt;
 use std::future::poll_fn;
@@ -17,7 +17,6 @@ use serde::de::DeserializeOwned;
 
 use crate::election::op::{Leader, ReadLeader};
 use crate::election::state::Election;
-use crate::legacy;
 use crate::token::Token;
 
 /// An elected leader, together with the data that it attached when it became a candidate.
@@ -49,22 +48,12 @@ impl LeaderWithData {
     }
 }
 
-/// Submits a query for the leader and its data immediately. If the servers are too old to support that query,
-/// falls back to reading the leader without data.
+/// Submits a query for the leader and its data immediately.
 pub(super) fn read(
     handle: &Handle<Election>,
 ) -> impl Future<Output = Result<Option<LeaderWithData>, ResourceError>> + Send + use<> {
     let answer = handle.query(&ReadLeader {}, Consistency::Linearizable);
-    let handle = handle.clone();
-    async move {
-        let leader = match answer.await {
-            Err(ResourceError::NotUnderstood { .. }) => {
-                Box::pin(legacy::election::read_leader(&handle)).await?
-            }
-            answer => answer?.1,
-        };
-        Ok(leader.map(|(leader, data)| LeaderWithData { leader, data }))
-    }
+    async move { Ok(answer.await?.1.map(|(leader, data)| LeaderWithData { leader, data })) }
 }
 
 /// Reads the leader, retrying until the read succeeds or fails permanently.

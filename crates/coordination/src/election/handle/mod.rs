@@ -77,8 +77,7 @@ assert_eq!(leader.data::<String>()?.as_deref(), Some("10.0.0.7:80"));
 "#)]
     /// # Errors
     /// - [`LockError::DataTooLarge`] if the encoded data is larger than [`DATA_BYTES`].
-    /// - [`ResourceError::NotUnderstood`] if a server still runs a version of Atomix that predates this
-    ///   method.
+    /// - [`ResourceError::NotUnderstood`] if an unfinished upgrade keeps this method disabled.
     /// - Any error that [`DistributedLeaderElection::on_election`] can return.
     #[track_caller]
     pub fn on_election_with<D: Serialize + ?Sized>(

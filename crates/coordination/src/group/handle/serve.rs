@@ -20,7 +20,6 @@ use super::schedule::{Assignment, Schedule, TICK};
 use crate::group::error::GroupError;
 use crate::group::op::{Finish, GroupEvent, Report, Serve, Stalls, StopServing, TaskEnd, TaskRefusal};
 use crate::group::state::Group;
-use crate::legacy;
 
 /// How many times a `Driver` polls tasks in a row before it yields to the runtime.
 const POLLS_IN_A_ROW: usize = 256;
@@ -302,13 +301,9 @@ impl Driver {
         let report = Report { serve, stalls };
         let mut call = handle.command(&report);
         let reporting = async move {
-            let session = handle.session();
             let mut backoff = Backoff::default();
             loop {
                 match call.await {
-                    Err(ResourceError::NotUnderstood { .. }) => {
-                        legacy::group::pause_reports(&**session).await
-                    }
                     Err(error) if handle.wait_to_retry(&error, &mut backoff).await => {}
                     _ => return,
                 }

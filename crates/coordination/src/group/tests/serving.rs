@@ -222,13 +222,8 @@ fn large_outputs_wait_for_a_slow_caller() {
 }
 
 #[test]
-fn a_member_serves_on_earlier_servers_and_uses_their_upgrade() {
-    let registry = crate::register(Registry::new());
-    let mut worker = Worker::on(registry.clone().as_of(Group::KIND, 13));
-    assert!(worker.runs_a_quick_job());
-    worker.registry = registry;
-    worker.run(100);
-    drop(calls(&worker.caller().0, 64, &HANG));
+fn a_member_serves_although_an_unfinished_upgrade_rejects_its_reports() {
+    let mut worker = Worker::on(crate::register(Registry::new()).as_of(Group::KIND, 13));
     assert!(worker.runs_a_quick_job());
 }
 

@@ -54,14 +54,20 @@ impl LockBackend {
     }
 }
 
-impl ResourceHandle for DistributedLock {
-    // This type is frozen. It has been public since 0.1.0, and applications may name it or pass a
-    // `Handle<LockState>` to `from_handle`, so changing it to `Lock` would break their builds. It doesn't
-    // determine the type of new locks, because `open_at` supports both types and prefers the current one.
-    type State = LockState;
+impl DistributedLock {
+    /// Wraps a lock that was created by Atomix 0.1.0.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn from_legacy(handle: &Handle<LockState>) -> Self {
+        DistributedLock(LockBackend::Legacy(Contender::of(handle)))
+    }
+}
 
-    fn from_handle(handle: Handle<LockState>) -> Self {
-        DistributedLock(LockBackend::Legacy(Contender::of(&handle)))
+impl ResourceHandle for DistributedLock {
+    type State = Lock;
+
+    fn from_handle(handle: Handle<Lock>) -> Self {
+        DistributedLock(LockBackend::Current(Contender::of(&handle)))
     }
 
     fn open_at(
@@ -72,10 +78,10 @@ impl ResourceHandle for DistributedLock {
     ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<> {
         let opening = CurrentOrLegacy::open(session, path, sharing);
         async move {
-            Ok(DistributedLock(match opening.await? {
-                CurrentOrLegacy::Current(lock) => LockBackend::Current(Contender::of(&lock)),
-                CurrentOrLegacy::Legacy(lock) => LockBackend::Legacy(Contender::of(&lock)),
-            }))
+            Ok(match opening.await? {
+                CurrentOrLegacy::Current(lock) => Self::from_handle(lock),
+                CurrentOrLegacy::Legacy(lock) => Self::from_legacy(&lock),
+            })
         }
     }
 }

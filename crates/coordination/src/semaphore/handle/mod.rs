@@ -129,8 +129,7 @@ impl DistributedSemaphore {
     ///   number to zero therefore rejects requests rather than pausing them.
     ///
     /// After this call, the cluster keeps the semaphore and its number until you delete it, even if no client
-    /// has it open. Clients can then open the semaphore with any number. The exception is a client built with
-    /// a version of Atomix that predates this method, which must pass the current number.
+    /// has it open. Clients can then open the semaphore with any number.
     ///
     /// Like `acquire`, this method requires the `own` permission.
     ///
@@ -146,8 +145,7 @@ assert_eq!(old.available().await?, 2);
     ///
     /// # Errors
     /// - [`LockError::Deleted`] if the semaphore was deleted.
-    /// - [`ResourceError::NotUnderstood`] if a server still runs a version of Atomix that predates this
-    ///   method.
+    /// - [`ResourceError::NotUnderstood`] if an unfinished upgrade keeps this method disabled.
     ///
     /// Setting the same number twice is harmless.
     ///

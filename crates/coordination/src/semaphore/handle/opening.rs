@@ -42,10 +42,6 @@ async fn conflicting_number(handle: &Handle<Semaphore>, wanted: u32) -> Result<O
     if found.permits == wanted {
         return Ok(None);
     }
-    match handle.query(&IsSet {}, Consistency::Linearizable).await {
-        Ok((_, true)) => Ok(None),
-        // Servers up to 0.1.1 don't support `IsSet`, but they don't support `SetPermits` either.
-        Ok((_, false)) | Err(ResourceError::NotUnderstood { .. }) => Ok(Some(found.permits)),
-        Err(error) => Err(error),
-    }
+    let (_, is_set) = handle.query(&IsSet {}, Consistency::Linearizable).await?;
+    Ok((!is_set).then_some(found.permits))
 }

@@ -14,7 +14,6 @@ use tokio::sync::{mpsc, watch};
 
 use super::shard::Signals;
 use super::tenure::{ALL_GRANTS, Tenure};
-use crate::legacy;
 use crate::shards::error::ShardsError;
 use crate::shards::layout::ShardId;
 use crate::shards::op::{Departure, JoinWith, Leave, ShardsEvent};
@@ -29,9 +28,6 @@ pub(super) struct Membership {
     /// Receives the resource's events. The channel closes when the session ends.
     events: mpsc::UnboundedReceiver<Result<ShardsEvent, ResourceError>>,
     _subscription: Subscription,
-    /// A background task that sends the member's `Terms` once the servers are upgraded. It exists only if the
-    /// servers didn't support `Terms` when we joined.
-    later_terms: Option<Subscription>,
     /// The shards that the servers offered to this process, and that it hasn't started to claim yet.
     due: Vec<ShardId>,
     tenures: BTreeMap<ShardId, Running>,
@@ -60,7 +56,6 @@ impl Membership {
         Membership {
             requests: Requests::new(present),
             process: None,
-            later_terms: None,
             events,
             _subscription: subscription,
             due: Vec::new(),
@@ -69,18 +64,10 @@ impl Membership {
         }
     }
 
-    /// Joins as a member, falling back to the plain `Join` command if the servers don't support `JoinWith`.
-    /// Returns `true` if the process is active, and `false` if it is a standby.
+    /// Joins as a member. Returns `true` if the process is active, and `false` if it is a standby.
     pub(super) async fn join(&mut self, join: &JoinWith) -> Result<bool, ShardsError> {
-        let handle = self.requests.handle().clone();
-        match handle.command_numbered(join, |number| self.process = Some(number)).await {
-            Err(ResourceError::NotUnderstood { .. }) => {}
-            joined => return Ok(joined?.1?),
-        }
-        let (is_active, later_terms) =
-            Box::pin(legacy::shards::join(&handle, join, &mut self.process)).await?;
-        self.later_terms = later_terms;
-        Ok(is_active)
+        let joining = self.requests.handle().command_numbered(join, |number| self.process = Some(number));
+        Ok(joining.await?.1?)
     }
 
     /// Handles the next event. Returns an error if the process must stop.

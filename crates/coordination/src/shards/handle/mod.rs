@@ -122,12 +122,7 @@ impl<M> DistributedShards<M> {
         let suspensions = self.handle.query(&Suspensions {}, Consistency::Linearizable);
         async move {
             let (_, mut inspection) = inspection.await?;
-            let mut suspensions = match suspensions.await {
-                // Servers that run 0.1.2 or older don't support this query, but they never suspend members
-                // either.
-                Err(ResourceError::NotUnderstood { .. }) => BTreeMap::new(),
-                suspensions => BTreeMap::from_iter(suspensions?.1),
-            };
+            let mut suspensions = BTreeMap::from_iter(suspensions.await?.1);
             for member in &mut inspection.members {
                 member.suspension = suspensions.remove(&member.name);
             }

@@ -3,7 +3,7 @@
 use atomix_resource::Registry;
 use atomix_testkit::loopback::{Loopback, ready};
 
-use super::health::{SECOND, assigned, pass, start_sick};
+use super::health::{SECOND, pass};
 use super::team::{Team, deaf, obedient};
 use crate::shards::layout::rank_of;
 use crate::shards::*;
@@ -72,11 +72,8 @@ fn a_deployment_with_releases_moves_each_shard_once() {
 }
 
 #[test]
-fn a_member_joins_servers_of_0_1_2_without_terms() {
-    let mut team = Team::at(Loopback::new(register(Registry::new()).as_of("std/shards", 14)), 4);
-    team.start_with("a", |member| member.release("1"), obedient);
-    start_sick(&mut team, "b");
-    pass(&mut team, 40);
-    assert_eq!(assigned(&team), [2, 2]);
-    assert_eq!(ready(team.shards.remove("b")), Ok(true));
+fn a_member_does_not_join_until_an_upgrade_enables_its_terms() {
+    let team = Team::at(Loopback::new(register(Registry::new()).as_of("std/shards", 14)), 4);
+    let error = ready(team.shards.member("a", &Default::default()).run(async |_| Ok(()))).unwrap_err();
+    assert!(error.is_not_done() && error.to_string().contains("`atomix upgrade finish`"), "{error}");
 }

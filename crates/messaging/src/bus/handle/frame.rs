@@ -1,10 +1,9 @@
 //! The frames that bus clients send to each other. These are a wire format, so a released frame must never
 //! change, and new frames must be added at the end.
 //!
-//! A *legacy* client supports only the first four frames, and closes the connection if it receives any other.
-//! To negotiate the newer frames, the client that accepts a connection sends [`Frame::OFFER`], which a legacy
-//! client ignores. A current client accepts the offer with a `Read` frame. Neither side sends the newer
-//! frames until it knows that the other supports them.
+//! A new connection uses only the first four frames. The client that accepts the connection sends
+//! [`Frame::OFFER`], and the other client accepts the offer with a `Read` frame. Neither side sends the
+//! remaining frames before that exchange.
 
 use atomix_resource::Bytes;
 use serde::{Deserialize, Serialize, Serializer};
@@ -85,8 +84,8 @@ impl<B> End<B> {
 }
 
 impl<'a> Frame<'a> {
-    /// The frame that a client sends after `Welcome` to announce that it supports the newer frames. It is
-    /// encoded as a reply to request 0, which doesn't exist, so a legacy client ignores it.
+    /// The frame that a client sends after `Welcome` to announce that it supports all frames. It is
+    /// encoded as a reply to request 0, which doesn't exist.
     pub(in crate::bus) const OFFER: Self = Frame::Reply { number: 0, end: End::NoConsumer };
 
     pub(in crate::bus) fn encode(&self) -> Bytes {

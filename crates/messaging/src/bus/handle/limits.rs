@@ -1,5 +1,7 @@
 //! The size limits of a bus. The `bus` module's documentation describes them for users.
 
+/// The maximum number of unanswered requests to a consumer whose `Frame::OFFER` hasn't arrived yet.
+pub(in crate::bus) const SENT_BEFORE_OFFER: usize = 1_024;
 /// The maximum size of a request or response, in bytes.
 pub(in crate::bus) const MESSAGE_BYTES: usize = 2 << 20;
 /// The default limit on the total size of a client's unfinished requests.

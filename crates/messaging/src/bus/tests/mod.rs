@@ -1,7 +1,6 @@
 //! Tests of bus clients over an in-process network, and of the wire format of the bus's operations.
 
 mod deadlines;
-mod legacy;
 mod places;
 mod second_occurrence;
 mod sender;

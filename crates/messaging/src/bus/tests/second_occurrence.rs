@@ -328,7 +328,7 @@ fn a_recall_is_repeated_only_after_a_request_came_back() {
 #[test]
 fn a_probe_that_was_skipped_is_sent_once_the_consumer_turns_out_to_support_it() {
     let mut sender = Sender::new(&[A]);
-    sender.peers.insert(A, Peer::Legacy);
+    sender.peers.insert(A, Peer::BeforeOffer);
     for round in 1..=2 {
         sender.fill_queue(HOUR);
         assert_eq!(recalls(&mut sender), [0; 0], "connection {round}");
@@ -359,11 +359,11 @@ fn the_space_at_a_consumer_is_counted_from_zero_after_it_was_freed() {
 }
 
 #[test]
-fn replies_are_acknowledged_once_per_mebibyte_unless_the_consumer_is_a_legacy_client() {
+fn replies_are_acknowledged_once_per_mebibyte_after_the_consumers_offer() {
     let end = End::Answered(Bytes::from(vec![0; 400 << 10]));
     let reply = Frame::Reply { number: 1, end: end.map(|body| Body(body)) };
     let acknowledged = Event::Acknowledged { client: A, bytes: 3 * reply.encode().len() };
-    for (peer, expected) in [(Peer::Current, &[3, 6][..]), (Peer::Legacy, &[])] {
+    for (peer, expected) in [(Peer::Current, &[3, 6][..]), (Peer::BeforeOffer, &[])] {
         let mut sender = Sender::new(&[A]);
         sender.peers.insert(A, peer);
         for count in 1..=7 {

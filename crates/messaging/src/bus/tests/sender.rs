@@ -28,7 +28,7 @@ pub(super) enum Peer {
     /// The client completes handshakes and responds to probes.
     Current,
     /// The client completes handshakes, but doesn't offer the newer frames.
-    Legacy,
+    BeforeOffer,
     /// The client accepts connections, but responds to neither handshakes nor probes.
     Silent,
     /// The client refuses connections.
@@ -212,7 +212,7 @@ impl Sender {
                 self.receive(link, &Frame::Welcome);
                 self.receive(link, &Frame::OFFER);
             }
-            Peer::Legacy => self.receive(link, &Frame::Welcome),
+            Peer::BeforeOffer => self.receive(link, &Frame::Welcome),
             Peer::Silent => _ = self.handshakes.insert(link),
             Peer::Down => {
                 self.forget(link);

@@ -191,7 +191,7 @@ impl<R: Resource> Handle<R> {
     ///
     /// The returned handle stops working when the current session ends.
     ///
-    /// If a server runs an older version that doesn't support fenced handles, the commands fail with
+    /// If an unfinished upgrade keeps fenced handles disabled, the commands fail with
     /// [`ResourceError::NotUnderstood`].
     #[must_use]
     pub fn fenced(&self, guard: &impl Fencing) -> Self {
@@ -332,8 +332,8 @@ impl<R: Resource> Handle<R> {
     ///
     /// The servers reject the command once the lock has a newer holder.
     ///
-    /// The check is weaker while a server runs an older version. The command is then rejected only if a newer
-    /// holder has already used its own token at this resource.
+    /// The check is weaker until an upgrade from 0.1.1 or older is finished. The command is then rejected only
+    /// if a newer holder has already used its own token at this resource.
     pub fn command_fenced<O: Fenceable>(
         &self,
         guard: &impl Fencing,

@@ -13,7 +13,7 @@ use crate::wire::transaction::{Cause, Decision, READ_BYTES, RESULT_BYTES, decode
 
 /// The error message for a cluster that hasn't enabled transactions.
 const TRANSACTIONS_UNSUPPORTED: &str = "not done: the cluster doesn't support transactions yet; upgrade all servers, \
-                               or finish the upgrade if it is on hold (see `atomix upgrade status`)";
+                               or run `atomix upgrade finish` if `atomix upgrade status` shows a hold";
 
 /// Extracts the log index and the servers' decision from a request's outcome.
 ///

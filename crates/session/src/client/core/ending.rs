@@ -58,7 +58,7 @@ impl Core {
     }
 
     /// Ends a closing session locally, without telling the cluster, if another process may still rely on what
-    /// the session holds (see `set_outlived`). The cluster then lets the session expire (L25).
+    /// the session holds (see `set_outlived`). The cluster then lets the session expire (L31).
     pub(super) fn leave_to_timeout(&mut self) {
         if self.is_outlived && self.closing.is_some() && !self.state.is_final() {
             self.contacts.revoke();

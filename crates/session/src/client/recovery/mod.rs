@@ -99,10 +99,6 @@ pub type Renewing = Pin<Box<dyn Future<Output = ()> + Send>>;
 /// The maximum number of renewals that run concurrently.
 const RENEWED_AT_ONCE: usize = 64;
 
-/// A deprecated alias for [`RecoveringSession`].
-#[deprecated(note = "use `RecoveringSession`")]
-pub type Sessions = RecoveringSession;
-
 /// The series of sessions that a client opens as it recovers from session loss.
 ///
 /// This type implements [`Session`] by forwarding to the current session, which may have ended.
@@ -153,13 +149,6 @@ impl RecoveringSession {
     #[must_use]
     pub fn current(&self) -> Arc<dyn Session> {
         self.lock().current.clone()
-    }
-
-    /// Returns the most recent session. This is a deprecated alias for [`RecoveringSession::current`].
-    #[deprecated(note = "use `current`")]
-    #[must_use]
-    pub fn present(&self) -> Arc<dyn Session> {
-        self.current()
     }
 
     /// Registers `renewal` to run in every session that follows `since`.

@@ -337,14 +337,6 @@ impl Liveness {
         });
     }
 
-    /// Lets contact from the client extend the session's lifetime again, and counts this call as a contact.
-    /// Does nothing if contact already extends its lifetime.
-    #[deprecated(note = "use `await_events` instead, which continues to count keep-alives while the \
-        client is acknowledging events")]
-    pub fn count_again(&mut self, now: LocalTime, session: SessionId) {
-        self.await_events(now, session, None, Index::ZERO);
-    }
-
     /// Records that a quorum round of the current term completed, and returns the last keep-alive that the
     /// round confirms for each session.
     ///

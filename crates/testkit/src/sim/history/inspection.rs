@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use atomix_collections::table::op::{Entry, Scope};
+use atomix_collections::tables::op::{Entry, Scope};
 use atomix_protocol::{Index, SessionId, codec};
 use atomix_resource::grant::{Grants, Permits};
 use atomix_resource::{Caller, Registry};

@@ -5,7 +5,8 @@
 //! requests, responses and events when a run uses the current types.
 
 use atomix_collections::legacy::map::{MapState, op as legacy};
-use atomix_collections::table::{Span, Table, When, op};
+use atomix_collections::map::When;
+use atomix_collections::tables::{Span, Table, op};
 use atomix_coordination::legacy::lock::LockState;
 use atomix_coordination::legacy::lock::op::{Acquire, Acquired, Cancel, Inspect, LockEvent, Release};
 use atomix_coordination::lock::Lock;

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use atomix_collections::table::When;
+use atomix_collections::map::When;
 use atomix_protocol::client::Consistency;
 use atomix_protocol::{Index, LocalTime, Sequence};
 use atomix_session::core::Core;

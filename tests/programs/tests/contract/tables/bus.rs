@@ -7,7 +7,6 @@ use crate::contract::frame::{Background, Item, Step, Table, TableOf, burst, catc
 
 const ADDRESS: &str = "program:0";
 
-#[expect(deprecated, reason = "released methods keep the contract too")]
 pub(super) fn bus() -> Table {
     let table = TableOf::new(async |x| x.atomix.bus(&x.path).await)
         .value_limit(2 << 20)
@@ -34,7 +33,6 @@ pub(super) fn bus() -> Table {
             calls send: bus.producer("echo").send::<_, Item>(&x.value()).await?;
             calls with_buffer: bus.producer("echo").with_buffer(usize::MAX).send::<_, Item>(&x.value()).await?;
             calls with_timeout: bus.producer("echo").with_timeout(x.time()).send::<_, Item>(&x.value()).await?;
-            calls within: bus.producer("echo").within(x.time()).send::<_, Item>(&x.value()).await?;
         }
         DistributedMessageBus {
             calls producer: bus.producer("count").send::<_, Item>(&x.value()).await?;

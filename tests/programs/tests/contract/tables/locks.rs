@@ -11,7 +11,6 @@ use atomix::{
 
 use crate::contract::frame::{Input, Step, Table, TableOf, burst, user_code};
 
-#[expect(deprecated, reason = "released methods keep the contract too")]
 pub(super) fn lock() -> Table {
     let table = TableOf::new(async |x| x.atomix.lock(&x.path).await)
         .claims(async |lock, _| Ok(u64::from(lock.holder().await?.is_some()) + lock.queue_len().await?))
@@ -28,9 +27,6 @@ pub(super) fn lock() -> Table {
             calls try_lock: { let _held = lock.lock().await?; lock.try_lock().await? };
             calls try_lock_for: assert!(lock.try_lock_for(x.time()).await?.is_some());
             waits try_lock_for: { let _held = lock.lock().await?; lock.try_lock_for(x.time()).await? };
-            calls acquire: lock.acquire().await?;
-            calls try_acquire: lock.try_acquire().await?;
-            calls try_acquire_for: assert!(lock.try_acquire_for(x.time()).await?.is_some());
             calls holder: lock.holder().await?;
             calls queue_len: lock.queue_len().await?;
         }
@@ -38,7 +34,6 @@ pub(super) fn lock() -> Table {
             calls unlock: lock.lock().await?.unlock().await?;
             calls unlock: { drop(lock.lock().await?.unlock()); lock.lock().await? };
             calls run: run_after_cancelled_waits(lock).await?;
-            calls release: lock.lock().await?.release().await?;
             calls run: lock.lock().await?.run(async { user_code("a future") }).await?;
             waits run: lock.lock().await?.run(pending::<()>()).await?;
             waits lost: lock.lock().await?.lost().await;

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 
 use atomix::Transaction;
+use atomix::collections::legacy::map::MapState;
+use atomix::resource::{Handle, Sharing};
 use atomix_sim::Result;
 
 /// Returns numbers below a bound, from a fixed seed.
@@ -16,10 +18,13 @@ fn numbers() -> impl FnMut(u8) -> u8 {
 
 #[tokio::test]
 async fn reads_and_writes_agree_with_a_naive_model() -> Result {
-    let earlier_maps = |registry: atomix::Registry| registry.as_of("std/map", 0);
-    let clusters = [atomix_sim::cluster(1).await?, atomix_sim::cluster(1).registry(earlier_maps).await?];
-    for (cluster, has_ranges) in clusters.into_iter().zip([true, false]) {
+    for has_ranges in [true, false] {
+        let cluster = atomix_sim::cluster(1).await?;
         let atomix = cluster.client().await?;
+        if !has_ranges {
+            let legacy = Handle::<MapState>::open(&atomix.session().await?, "/map", &(), Sharing::Shared);
+            drop(legacy.await?);
+        }
         let handle = atomix.map::<u8, u8>("/map").await?;
         assert_eq!(handle.range(1..).all().await.is_ok(), has_ranges);
         let (value, long) = (atomix.value::<u8>("/value").await?, atomix.long("/long").await?);

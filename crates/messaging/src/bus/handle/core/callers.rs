@@ -17,7 +17,7 @@ const COPIED_BYTES: usize = 64 << 10;
 #[derive(Debug, Default)]
 pub(super) struct Caller {
     /// Whether the caller accepted [`Frame::OFFER`], which means that it supports frames such as `Read` and
-    /// `Probe` that legacy clients don't.
+    /// `Probe`.
     pub(super) is_current: bool,
     /// The number of bytes of replies that we sent but the caller hasn't acknowledged yet.
     unread: usize,

@@ -108,7 +108,7 @@ pub enum Notice {
     Gone {
         /// The ID of the sender's connection.
         caller: u64,
-        /// Whether the sender marks its one-way requests. Clients from Atomix 0.1.1 and older don't.
+        /// Whether the sender marks its one-way requests. It does once it has accepted our offer.
         marks_one_way: bool,
     },
 }
@@ -135,7 +135,7 @@ struct Open {
     /// When we last received a frame on this connection.
     heard: Duration,
     /// Whether the other client sent [`Frame::OFFER`], which means that it supports frames such as `Read` and
-    /// `Probe` that legacy clients don't.
+    /// `Probe`.
     is_current: bool,
     /// The number of bytes of replies that we read but haven't acknowledged yet.
     unconfirmed: usize,
@@ -170,7 +170,7 @@ impl Connections {
     fn peer(&self, now: Duration, place: u64) -> Peer {
         match self.dialled.get(&place).and_then(|link| self.links.get(link)) {
             Some(Link::Open(Open { is_current: true, .. })) => Peer::Current,
-            Some(Link::Open(_)) => Peer::Legacy,
+            Some(Link::Open(_)) => Peer::BeforeOffer,
             _ if place == self.own => Peer::Current,
             _ if self.avoided.get(&place).is_some_and(|until| *until > now) => Peer::Unreachable,
             _ => Peer::Unknown,

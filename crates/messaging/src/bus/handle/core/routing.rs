@@ -155,7 +155,7 @@ impl Core {
         }
     }
 
-    /// Accepts another client's `Frame::OFFER`, which enables the frames that legacy clients don't support.
+    /// Accepts another client's `Frame::OFFER`, which enables the frames for flow control.
     /// Also sends the `OneWay` frames that we couldn't send before, and allows the client to be probed again.
     pub(super) fn accept_offer(&mut self, link: u64, place: u64) {
         for number in self.sent_on(link) {
@@ -313,7 +313,7 @@ impl Core {
         {
             let is_connected = |place: u64| {
                 place != self.connections.own
-                    && matches!(self.connections.peer(now, place), Peer::Current | Peer::Legacy)
+                    && matches!(self.connections.peer(now, place), Peer::Current | Peer::BeforeOffer)
             };
             let place = self.names.get(&name).and_then(|service| service.healthiest(now, is_connected));
             if let Some(&link) = place.and_then(|place| self.connections.dialled.get(&place)) {

@@ -11,8 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::bus::handle::limits::SENT_BYTES;
-use crate::legacy::LEGACY_QUEUE;
+use crate::bus::handle::limits::{SENT_BEFORE_OFFER, SENT_BYTES};
 
 /// A consumer that responded to its last request is allowed at least this many unanswered requests.
 const MIN_HEALTHY_WINDOW: usize = 4;
@@ -43,8 +42,8 @@ pub(super) enum Peer {
     Unreachable,
     /// No connection has been established yet.
     Unknown,
-    /// The other client hasn't sent `Frame::OFFER`, so it may be an older version without flow control.
-    Legacy,
+    /// The other client's `Frame::OFFER` hasn't arrived yet, so the connection has no flow control.
+    BeforeOffer,
     Current,
 }
 
@@ -192,14 +191,14 @@ impl Share {
 
     /// Returns whether the consumer's queue can accept another request.
     fn has_capacity(&self, now: Duration, peer: Peer) -> bool {
-        let fits_legacy_queue = self.bytes < SENT_BYTES && self.unanswered.len() < LEGACY_QUEUE;
+        let fits_without_offer = self.bytes < SENT_BYTES && self.unanswered.len() < SENT_BEFORE_OFFER;
         self.paused_until <= now
             && match peer {
                 Peer::Current => self.bytes < SENT_BYTES,
-                // A legacy consumer can't report that it emptied its queue, so try sending more once it
-                // stalls.
-                Peer::Legacy => fits_legacy_queue || self.is_stalled(now) && self.refusing_until <= now,
-                Peer::Unknown | Peer::Unreachable => fits_legacy_queue,
+                // Without flow control, the consumer can't report that it emptied its queue, so try sending
+                // more once it stalls.
+                Peer::BeforeOffer => fits_without_offer || self.is_stalled(now) && self.refusing_until <= now,
+                Peer::Unknown | Peer::Unreachable => fits_without_offer,
             }
     }
 }

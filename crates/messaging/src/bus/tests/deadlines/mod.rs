@@ -9,7 +9,7 @@ use super::sender::{A, B, Event, HOUR, ITSELF, MS, NAME, Peer, SECOND, Sender};
 use crate::bus::BusError;
 use crate::bus::handle::core::{Core, Output};
 use crate::bus::handle::frame::{End, Frame, VERSION};
-use crate::legacy::LEGACY_QUEUE;
+use crate::bus::handle::limits::SENT_BEFORE_OFFER;
 
 /// This is shorter than all of the bus's own timers, so that none of them moves a request to another stage.
 const TIMEOUT: Duration = Duration::from_millis(40);
@@ -21,14 +21,14 @@ enum Stage {
     ConnectingAfterRedirect,
     WaitingForSpace,
     WaitingForOwnSpace,
-    WaitingForLegacySpace,
+    WaitingBeforeOffer,
     /// Both consumers have as many unanswered requests as they are allowed.
     WaitingForWindow,
     /// The only consumer returned the request without having seen it.
     Rejected,
     Sent,
     SentToItself,
-    SentToLegacy,
+    SentBeforeOffer,
     /// The request spent half of its timeout waiting for space.
     SentAfterWaiting,
     /// The request spent half of its timeout at a client that then returned it.
@@ -42,12 +42,12 @@ fn stages() -> [(Stage, BusError); 12] {
         (Stage::ConnectingAfterRedirect, BusError::Unreachable(NAME.into())),
         (Stage::WaitingForSpace, BusError::Busy),
         (Stage::WaitingForOwnSpace, BusError::Busy),
-        (Stage::WaitingForLegacySpace, BusError::Busy),
+        (Stage::WaitingBeforeOffer, BusError::Busy),
         (Stage::WaitingForWindow, BusError::Busy),
         (Stage::Rejected, BusError::Busy),
         (Stage::Sent, BusError::TimedOut),
         (Stage::SentToItself, BusError::TimedOut),
-        (Stage::SentToLegacy, BusError::TimedOut),
+        (Stage::SentBeforeOffer, BusError::TimedOut),
         (Stage::SentAfterWaiting, BusError::TimedOut),
         (Stage::SentAfterRedirect, BusError::TimedOut),
     ]
@@ -77,12 +77,12 @@ impl Stage {
             Stage::WaitingForSpace | Stage::WaitingForOwnSpace | Stage::SentAfterWaiting => {
                 sender.fill_queue(HOUR);
             }
-            Stage::WaitingForLegacySpace => {
-                sender.peers.insert(A, Peer::Legacy);
-                (0..LEGACY_QUEUE).for_each(|_| _ = sender.ask(HOUR));
+            Stage::WaitingBeforeOffer => {
+                sender.peers.insert(A, Peer::BeforeOffer);
+                (0..SENT_BEFORE_OFFER).for_each(|_| _ = sender.ask(HOUR));
             }
             Stage::WaitingForWindow => (0..2).for_each(|_| _ = sender.ask(HOUR)),
-            Stage::SentToLegacy => _ = sender.peers.insert(A, Peer::Legacy),
+            Stage::SentBeforeOffer => _ = sender.peers.insert(A, Peer::BeforeOffer),
             Stage::Rejected | Stage::Sent | Stage::SentToItself | Stage::SentAfterRedirect => {}
         }
         sender
@@ -158,7 +158,7 @@ fn a_request_that_times_out_or_is_abandoned_fails_according_to_its_stage_and_is_
                 stuck.sender.advance(MS);
             }
             let mut expected = vec![Event::Ended(stuck.number, Err(error.clone()))];
-            if error.is_unknown() && stage != Stage::SentToLegacy {
+            if error.is_unknown() && stage != Stage::SentBeforeOffer {
                 expected.insert(0, Event::Abandoned(stage.client(), stuck.number));
             }
             assert_eq!(stuck.events(), expected, "{row}");
@@ -176,7 +176,7 @@ fn an_unsent_one_way_request_outlives_its_timeout() {
         assert_eq!(stuck.events(), [], "{stage:?}: a one-way request was dropped at its timeout");
         let (client, number) = (stage.client(), stuck.number);
         let mut expected = vec![Event::Sent(client, number), Event::Ended(number, Ok(Vec::new().into()))];
-        if stage != Stage::WaitingForLegacySpace {
+        if stage != Stage::WaitingBeforeOffer {
             expected.insert(1, Event::MarkedOneWay(client, number));
         }
         assert_eq!(stuck.events_after_recovery(), expected, "{stage:?}");

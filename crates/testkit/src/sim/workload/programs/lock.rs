@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use atomix_coordination::lock::Lock;
 use atomix_coordination::{DistributedLock, LockGuard};
 use atomix_resource::fencing::Fencing;
-use atomix_resource::{Handle, ResourceHandle, Sharing};
+use atomix_resource::{Handle, Sharing};
 
 use super::{LOCK, Pass, User, before};
 use crate::sim::checks::Invariant;
@@ -19,15 +18,13 @@ impl User {
     /// Uses a lock that all users share.
     pub(super) async fn contend_shared(&mut self, place: SharedResource) -> Pass {
         if self.settings.kinds() == Kinds::Current {
-            // Before today's kind is switched on, the real handle would create a legacy lock.
-            let _current = Handle::<Lock>::open(&self.session, &place.path(), &(), Sharing::Shared).await?;
             let lock = DistributedLock::open(&self.session, &place.path()).await?;
             self.take(&lock).await;
             return Ok(());
         }
         let handle = Handle::open(&self.session, &place.path(), &(), Sharing::Shared).await?;
         let resource = handle.resource();
-        self.take(&DistributedLock::from_handle(handle.clone())).await;
+        self.take(&DistributedLock::from_legacy(&handle)).await;
         let now = handle.resource();
         Ok(check!(
             Invariant::ClientRecovery,

@@ -4,9 +4,8 @@
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 
-use atomix_collections::table::Table;
 use atomix_collections::{DistributedMap, MapChange, Versioned};
-use atomix_resource::{Handle, ResourceHandle, Sharing};
+use atomix_resource::{Handle, Sharing};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -92,10 +91,8 @@ impl User {
             let map = Handle::open(&self.session, &path, &(), Sharing::Shared).await?;
             let key = self.one_key().map(|key| Raw(Kinds::Legacy.key(key)));
             let copy = self.board.borrow().legacy_copy.clone();
-            return self.keep(&DistributedMap::from_handle(map), key, &copy).await;
+            return self.keep(&DistributedMap::from_legacy(map), key, &copy).await;
         }
-        // Before today's kind is switched on, the real handle would create a legacy map.
-        let _current = Handle::<Table>::open(&self.session, &path, &(), Sharing::Shared).await?;
         let map = DistributedMap::open(&self.session, &path).await?;
         let key = self.one_key();
         let copy = self.board.borrow().current_copy.clone();

@@ -2,7 +2,7 @@
 //! up to zero.
 
 use atomix_collections::{DistributedMap, DistributedQueue};
-use atomix_resource::{Handle, ResourceHandle, Sharing, Transaction, TransactionError};
+use atomix_resource::{Handle, Sharing, Transaction, TransactionError};
 use atomix_variables::DistributedLong;
 
 use super::{Pass, User};
@@ -53,7 +53,7 @@ impl User {
         let bank = Bank {
             maps: [
                 DistributedMap::open(&self.session, "/sim/current/accounts").await?,
-                DistributedMap::from_handle(legacy),
+                DistributedMap::from_legacy(legacy),
             ],
             transfers: DistributedLong::open(&self.session, "/sim/current/transfers").await?,
             receipts: DistributedQueue::open(&self.session, "/sim/current/receipts").await?,

@@ -2,6 +2,9 @@
 //!
 //! 0.1.0 is the last release that has only the legacy built-in types. Resources that it created keep their
 //! type after an upgrade.
+//!
+//! In every crate, a module named `legacy` contains only code that stored data needs: a resource type of
+//! 0.1.0, or a replaced rule by which older log entries are still applied.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,12 +14,15 @@ use atomix_session::Session;
 
 use crate::client::handle::Handle;
 use crate::client::management;
-use crate::client::opening::Opening;
+use crate::client::opening::{KIND_SUPPORT_TIMEOUT, Opening};
 use crate::error::ResourceError;
 use crate::state::resource::Resource;
 
 /// How many times to retry if other clients keep deleting the resource and recreating it with the other type.
 const ATTEMPTS: usize = 5;
+/// How long to wait for a new cluster to enable the current type. A map or lock is often the first thing that
+/// a program opens, so the wait also covers a server that was briefly unreachable while the cluster formed.
+const TYPE_TIMEOUT: Duration = KIND_SUPPORT_TIMEOUT.saturating_mul(2);
 
 /// A handle to a resource that has either the current resource type `C` or the legacy type `L` that `C`
 /// replaces.
@@ -37,8 +43,7 @@ where
 {
     /// Opens the resource at `path`, whichever of the two types it has.
     ///
-    /// If no resource exists at the path, this creates one of the current type. If some server in the cluster
-    /// doesn't support the current type yet, this creates one of the legacy type instead.
+    /// If no resource exists at the path, this creates one of the current type.
     ///
     /// # Errors
     /// Fails for the same reasons as [`Handle::open`].
@@ -55,23 +60,18 @@ where
         async move {
             let mut current = opening.await;
             for _ in 0..ATTEMPTS {
-                if let Err(ResourceError::UnknownKind(_)) = current
-                    && management::exists(&session, &path).await?.is_none()
-                {
-                    // A newly formed cluster takes a moment to enable its resource types, so try again and
-                    // wait.
-                    current = Handle::open(&session, &path, &(), sharing).await;
-                    if let Err(ResourceError::UnknownKind(_)) = current {
-                        // If a server is down, both types are enabled together when it returns. Wait for the
-                        // legacy type, and then try the current type once more so that it takes precedence.
-                        wait_for_level::<L>(&session).await?;
-                        current = Opening::new(&session, &path, &(), sharing, Duration::ZERO).await;
+                let mut is_legacy = false;
+                if let Err(ResourceError::UnknownKind(_)) = current {
+                    is_legacy =
+                        management::exists(&session, &path).await?.is_some_and(|kind| kind == L::KIND);
+                    if !is_legacy {
+                        current = Opening::new(&session, &path, &(), sharing, TYPE_TIMEOUT).await;
                     }
                 }
-                match current {
-                    Err(ResourceError::WrongKind { found, .. }) if found == L::KIND => {}
-                    Err(ResourceError::UnknownKind(_)) => {}
-                    other => return other.map(CurrentOrLegacy::Current),
+                is_legacy |=
+                    matches!(&current, Err(ResourceError::WrongKind { found, .. }) if found == L::KIND);
+                if !is_legacy {
+                    break;
                 }
                 match Handle::open(&session, &path, &(), sharing).await {
                     Err(ResourceError::WrongKind { found, .. }) if found == C::KIND => {}
@@ -81,18 +81,5 @@ where
             }
             current.map(CurrentOrLegacy::Current)
         }
-    }
-}
-
-/// Waits until the cluster enables the resource type `R`, without creating anything.
-///
-/// This works by opening the empty path. The leader checks the type before it logs the request, and the path
-/// is rejected only when the request is applied.
-async fn wait_for_level<R: Resource<Configuration = ()>>(
-    session: &Arc<dyn Session>,
-) -> Result<(), ResourceError> {
-    match Handle::<R>::open(session, "", &(), Sharing::Shared).await {
-        Err(unknown @ ResourceError::UnknownKind(_)) => Err(unknown),
-        _ => Ok(()),
     }
 }
