@@ -19,8 +19,8 @@ pub(crate) async fn readers(atomix: &Atomix, path: &str) -> Result<u32> {
 /// Checks whether an earlier run of this import tracked its progress by counting tasks instead of by sending
 /// their origins. If so, returns the import's ID and the number of records that were already imported.
 ///
-/// `id_of_file` is the ID that the 0.1.3 command line gave to the import, and `id_of_all` is the ID that later
-/// versions used with servers that didn't support origins.
+/// `id_of_file` is the ID that the 0.1.3 command line gave to the import, and `id_of_all` is the ID that
+/// later versions used with servers that didn't support origins.
 pub(crate) async fn counted_import(
     queue: &Handle<Queue>,
     id_of_file: ImportId,

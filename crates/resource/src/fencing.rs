@@ -28,10 +28,11 @@
 //!
 //! # Fenced operations
 //!
-//! A [`Fenced`] operation carries its token itself, and [`Handle::command_fenced`](crate::Handle::command_fenced)
-//! sends it. Maps, sets, multimaps and values use this method. The protected resource records the highest token
-//! that it has seen from each lock (see [`Fences`]), and rejects lower ones. The servers also check the token
-//! with the lock, except in log entries from before the cluster enabled that feature.
+//! A [`Fenced`] operation carries its token itself. You send it with
+//! [`Handle::command_fenced`](crate::Handle::command_fenced), as maps, sets, multimaps and values do. The
+//! protected resource records the highest token that it has seen from each lock (see [`Fences`]), and rejects
+//! lower ones. The servers also check the token with the lock, except in log entries from before the cluster
+//! enabled that feature.
 //!
 //! To give a command a [`Fenced`] form, add it to the `fenced` list of your operations:
 //!

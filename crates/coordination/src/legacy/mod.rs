@@ -1,5 +1,5 @@
 //! The lock type of Atomix 0.1.0, which existing locks keep after an upgrade.
 //!
-//! The replaced rules for shards are in `shards::state::legacy`, because they need the state's private fields.
+//! The replaced rules for shards are in `shards::state::legacy`, because they need its private fields.
 
 pub mod lock;

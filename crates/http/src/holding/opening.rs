@@ -86,8 +86,8 @@ impl Sessions {
             return Err(Problem::new(
                 Code::NeedsUpgrade,
                 "this cluster doesn't support sessions over HTTP until its upgrade is finished: see `atomix \
-                 upgrade status`, and end a hold with `atomix upgrade finish` once you no longer need to roll \
-                 back",
+                 upgrade status`, and end a hold with `atomix upgrade finish` once you no longer need to \
+                 roll back",
             ));
         }
         let opened = timeout(max_wait, delegated::open(caller, connection)).await;

@@ -20,8 +20,8 @@ use crate::state::operation::Operation;
 use crate::state::resource::Resource;
 use crate::wire::delegation::{Action, Answer, Command, Key, Name, wake_address};
 
-/// Returns `true` if the cluster supports delegated sessions. It doesn't if its data is from a version without
-/// them and the upgrade isn't finished.
+/// Returns `true` if the cluster supports delegated sessions. It doesn't if its data is from a version
+/// without them and the upgrade isn't finished.
 ///
 /// A newly formed cluster enables its features once all servers have reported, and enables its resource types
 /// after that. `R` must be a resource type that the first release already had. Waiting for `R` to be enabled

@@ -132,8 +132,8 @@ pub enum ResourceError {
 }
 
 /// The end of every message about a feature that the cluster hasn't enabled.
-pub(crate) const UPGRADE_ADVICE: &str = "see `atomix upgrade status`, and end a hold with `atomix upgrade finish` \
-    once you no longer need to roll back";
+pub(crate) const UPGRADE_ADVICE: &str = "see `atomix upgrade status`, and end a hold with `atomix upgrade \
+    finish` once you no longer need to roll back";
 
 impl Display for ResourceError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -66,6 +66,7 @@ const EXEMPT: &[(&str, &str)] = &[
     ("is what `next` and `Stream` call", "*::poll_next"),
     ("reads or checks stored data for an export or an import", "*::exported QueueRecord::check"),
     ("works without a cluster", "Fence::*"),
+    ("only wraps an open resource", "*::from_legacy"),
     (
         "is a part for authors of handles",
         "Span::* Scope::* Core::* Feed::* EventStream::* ValueWatch::start ValueWatch::later Handle::* \

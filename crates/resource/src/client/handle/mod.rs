@@ -332,8 +332,8 @@ impl<R: Resource> Handle<R> {
     ///
     /// The servers reject the command once the lock has a newer holder.
     ///
-    /// The check is weaker until an upgrade from 0.1.1 or older is finished. The command is then rejected only
-    /// if a newer holder has already used its own token at this resource.
+    /// The check is weaker until an upgrade from 0.1.1 or older is finished. The command is then rejected
+    /// only if a newer holder has already used its own token at this resource.
     pub fn command_fenced<O: Fenceable>(
         &self,
         guard: &impl Fencing,

@@ -4,8 +4,10 @@
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 
+use atomix_collections::tables::Table;
+use atomix_collections::tables::op::KnowsSet;
 use atomix_collections::{DistributedMap, MapChange, Versioned};
-use atomix_resource::{Handle, Sharing};
+use atomix_resource::{Consistency, Handle, Sharing};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -38,11 +40,9 @@ impl User {
         let map = guard.map_or_else(|| map.clone(), |guard| map.fenced(&guard));
         match self.random.below(19) {
             0..=3 => drop(map.put(key, value).await),
-            // From its third call on, a handle uses the operation without a result, if the servers know it.
             4 => {
-                for step in 0..3 {
-                    let _ = map.set(key, &(value ^ step)).await;
-                }
+                let _ = map.set(key, value).await;
+                self.ask_for_set().await;
             }
             5 => drop(map.put_if_absent(key, value).await),
             6 => drop(map.replace(key, value).await),
@@ -61,6 +61,13 @@ impl User {
             }
         }
         Ok(())
+    }
+
+    /// Asks whether the servers support `Set`, as a client of version 0.1.6 does.
+    async fn ask_for_set(&self) {
+        if let Ok(table) = Handle::<Table>::open(&self.session, MAP, &(), Sharing::Shared).await {
+            let _ = table.query(&KnowsSet {}, Consistency::Causal).await;
+        }
     }
 
     /// When a write completes, the client's view contains it.
