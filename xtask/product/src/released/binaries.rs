@@ -39,7 +39,7 @@ impl Binaries {
         let mirror = Mirror::new(&Metadata::load()?.target_directory, "released/mirror");
         let mut binaries = Binaries { mirror, programs: Vec::new() };
         binaries.add(release).context(&release.name)?;
-        binaries.mirror.write_root("programs/*")?;
+        binaries.mirror.write_root(&format!("programs/{}/*", release.name))?;
         let mut build = binaries.cargo("build --quiet", &binaries.programs);
         pass(build.args(binaries.programs.iter().flat_map(|program| ["--bin", &program.name])))?;
         Ok(binaries)
@@ -83,8 +83,8 @@ impl Binaries {
         let mut files: Files = copy::read(&release.folder.join(PROGRAMS))?;
         breaks::edit_programs(&breaks::load()?, &mut files)?;
         let workspace = String::from_utf8(files.remove("Cargo.toml").ok_or("no programs/Cargo.toml")?)?;
-        // From `programs/PROGRAM` to the root of the mirror.
-        let workspace = workspace.replace("ATOMIX/", "../../");
+        // From `programs/RELEASE/PROGRAM` to the root of the mirror.
+        let workspace = workspace.replace("ATOMIX/", "../../../");
         let folders = files.keys().filter_map(|path| path.strip_suffix("/Cargo.toml"));
         for folder in Vec::from_iter(folders.map(str::to_owned)) {
             let path = format!("{folder}/Cargo.toml");
@@ -95,7 +95,7 @@ impl Binaries {
             self.programs.push(Program { name, folder, has_tests });
             files.insert(path, manifest.into_bytes());
         }
-        Ok(copy::write(&self.mirror.folder().join("programs"), &files)?)
+        Ok(copy::write(&self.mirror.folder().join("programs").join(&release.name), &files)?)
     }
 }
 
