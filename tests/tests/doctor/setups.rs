@@ -47,7 +47,7 @@ async fn a_server_of_an_earlier_release_is_named_and_is_not_taken_for_healthy() 
     let route =
         Route { network: servers.cluster.transport(), earlier: Some("127.0.0.1:8702"), is_tunnel: false };
     let doctor = Doctor::new(Arc::new(route), servers.cluster.addresses()).host(servers.cluster.host());
-    let report = doctor.examine().await;
+    let report = doctor.examine().await.expect("a report");
     let is_named = |finding: &atomix::doctor::Finding| {
         finding.problem.contains("127.0.0.1:8702") && finding.problem.contains("Atomix 0.1.5 is too old")
     };
