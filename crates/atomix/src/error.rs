@@ -416,7 +416,9 @@ impl Error {
     pub(crate) fn stopped(path: Option<&Path>, error: ServerError) -> Self {
         use atomix_server::StopReason;
         match error {
-            ServerError::Settings(reason) => Error::Settings(reason),
+            ServerError::Settings(reason) | ServerError::MustStop(StopReason::InMemory(reason)) => {
+                Error::Settings(reason)
+            }
             ServerError::CannotListen { address, reason } => Error::CannotListen { address, reason },
             ServerError::MustStop(StopReason::DuplicateIdentity(reason)) => Error::DuplicateIdentity(reason),
             ServerError::MustStop(StopReason::ForeignCluster(reason)) => {

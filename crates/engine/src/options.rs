@@ -64,6 +64,11 @@ pub struct Options {
     pub reply_bytes: usize,
     /// The limits and quotas that an operator configured.
     pub limits: BTreeMap<Limit, u64>,
+    /// The memory quota to use if `limits` has none, in bytes. The driver derives it from the machine.
+    pub default_memory_quota: Option<u64>,
+    /// Describes the data directory if it is kept in memory although other machines can reach this server.
+    /// The server then doesn't help to form a cluster, unless it is declared to have an ephemeral disk.
+    pub directory_in_memory: Option<String>,
     /// The names of the clients that this server allows to do everything, regardless of the ACL rules.
     pub superusers: Vec<String>,
     /// The identity that this server's transport presents to others.
@@ -139,6 +144,8 @@ impl Options {
             resource_timeout: limits::RESOURCE_TIMEOUT,
             compare_interval: None,
             limits: BTreeMap::new(),
+            default_memory_quota: None,
+            directory_in_memory: None,
             superusers: Vec::new(),
             certificate: Origin::default(),
             exposed: false,

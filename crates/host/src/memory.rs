@@ -1,4 +1,4 @@
-//! Reads the process's memory limit, and releases unused memory to the operating system.
+//! Reads the process's memory limit and the machine's memory, and releases unused memory to the operating system.
 
 use std::path::Path;
 
@@ -7,24 +7,35 @@ const UNLIMITED: u64 = 1 << 62;
 
 /// Returns the lowest memory limit among this process's cgroup and its ancestors. `read` returns the contents
 /// of a file.
+///
+/// `memory.high` counts as a limit, because the kernel slows a process down to a crawl above it.
 pub(crate) fn limit(read: &dyn Fn(&Path) -> Option<String>) -> Option<u64> {
     let groups = read(Path::new("/proc/self/cgroup"))?;
     let limit_of = |line: &str| {
         let (controllers, group) = line.split_once(':')?.1.split_once(':')?;
-        let (root, file) = if controllers.is_empty() {
-            ("/sys/fs/cgroup", "memory.max")
+        let (root, files): (_, &[&str]) = if controllers.is_empty() {
+            ("/sys/fs/cgroup", &["memory.max", "memory.high"])
         } else if controllers.split(',').any(|controller| controller == "memory") {
-            ("/sys/fs/cgroup/memory", "memory.limit_in_bytes")
+            ("/sys/fs/cgroup/memory", &["memory.limit_in_bytes"])
         } else {
             return None;
         };
         // Try every ancestor, including the root. Inside a container, the cgroup's path may be the one that
         // the host uses, even though the container has that cgroup mounted at the root.
         let groups = Path::new(group.trim_start_matches('/')).ancestors();
-        let texts = groups.filter_map(|group| read(&Path::new(root).join(group).join(file)));
+        let paths =
+            groups.flat_map(|group| files.iter().map(move |file| Path::new(root).join(group).join(file)));
+        let texts = paths.filter_map(|path| read(&path));
         texts.filter_map(|text| text.trim().parse::<u64>().ok()).min()
     };
     groups.lines().filter_map(limit_of).min().filter(|bytes| *bytes < UNLIMITED)
+}
+
+/// Returns the bytes in a field of a file in `/proc`, such as `MemTotal:` in `/proc/meminfo`.
+pub(crate) fn proc_field(path: &str, name: &str) -> Option<u64> {
+    let text = std::fs::read_to_string(path).ok()?;
+    let value = text.lines().find_map(|line| line.strip_prefix(name))?;
+    Some(value.trim().strip_suffix(" kB")?.parse::<u64>().ok()? << 10)
 }
 
 /// Releases free heap pages to the operating system. On its own, glibc only releases those at the top of a
@@ -54,6 +65,8 @@ mod tests {
         for (groups, files, expected) in [
             ("0::/\n", &[("memory.max", "1000\n")][..], Some(1_000)),
             ("0::/\n", &[("memory.max", "max\n")], None),
+            ("0::/a\n", &[("a/memory.max", "max"), ("a/memory.high", "700")], Some(700)),
+            ("0::/a\n", &[("memory.max", "600"), ("a/memory.high", "700")], Some(600)),
             ("0::/a/b:c\n", &[("a/b:c/memory.max", "900"), ("a/memory.max", "2000")], Some(900)),
             ("0::/a/b\n", &[("a/b/memory.max", "max"), ("a/memory.max", "2000")], Some(2_000)),
             ("5:cpu:/\n4:memory:/docker/1f\n0::/\n", &[(v1, "3000\n")], Some(3_000)),

@@ -113,10 +113,11 @@ pub enum Limit {
     /// You should normally use [`Limit::StateMemory`]. Set this quota as well only if the disk is smaller
     /// than three times the memory quota.
     StateBytes,
-    /// A quota on the memory that all resources use together, in bytes. By default, there is no quota.
+    /// A quota on the memory that all resources use together, in bytes.
     ///
-    /// This is the quota that you should normally set. Memory use is an estimate, which is the same on every
-    /// server.
+    /// The default is a third of the memory that the server may use, which is its cgroup's limit or else the
+    /// machine's memory. Only servers on Linux have a default. To turn the quota off, set it to `u64::MAX`.
+    /// Memory use is an estimate, which is the same on every server.
     ///
     /// When either this quota or [`Limit::StateBytes`] is reached, the leader rejects commands that could add
     /// data, whichever client sends them. The memory quota also rejects commands that add only a small amount
@@ -157,7 +158,8 @@ impl Limit {
     /// Returns the default value of the limit.
     ///
     /// In a cluster that has neither TLS nor ACL rules, only the default of [`Limit::AllConnections`] is
-    /// enforced.
+    /// enforced. The default of [`Limit::StateMemory`] depends on the machine, so this method returns
+    /// `u64::MAX` for it.
     #[must_use]
     pub const fn default_value(self) -> u64 {
         self.row().1

@@ -53,20 +53,26 @@ pub struct Disks {
     /// The other members that are known to have persistent disks. The sender passes this on because a stopped
     /// member can't describe its own disk to a new server.
     pub lasting: Vec<ServerId>,
+    /// The sender's `mixed-disks` setting, which follows the other fields in the frame. `None` for a server
+    /// of version 0.1.6, which has no such setting.
+    #[serde(skip)]
+    pub allows_mixed: Option<bool>,
 }
 
 impl Disks {
     /// Encodes a [`Message::Profile`] frame with this disk information appended.
     #[must_use]
     pub fn encode_behind(&self, profile: Profile) -> Bytes {
-        codec::frame(AUTOPILOT, GroupId::DEFAULT, &(Message::Profile(profile), self), &[])
+        let setting = self.allows_mixed.map(u8::from);
+        codec::frame(AUTOPILOT, GroupId::DEFAULT, &(Message::Profile(profile), self), &[setting.as_slice()])
     }
 
     /// Decodes the disk information that follows a profile. Returns `None` if the frame has none, or if it
     /// lists too many members.
     #[must_use]
     pub fn decode(frame: &Bytes) -> Option<Self> {
-        let ((message, disks), _): ((Message, Disks), _) = codec::later_frame(AUTOPILOT, frame)?;
+        let ((message, mut disks), rest): ((Message, Disks), _) = codec::later_frame(AUTOPILOT, frame)?;
+        disks.allows_mixed = rest.first().map(|setting| *setting != 0);
         (matches!(message, Message::Profile(_)) && disks.lasting.len() <= limits::MEMBERS).then_some(disks)
     }
 }
@@ -116,6 +122,9 @@ pub enum Message {
     Discovered(Discovery),
     /// The leader's response to a join request while the member list is full. Contains the leader's ID.
     ListIsFull(ServerId),
+    /// The leader's response to a join request from a server that has an ephemeral disk and doesn't allow
+    /// mixed disks, while every member has a persistent disk.
+    AllPersistent,
 }
 
 impl Message {
@@ -137,7 +146,7 @@ impl Message {
         let is_count = |voters: u8| (1..=limits::VOTERS).contains(&voters.into());
         match self {
             Message::Profile(profile) => is_count(profile.voters) && profile.zone.len() <= ZONE_BYTES,
-            Message::Release | Message::ListIsFull(_) => true,
+            Message::Release | Message::ListIsFull(_) | Message::AllPersistent => true,
             Message::Discover(address) => !address.is_too_long(),
             Message::Discovered(Discovery { address, voters, known, .. }) => {
                 let addresses_fit = !known.iter().chain([address]).any(Address::is_too_long);
@@ -156,12 +165,13 @@ mod tests {
         let profile = Profile { voters: 3, zone: "z".into(), intent: Intent::Leave };
         let known = alloc::vec![Address::new("b")];
         let discovery = Discovery { address: Address::new("a"), voters: 5, expects_cluster: true, known };
-        let cases: [(Message, &[u8]); 5] = [
+        let cases: [(Message, &[u8]); 6] = [
             (Message::Profile(profile), b"\x00\x03\x01z\x02"),
             (Message::Release, b"\x01"),
             (Message::Discover(Address::new("a")), b"\x02\x01a"),
             (Message::Discovered(discovery), b"\x03\x01a\x05\x01\x01\x01b"),
             (Message::ListIsFull(ServerId(7)), b"\x04\x07"),
+            (Message::AllPersistent, b"\x05"),
         ];
         for (message, header) in cases {
             let frame = message.encode();
@@ -174,12 +184,16 @@ mod tests {
     #[test]
     fn disks_follow_a_profile_that_earlier_releases_still_read() {
         let profile = Profile { voters: 3, zone: "z".into(), intent: Intent::Stay };
-        let disks = Disks { is_ephemeral: true, lasting: alloc::vec![ServerId(7)] };
+        let disks = Disks { is_ephemeral: true, lasting: alloc::vec![ServerId(7)], allows_mixed: None };
         let frame = disks.encode_behind(profile.clone());
         assert_eq!(frame[codec::FIXED..], *b"\x00\x03\x01z\x00\x01\x01\x07");
-        assert_eq!(Disks::decode(&frame), Some(disks));
+        assert_eq!(Disks::decode(&frame).as_ref(), Some(&disks));
+        let disks = Disks { allows_mixed: Some(false), ..disks };
+        let frame = disks.encode_behind(profile.clone());
+        assert_eq!(frame[codec::FIXED..], *b"\x00\x03\x01z\x00\x01\x01\x07\x00");
+        assert_eq!(Disks::decode(&frame).as_ref(), Some(&disks));
         assert_eq!(Message::decode(&frame), Some(Message::Profile(profile.clone())));
-        let long = Disks { is_ephemeral: true, lasting: alloc::vec![ServerId(7); limits::MEMBERS + 1] };
+        let long = Disks { lasting: alloc::vec![ServerId(7); limits::MEMBERS + 1], ..disks };
         assert_eq!(Disks::decode(&long.encode_behind(profile.clone())), None);
         assert_eq!(Disks::decode(&Message::Profile(profile).encode()), None);
     }

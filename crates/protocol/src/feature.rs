@@ -165,6 +165,8 @@ features! {
     /// A shard that is running without failures is never moved to a member that would end up with more than
     /// an even share of the shards.
     EvenShares: "(0.1.6 even shares)", V0_1_6, Registry;
+    /// The leader may enable the default memory quota, which it does as soon as the state is below that quota.
+    DefaultQuota: "(0.2.0 default quota)", V0_2_0, Registry;
 }
 
 /// Returns the oldest release that supports every feature for which `is_on` returns `true`, or `None` if
@@ -195,6 +197,12 @@ pub enum Record {
     Removed,
     /// The time of the last backup.
     Backup,
+    /// The waiting period after a restore (S13).
+    Wait,
+    /// The fact that the default memory quota is enabled. In an announcement, the sender's default quota.
+    Quota,
+    /// The last day on which the cluster had a member with an ephemeral disk (U9).
+    Ephemeral,
 }
 
 impl Record {
@@ -205,6 +213,9 @@ impl Record {
             Record::Hold => "(hold) ",
             Record::Removed => "(removed) ",
             Record::Backup => "(backup) ",
+            Record::Wait => "(wait) ",
+            Record::Quota => "(quota) ",
+            Record::Ephemeral => "(ephemeral) ",
         }
     }
 
@@ -249,6 +260,8 @@ mod tests {
     fn records_keep_their_released_prefixes() {
         let names = [Record::Retired, Record::Hold, Record::Removed, Record::Backup].map(|it| it.name("x"));
         assert_eq!(names, ["(retired) x", "(hold) x", "(removed) x", "(backup) x"]);
+        let names = [Record::Wait, Record::Quota, Record::Ephemeral].map(|it| it.name("x"));
+        assert_eq!(names, ["(wait) x", "(quota) x", "(ephemeral) x"]);
     }
 
     #[test]

@@ -27,6 +27,12 @@ pub const SESSION_TIMEOUT: Duration = Duration::from_secs(5);
 pub const SESSION_TIMEOUT_MIN: Duration = Duration::from_millis(200);
 /// The longest session timeout that a server allows.
 pub const SESSION_TIMEOUT_MAX: Duration = Duration::from_secs(24 * 60 * 60);
+/// How long a restored cluster waits before its locks are valid, unless the longest session timeout was
+/// lowered. This covers the default session of every client, including those that use HTTP.
+pub const RESTORE_WAIT: Duration = Duration::from_secs(30);
+/// The memory that a server needs, as a multiple of its state's size. A server holds two copies of the state
+/// while it installs a snapshot, and the remainder covers the log, requests and allocator overhead.
+pub const MEMORY_PER_STATE: u64 = 3;
 /// The longest session timeout for a client that only has permission to read.
 ///
 /// This is also the longest time for which such a client can delay a writer.

@@ -113,6 +113,7 @@ pub(crate) fn engine_options(
         expects_cluster: options.expects_cluster,
         standbys: options.standbys,
         has_ephemeral_disk: options.has_ephemeral_disk,
+        mixed_disks: options.mixed_disks,
         // Cap the timeout so that adding it to the current time can't overflow.
         hand_over_timeout: options.hand_over_timeout.min(Duration::from_hours(24)),
     });
@@ -161,6 +162,9 @@ pub(crate) fn engine_options(
     engine.compare_interval = Some(options.compare_interval).filter(|interval| !interval.is_zero());
     engine.superusers.clone_from(&options.superusers);
     let host = &*options.host;
+    let memory = host.memory_limit_bytes().into_iter().chain(host.machine_memory_bytes()).min();
+    engine.default_memory_quota =
+        memory.map(|bytes| bytes / limits::MEMORY_PER_STATE).filter(|bytes| *bytes > 0);
     engine.fresh_incarnation = Incarnation(random_u128(host)?);
     engine.fresh_cluster = ClusterId(random_u128(host)?);
     engine.boot_nonce = BootNonce(random_u64(host)?);

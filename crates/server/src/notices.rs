@@ -184,6 +184,13 @@ fn log_membership(server: u64, term: u64, notice: &Notice) {
                  doesn't include this data directory; to join that cluster, start this server with \
                  `--join`");
         }
+        Notice::AllPersistent(reason) => error!("{reason}"),
+        Notice::WaitingPeriod(time) => warn!(
+            server,
+            term,
+            "this server's data was restored or copied, so clients may still hold locks that it doesn't record. \
+             New locks wait for {time:?}, but reads and writes don't"
+        ),
         Notice::PromotionNotRequested => {
             warn!(
                 server,

@@ -90,13 +90,18 @@ fn open(
         }
     };
     let (older, entries) = log.finish();
+    let may_be_a_copy = storage.may_be_a_copy();
+    // A copy without data has lost nothing, so it must not cause a waiting period after the next restart.
+    if may_be_a_copy && found.snapshot.is_none() && entries.is_empty() {
+        storage.acknowledge_copy();
+    }
     let recovered = Recovered {
         identity: found.identity,
         hard_state: found.hard_state,
         configuration: found.configuration,
         repair_until: found.abstention,
         damage: found.damage,
-        may_be_a_copy: storage.may_be_a_copy(),
+        may_be_a_copy,
         snapshot: found.snapshot,
         older,
         entries,

@@ -105,7 +105,7 @@ impl ServiceBuilder {
             warn_of_data_in_memory(data_dir.clone()).await;
         }
         let replica = match open(&data_dir)? {
-            Some(storage) => replica.storage(storage),
+            Some(storage) => replica.storage(storage).storage_dir(data_dir),
             None => replica.data_dir(data_dir),
         };
         let replica = if !flags.seeds.is_empty() {
@@ -222,6 +222,7 @@ fn configure(builder: ReplicaBuilder, args: &Flags) -> ReplicaBuilder {
     let builder = if args.expect_cluster { builder.expect_cluster() } else { builder };
     let builder = set(builder, args.cluster_name.as_deref(), ReplicaBuilder::cluster_name);
     let builder = if args.ephemeral_disk { builder.ephemeral_disk(true) } else { builder };
+    let builder = builder.mixed_disks(args.mixed_disks);
     let superusers = args.superuser.iter().map(|name| name.trim()).filter(|name| !name.is_empty());
     let builder = superusers.fold(builder, ReplicaBuilder::superuser);
     let builder = args.limits.iter().fold(builder, |builder, (limit, max)| builder.limit(*limit, *max));

@@ -21,6 +21,11 @@ pub trait Disk: Send {
         false
     }
 
+    /// Stops reporting the copy that [`Disk::may_be_a_copy`] detected, also to later processes.
+    ///
+    /// The default implementation does nothing.
+    fn acknowledge_copy(&mut self) {}
+
     /// Returns the name and length of every file, in any order.
     ///
     /// # Errors

@@ -337,6 +337,10 @@ impl Storage for FileStorage {
         self.disk.may_be_a_copy()
     }
 
+    fn acknowledge_copy(&mut self) {
+        self.disk.acknowledge_copy();
+    }
+
     fn write(&mut self, batch: &WriteBatch) -> Result<(), StorageError> {
         self.write_and_tell(batch, &mut || {})
     }

@@ -115,6 +115,10 @@ impl Shared {
         self.home.keep_corrupt()
     }
 
+    pub(crate) fn acknowledge_copy(&self) {
+        self.home.acknowledge_copy();
+    }
+
     /// Runs a read transaction, which sees the data that was durable when it started.
     pub(crate) fn read<T>(
         &self,

@@ -52,6 +52,9 @@ pub(crate) trait DatabaseDirectory: fmt::Debug + Send + Sync {
     /// Deletes the reserve. Returns whether there was one.
     fn release_reserve(&self) -> bool;
 
+    /// Stops reporting the directory as a copy.
+    fn acknowledge_copy(&self) {}
+
     /// Returns the size of the files and the space of their volume, if these are known.
     fn space(&self) -> Option<Space> {
         None
@@ -205,6 +208,10 @@ fn failed(what: &str, name: &str) -> impl FnOnce(io::Error) -> StorageError {
 }
 
 impl DatabaseDirectory for Directory {
+    fn acknowledge_copy(&self) {
+        atomix_storage::acknowledge_copy(&self.lock);
+    }
+
     fn file(&self, format: Format<'_>) -> Result<Box<dyn StorageBackend>, StorageError> {
         let path = self.path.join(DATABASE);
         if !path.try_exists().map_err(failed("look for", DATABASE))? {

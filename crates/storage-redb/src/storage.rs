@@ -236,6 +236,10 @@ impl Storage for RedbStorage {
         self.may_be_a_copy
     }
 
+    fn acknowledge_copy(&mut self) {
+        self.shared.acknowledge_copy();
+    }
+
     fn write(&mut self, batch: &WriteBatch) -> Result<(), StorageError> {
         self.run(|this| {
             if batch.is_empty() {

@@ -1,6 +1,6 @@
 //! Detects a data directory that was restored from a copy since the last process used it.
 
-use std::fs::File;
+use std::fs::{File, Metadata};
 use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -12,9 +12,8 @@ const BYTES: usize = 256;
 const COPIED: &str = "copied ";
 /// The largest difference that we tolerate between a file's `ctime` and the time at which we wrote the file.
 const MAX_CLOCK_SKEW: Duration = Duration::from_millis(100);
-/// How long we keep reporting a restored directory as a copy, even across restarts. Clients may still hold
-/// locks that the copy has no record of, and a server that restarts during this time must account for those
-/// locks too.
+/// How long we keep reporting a restored directory as a copy, even across restarts, unless the server
+/// acknowledges the copy first. A server may restart before its cluster has started the waiting period.
 const COPY_STATUS_DURATION: Duration = Duration::from_secs(3_600);
 /// How many times to try recording the write time. An attempt fails if a busy machine delays it by more than
 /// [`MAX_CLOCK_SKEW`].
@@ -29,7 +28,7 @@ const MAX_ATTEMPTS: usize = 3;
 /// The function records the file's inode, creation time and last write time in the file itself. A program
 /// that copies a file can't preserve its creation time or set its change time (`ctime`). A copy is therefore
 /// detected both when it is in a new directory and when it overwrites the original files. Once a copy is
-/// detected, the function keeps returning `true` for an hour.
+/// detected, the function keeps returning `true` for an hour, or until you call [`acknowledge_copy`].
 ///
 /// Rolling back an entire volume preserves all of these values, so this function can't detect it.
 #[must_use]
@@ -38,20 +37,41 @@ pub fn may_be_a_copy(file: &File) -> bool {
     compare(file).unwrap_or(true)
 }
 
+/// Makes [`may_be_a_copy`] stop reporting the copy that it detected in `file`.
+///
+/// Errors are ignored, because they can at worst cause an unnecessary waiting period.
+pub fn acknowledge_copy(file: &File) {
+    if read(file).is_ok_and(|text| text.contains(COPIED))
+        && let Ok(metadata) = file.metadata()
+    {
+        let _ = describe(file, &place(&metadata), "");
+    }
+}
+
+fn read(file: &File) -> io::Result<String> {
+    let mut bytes = [0; BYTES];
+    let length = file.read_at(&mut bytes, 0)?;
+    Ok(std::str::from_utf8(&bytes[..length]).unwrap_or_default().into())
+}
+
+/// Returns the line with the file's inode and creation time. The time is zero if the file system has none.
+fn place(metadata: &Metadata) -> String {
+    // Other versions match on this text, so never reword it.
+    format!("inode {} born {}\n", metadata.ino(), metadata.created().and_then(nanoseconds).unwrap_or(0))
+}
+
 fn compare(file: &File) -> io::Result<bool> {
     let metadata = file.metadata()?;
-    // Other versions match on this text, so never reword it.
-    let place = format!("inode {} born {}\n", metadata.ino(), nanoseconds(metadata.created()?)?);
-    let mut before = [0; BYTES];
-    let length = file.read_at(&mut before, 0)?;
-    let before = std::str::from_utf8(&before[..length]).unwrap_or_default();
+    let place = place(&metadata);
+    let before = read(file)?;
     let (before, copied) =
-        before.split_once(COPIED).map_or((before, None), |(before, at)| (before, Some(at)));
+        before.split_once(COPIED).map_or((&*before, None), |(before, at)| (before, Some(at)));
     let stayed = match before.strip_prefix(&*place) {
         None => false,
         // The file has no `written` line. Either an older version wrote the file, or `describe` left the line
-        // out because it couldn't set the file's timestamps to match.
-        Some("") => true,
+        // out because it couldn't set the file's timestamps to match. A copy can get the same inode, so
+        // only the creation time can then rule out a copy.
+        Some("") => metadata.created().is_ok(),
         Some(written) => {
             let time = metadata.modified()?;
             written == line(time)? && is_changed_at(file, time)?
@@ -127,11 +147,9 @@ mod tests {
         std::fs::write(&path, "the description of another file").expect("writes");
         assert!(check_file(&path));
         let without_numbers = |text: String| text.replace(|c: char| c.is_ascii_digit(), "");
-        // Without creation times, nothing is written. Without exact times, the second line is left out.
-        if std::fs::metadata(&path).and_then(|metadata| metadata.created()).is_ok() {
-            let text = without_numbers(std::fs::read_to_string(&path).expect("reads"));
-            assert_eq!(text.replace("written \n", ""), "inode  born \ncopied \n");
-        }
+        // Without exact times, the second line is left out.
+        let text = without_numbers(std::fs::read_to_string(&path).expect("reads"));
+        assert_eq!(text.replace("written \n", ""), "inode  born \ncopied \n");
         assert_eq!(line(UNIX_EPOCH).expect("a valid time"), "written 0\n");
     }
 
@@ -141,9 +159,6 @@ mod tests {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let (original, copy) = (directory.path().join("lock"), directory.path().join("copy"));
         assert!(check_file(&original), "a new file counts as a copy");
-        if std::fs::metadata(&original).and_then(|metadata| metadata.created()).is_err() {
-            return assert!(check_file(&original), "this file system stores no creation time");
-        }
         assert!(!check_file(&original), "a restart");
         std::fs::copy(&original, &copy).expect("copies");
         std::fs::remove_file(&original).expect("removes");
@@ -151,6 +166,8 @@ mod tests {
         std::fs::copy(&copy, &original).expect("copies back");
         assert!(check_file(&original) && check_file(&copy));
         assert!(check_file(&original), "a restart soon after the copy was detected");
+        acknowledge_copy(&OpenOptions::new().read(true).write(true).open(&original).expect("the file opens"));
+        assert!(!check_file(&original), "a restart after the copy was acknowledged");
     }
 
     #[test]

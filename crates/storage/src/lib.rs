@@ -31,7 +31,7 @@ mod taken;
 
 pub use atomix_protocol::sizes::Space;
 #[cfg(unix)]
-pub use copy::may_be_a_copy;
+pub use copy::{acknowledge_copy, may_be_a_copy};
 pub use error::StorageError;
 pub use load::{load, stream};
 pub use memory::MemoryStorage;

@@ -171,6 +171,13 @@ pub trait Storage: Send {
         false
     }
 
+    /// Tells the storage that the cluster has dealt with the copy that
+    /// [`may_be_a_copy`](Storage::may_be_a_copy) reported.
+    ///
+    /// A storage that detects a copy should keep reporting it after restarts until the server calls this
+    /// method. The default implementation does nothing.
+    fn acknowledge_copy(&mut self) {}
+
     /// Writes a batch of changes, and returns once the whole batch is durable.
     ///
     /// If the machine crashes during the call, a prefix of the batch may be durable. The prefix follows the

@@ -7,6 +7,7 @@ RUN cargo build --profile dist --locked -p atomix-cli --features etcd
 FROM debian:bookworm-slim
 RUN install -d -o 10001 -g 10001 -m 0700 /var/lib/atomix
 COPY --from=build /src/target/dist/atomix /usr/local/bin/atomix
+VOLUME /var/lib/atomix
 USER 10001:10001
 EXPOSE 8701 9701
 ENTRYPOINT ["atomix"]

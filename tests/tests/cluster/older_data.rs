@@ -25,7 +25,11 @@ async fn restarted(cluster: &mut Cluster) {
 async fn clients_that_have_seen_more_learn_it_and_no_lock_has_two_holders() {
     let folder = tempfile::tempdir().expect("a directory");
     let (data, copy) = (folder.path().join("server-0"), folder.path().join("copy"));
-    let mut cluster = on_disk(1, folder.path()).await;
+    // The waiting period after the copy lasts as long as the longest session.
+    let builder = Cluster::dev(1)
+        .data_dir(folder.path())
+        .configure(|_, server| server.segment_bytes(1 << 20).longest_session_timeout(Duration::from_secs(5)));
+    let mut cluster = builder.await.expect("the cluster starts");
     let old = cluster.client().await.expect("connected");
     let map: DistributedMap<String, u32> = old.map("/map").await.expect("opens");
     let mut changes = map.watch().await.expect("watches");

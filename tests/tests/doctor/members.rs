@@ -142,7 +142,16 @@ async fn o3_a_cluster_that_has_shrunk_is_a_finding_and_a_single_server_is_none()
     let seeds = ["a", "b", "c", "d", "e"];
     let mut replicas = Vec::new();
     for address in seeds {
-        replicas.push(single.cluster.newcomer(address).voters(5).ephemeral_disk(true).start(seeds).await?);
+        replicas.push(
+            single
+                .cluster
+                .newcomer(address)
+                .voters(5)
+                .mixed_disks(true)
+                .ephemeral_disk(true)
+                .start(seeds)
+                .await?,
+        );
     }
     for replica in &replicas {
         replica.ready().await?;
@@ -161,7 +170,9 @@ async fn o3_a_cluster_that_has_shrunk_is_a_finding_and_a_single_server_is_none()
 async fn u9_a_missing_persistent_voter_that_holds_up_new_instances_is_named() -> Test {
     let single = Servers::start(1).await;
     let seeds = ["a", "b", "c"];
-    let start = |address| single.cluster.newcomer(address).ephemeral_disk(address >= "c").start(seeds);
+    let start = |address| {
+        single.cluster.newcomer(address).mixed_disks(true).ephemeral_disk(address >= "c").start(seeds)
+    };
     let [a, b, c] = [start("a").await?, start("b").await?, start("c").await?];
     for replica in [&a, &b, &c] {
         replica.ready().await?;
@@ -186,7 +197,9 @@ async fn u9_a_missing_persistent_voter_that_holds_up_new_instances_is_named() ->
 async fn a_voter_that_any_instance_can_replace_needs_no_operator() -> Test {
     let single = Servers::start(1).await;
     let seeds = ["a", "b", "c"];
-    let start = |address| single.cluster.newcomer(address).ephemeral_disk(address > "c").start(seeds);
+    let start = |address| {
+        single.cluster.newcomer(address).mixed_disks(true).ephemeral_disk(address > "c").start(seeds)
+    };
     let [a, b, c] = [start("a").await?, start("b").await?, start("c").await?];
     for replica in [&a, &b, &c] {
         replica.ready().await?;

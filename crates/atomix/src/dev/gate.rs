@@ -136,6 +136,10 @@ impl Host for ServerSide {
         self.host.memory_limit_bytes()
     }
 
+    fn machine_memory_bytes(&self) -> Option<u64> {
+        self.host.machine_memory_bytes()
+    }
+
     fn release_memory(&self) {
         self.host.release_memory();
     }

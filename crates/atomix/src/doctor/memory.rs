@@ -1,27 +1,66 @@
-//! Findings about the memory limit of a server's container.
+//! Findings about the servers' memory limits, and the default quota that is derived from them.
+
+use atomix_protocol::limits::MEMORY_PER_STATE;
 
 use super::evidence::Evidence;
 use super::resources::add_first;
 use super::words::size;
-use super::{Finding, Severity, Subject};
+use super::{Finding, ServerReport, Severity, Subject};
 
-/// The memory that a server needs, as a multiple of its state's size. A server holds two copies of the state
-/// while it installs a snapshot, and the remainder covers the log, requests and allocator overhead.
-const STATES: u64 = 3;
+/// The gauge with a server's default for `max-state-memory`, which is zero if the setting is explicit.
+const DEFAULT_QUOTA: &str = "state_memory_default_quota_bytes";
 
 pub(super) fn examine(evidence: &Evidence, findings: &mut Vec<Finding>) {
     // Only the leader's quotas are enforced, so compare every server's memory limit with those.
     let Some(leader) = evidence.leader() else { return };
-    let gauge = |name| leader.gauge(name).filter(|bytes| *bytes > 0);
-    let state = gauge("state_memory_bytes");
+    let gauge = |name| bytes(leader, name);
+    let (state, quota) = (gauge("state_memory_bytes"), gauge("state_memory_quota_bytes"));
+    let is_derived = gauge(DEFAULT_QUOTA).is_some();
+    let is_pending = is_derived && quota.is_none();
+    // Default quotas differ between machines, which only matters once the state exceeds one of them.
+    let (memory_quota, bytes_quota) =
+        if is_derived { (None, None) } else { (quota, gauge("state_quota_bytes")) };
     let short = evidence.members().filter_map(|(server, _)| {
-        let limit = server.gauge("memory_limit_bytes").filter(|limit| *limit > 0)?;
-        let (problem, remedy) =
-            memory_shortage(limit, gauge("state_memory_quota_bytes"), gauge("state_quota_bytes"), state)?;
+        let (problem, remedy) = match bytes(server, DEFAULT_QUOTA).zip(state) {
+            Some((default, state)) if state >= default => exceeded_default(default, state, is_pending),
+            _ => memory_shortage(bytes(server, "memory_limit_bytes")?, memory_quota, bytes_quota, state)?,
+        };
         let problem = format!("{}: {problem}", server.address);
         Some(Finding::new(Severity::Warning, Subject::Quota, &problem, &remedy))
     });
+    let before = findings.len();
     add_first(short, findings);
+    if is_pending && findings.len() == before {
+        let problem = "the default memory quota isn't in effect until the upgrade is finished, so nothing keeps \
+            the servers from running out of memory";
+        let remedy = "finish the upgrade (`atomix upgrade status` shows what it is waiting for), or set \
+            `max-state-memory` on all servers";
+        findings.push(Finding::new(Severity::Advice, Subject::Quota, problem, remedy));
+    }
+}
+
+fn bytes(server: &ServerReport, gauge: &str) -> Option<u64> {
+    server.gauge(gauge).filter(|bytes| *bytes > 0)
+}
+
+/// Returns the problem and the remedy for a server whose default quota the state has reached.
+fn exceeded_default(default: u64, state: u64, is_pending: bool) -> (String, String) {
+    let consequence = if is_pending {
+        "the cluster hasn't enabled the default quota, and the server may run out of memory"
+    } else {
+        "the server rejects writes that add data whenever it is the leader"
+    };
+    let problem = format!(
+        "the state uses {} of memory, but this server's default for `max-state-memory` is {}, so {consequence}",
+        size(state),
+        size(default)
+    );
+    let remedy = format!(
+        "restart the server with more than {} of memory, store less data, or set `max-state-memory` on all \
+         servers",
+        size(state.saturating_mul(MEMORY_PER_STATE))
+    );
+    (problem, remedy)
 }
 
 /// Checks whether a server's memory limit is too low for its quota or for the current size of the state. If
@@ -38,7 +77,7 @@ pub fn memory_shortage(
         Some(bytes) => Some(("`max-state-memory`", bytes)),
         None => bytes_quota.map(|bytes| ("`max-state-bytes`", bytes)),
     };
-    let max = limit / STATES;
+    let max = limit / MEMORY_PER_STATE;
     let mut amounts = quota.into_iter().chain(state.map(|bytes| ("the memory used by the state", bytes)));
     let (name, bytes) = amounts.find(|(_, bytes)| *bytes > max)?;
     let problem = format!(
@@ -48,7 +87,7 @@ pub fn memory_shortage(
     );
     let remedy = format!(
         "raise the limit to {}, or store less data and set `max-state-memory` to {}MiB on all servers",
-        size(bytes.saturating_mul(STATES)),
+        size(bytes.saturating_mul(MEMORY_PER_STATE)),
         max >> 20
     );
     Some((problem, remedy))

@@ -73,7 +73,8 @@ impl ReplicaBuilder {
     /// Sets the directory in which the server stores its log and snapshots.
     ///
     /// The server creates the directory if it doesn't exist. Only one process can use a data directory at a
-    /// time.
+    /// time. If the directory is on a tmpfs or ramfs, a server on a network address refuses to form a new
+    /// cluster, unless you declare an [ephemeral disk](Self::ephemeral_disk).
     pub fn data_dir(mut self, path: impl Into<PathBuf>) -> Self {
         self.data_dir = Some(path.into());
         self
@@ -144,9 +145,9 @@ impl ReplicaBuilder {
 
     /// Sets a quota or a per-client limit. You should set the same limits on every server in the cluster.
     ///
-    /// There is no quota by default. To set one, use [`Limit::StateMemory`], which corresponds to the
-    /// `max-state-memory` setting, and give the server three times that much memory. Once the quota is
-    /// reached, the leader rejects writes that could add data.
+    /// The memory quota, [`Limit::StateMemory`], defaults to a third of the memory that this process may use.
+    /// You should lower it if your application needs much of that memory itself. Once the quota is reached,
+    /// the leader rejects writes that could add data.
     ///
     /// ```
     /// use atomix::{Limit, Replica};
@@ -252,16 +253,36 @@ impl ReplicaBuilder {
     /// to a single one. The last member [waits](Self::hand_over_timeout) for a successor before it stops,
     /// because the data would otherwise be lost.
     ///
-    /// **Turning this on for an existing cluster in a rollout at new addresses can lose the majority.** The
-    /// old servers can keep their votes when they stop, and readiness checks don't prevent this. You must
-    /// follow the procedure in `docs/operations/membership.md#switch-to-ephemeral-disks` instead of an
-    /// ordinary rollout.
+    /// The replica doesn't join a cluster whose members all have persistent disks, unless you also set
+    /// [`mixed_disks`](Self::mixed_disks).
     ///
     /// ```
     /// let builder = atomix::Replica::builder("10.0.0.7:8701").data_dir("/tmp/data").ephemeral_disk(true);
     /// ```
     pub fn ephemeral_disk(mut self, is_ephemeral: bool) -> Self {
         self.server.has_ephemeral_disk = is_ephemeral;
+        self
+    }
+
+    /// Sets whether a replica with an [ephemeral disk](Self::ephemeral_disk) may join a cluster whose members
+    /// all have persistent disks.
+    ///
+    /// Set this if the existing servers will keep running. **Replacing them with ephemeral ones in an ordinary
+    /// rollout loses the majority**, so follow `docs/operations/membership.md#switch-to-ephemeral-disks` for
+    /// that.
+    ///
+    /// ```
+    /// let builder = atomix::Replica::builder("10.0.0.7:8701").ephemeral_disk(true).mixed_disks(true);
+    /// ```
+    pub fn mixed_disks(mut self, is_allowed: bool) -> Self {
+        self.server.mixed_disks = is_allowed;
+        self
+    }
+
+    /// Names the directory in which a custom storage keeps its files, so that the server can check it.
+    #[doc(hidden)]
+    pub fn storage_dir(mut self, path: PathBuf) -> Self {
+        self.server.data_dir = Some(path);
         self
     }
 

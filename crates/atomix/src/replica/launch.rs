@@ -45,6 +45,7 @@ impl ReplicaBuilder {
                 _ => return Err(Error::Settings(format!("`{address}` is not a single address"))),
             }
         }
+        self.server.data_dir = self.data_dir.clone().or(self.server.data_dir);
         let storage = match (self.storage, &self.data_dir) {
             (Some(storage), None) => storage,
             (None, Some(path)) => open_directory(path.clone(), self.segment_bytes).await?,

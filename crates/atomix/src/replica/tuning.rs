@@ -45,10 +45,9 @@ impl ReplicaBuilder {
 
     /// Sets the maximum session timeout that clients can get from this server.
     ///
-    /// This setting also matters if you reset all servers to an older copy of their data. A client might
-    /// still rely on a lock that it acquired after the copy was made, so servers that detect the reset wait
-    /// for at least this long after they start before they hand out any lock. Without this setting, they can
-    /// only base that wait on the timeouts of the sessions in the copy.
+    /// This setting also matters after a restore, or if you reset all servers to an older copy of their data.
+    /// A client might still rely on a lock that the data doesn't record, so the cluster waits for 30 seconds
+    /// before it hands out any lock. If you set a maximum below 24 hours, it waits for that long instead.
     #[doc(alias = "max_session_timeout")]
     pub fn longest_session_timeout(mut self, longest: Duration) -> Self {
         self.server.session_timeouts.1 = longest;

@@ -269,6 +269,9 @@ data, and the others start with empty directories.
 Example of starting the restored server:
   atomix serve --listen 127.0.0.1:8701 --seeds 127.0.0.1:8701,127.0.0.1:8702,127.0.0.1:8703 --cluster-name shop --data-dir data/new
 
+The restored cluster serves reads and writes immediately. It grants no locks for the first 30s, or
+for --longest-session-timeout if you lower that, because old clients may still hold them.
+
 If you use fixed roles, start the restored server with only its own address in --bootstrap, and
 start the others with --join.
 

@@ -13,8 +13,7 @@ use super::values::{address, http_address};
 Example for the first of three servers (the others differ only in --listen and --data-dir):
   atomix serve --listen 127.0.0.1:8701 --seeds 127.0.0.1:8701,127.0.0.1:8702,127.0.0.1:8703 --cluster-name shop --data-dir data/1
 
-A server needs --listen, --data-dir and --seeds. In production, you should also set a memory quota
-with --max-state-memory.
+A server needs --listen, --data-dir and --seeds.
 
 You can also put any setting in the --config file, as in data-dir = \"data/1\", or in an environment
 variable, such as ATOMIX_DATA_DIR. Flags override environment variables, which override the file.

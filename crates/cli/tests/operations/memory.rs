@@ -154,3 +154,37 @@ async fn memory_returns_to_the_system_after_a_deletion() -> Test {
     atomix_cli::cluster::until("less memory", WAIT, has_returned).await?;
     Ok(cluster.stop().await?)
 }
+
+#[tokio::test]
+#[ignore = "needs namespaces"]
+async fn the_default_quota_is_a_third_of_the_limit_once_the_state_is_below_it() -> Test {
+    let address = free_addresses(1)?.remove(0);
+    let mut shell = Shell::new();
+    shell.export("ATOMIX_CLUSTER", &address);
+    shell.write("value", "x".repeat(600_000));
+    let limit = "mount -t tmpfs none /sys/fs/cgroup; mkdir /sys/fs/cgroup/memory
+        echo 3000000 | tee /sys/fs/cgroup/memory.high >/sys/fs/cgroup/memory/memory.limit_in_bytes";
+    let serve = |options: &str| {
+        let line = format!("serve --listen {address} --bootstrap {address} --data-dir data {options}");
+        let mut command = crate::support::namespace::after(limit, &Vec::from_iter(line.split_whitespace()));
+        command.current_dir(shell.path(""));
+        crate::support::process::spawn(command)
+    };
+    let server = serve("--max-state-memory off");
+    for key in 0..3 {
+        shell.out(&format!("map put /m {key} --file value --timeout 1m")).await;
+    }
+    server.signal(rustix::process::Signal::KILL);
+    server.ended().await;
+
+    let _server = serve("");
+    shell.out("map put /m 3 --file value --timeout 1m").await;
+    let report = shell.run("doctor").await.out;
+    assert!(report.contains(&address) && report.contains("hasn't enabled"), "{report}");
+    shell.out("map clear /m").await;
+    for key in 0..2 {
+        shell.out(&format!("map put /m {key} --file value")).await;
+    }
+    shell.run("map put /m 2 --file value").await.check(1, &["quota"]);
+    Ok(())
+}

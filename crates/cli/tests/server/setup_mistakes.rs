@@ -1,13 +1,14 @@
 //! Tests settings that are valid, but that would lose data or keep other machines from connecting.
 
 use std::fs;
+use std::path::Path;
 
 use atomix_cli::cluster::{free_addresses, until};
 use rustix::process::Signal;
 
 use crate::support::namespace;
 use crate::support::process::spawn;
-use crate::support::run::WAIT;
+use crate::support::run::{WAIT, executable, program};
 use crate::support::shell::Shell;
 
 const SERVER: &str = "--listen 127.0.0.1:1 --seeds 127.0.0.1:1";
@@ -66,6 +67,21 @@ async fn a_data_directory_in_memory_gets_a_warning_unless_it_is_ephemeral() {
         let script = format!("mkdir -p volume; mount -t {file_system} none volume; ln -sfn volume link");
         let log = log_of_server(&shell, &script, options).await;
         assert_eq!(log.contains(&format!("is on a {file_system} file system")), warns, "{options}: {log}");
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs namespaces"]
+async fn a_server_on_a_network_address_forms_no_cluster_in_memory() {
+    let shell = Shell::new();
+    let script = "ip link set lo up; ip address add 192.0.2.1/32 dev lo; mkdir -p volume; \
+        mount -t tmpfs none volume; exec \"$0\" \"$@\"";
+    for list in ["--seeds 192.0.2.1:8701 --voters 1", "--bootstrap 192.0.2.1:8701"] {
+        let mut command = program(Path::new("unshare"), &["-rmn", "sh", "-ec", script]);
+        let line = format!("serve --listen 192.0.2.1:8701 --data-dir volume/data {list}");
+        command.arg(executable()).args(line.split(' ')).env("ATOMIX_INSECURE", "true");
+        command.current_dir(shell.path(""));
+        spawn(command).ended().await.check(2, &["tmpfs", "won't form a new cluster", "`ephemeral-disk`"]);
     }
 }
 

@@ -3,7 +3,7 @@
 //! These tests use a restored cluster, because its IDs exceed 2^53. The `--json` test in `options` applies
 //! the same check to every client command.
 
-use atomix_cli::cluster::{Cluster, free_addresses};
+use atomix_cli::cluster::{Cluster, free_addresses, until};
 use atomix_http::json::MAX_EXACT;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, BufReader};
@@ -44,6 +44,17 @@ pub(super) async fn restored(flags: &[&str]) -> (Cluster, Shell) {
     cluster.kill(0).await.expect("killed");
     std::fs::remove_dir_all(cluster.directory(0)).expect("removed");
     shell.out(&format!("restore first --data-dir {}", cluster.directory(0).display())).await;
+    // Get the waiting period over with quickly, and then restart without the limit on sessions.
+    cluster.start_server_under(0, &["env", "ATOMIX_LONGEST_SESSION_TIMEOUT=200ms"]).expect("a server");
+    let has_begun = async || {
+        // The start of the period follows the leader's no-op entry.
+        let status = cluster.status(0).await?;
+        (status.applied_index > status.snapshot_index.plus(1)).then_some(status.time)
+    };
+    let begun = until("a waiting period", WAIT, has_begun).await.expect("a leader");
+    let is_over = async || cluster.status(0).await.filter(|it| it.time.since(begun).as_millis() > 300);
+    until("the end of the waiting period", WAIT, is_over).await.expect("a leader");
+    cluster.kill(0).await.expect("killed");
     cluster.start_server(0).expect("a server");
     cluster.leader(WAIT).await.expect("a leader");
     (cluster, shell)

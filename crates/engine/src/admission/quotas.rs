@@ -13,7 +13,7 @@ use atomix_protocol::{Index, LinkId, SessionId};
 use atomix_session::Growth;
 use bytes::Bytes;
 
-use crate::admission::{access, sizes};
+use crate::admission::{access, default_quota, sizes};
 use crate::node::Node;
 
 /// An upper bound on the memory that a command can add per byte of its size. For example, a task in a batch
@@ -47,9 +47,15 @@ impl Quota {
         }
     }
 
-    /// Returns the configured quota, or `None` if it is unlimited.
+    /// Returns the quota that is in effect, or `None` if it is unlimited.
     pub(crate) fn maximum(self, node: &Node) -> Option<u64> {
-        node.options.limits.get(&self.limit()).copied().filter(|max| *max != u64::MAX)
+        match node.options.limits.get(&self.limit()) {
+            Some(max) => Some(*max).filter(|max| *max != u64::MAX),
+            None if self == Quota::Memory && node.levels.has_default_quota => {
+                default_quota::of(&node.options)
+            }
+            None => None,
+        }
     }
 
     /// Returns how much of this quota the applied state uses.
@@ -61,7 +67,7 @@ impl Quota {
     }
 
     /// Returns the projected usage, which includes the commands that aren't applied or measured yet.
-    fn projected(self, node: &Node) -> u64 {
+    pub(super) fn projected(self, node: &Node) -> u64 {
         match self {
             Quota::Bytes => sizes::projected_bytes(node),
             Quota::Memory => {
@@ -163,7 +169,7 @@ pub(crate) fn check(
     session: SessionId,
     command: &Bytes,
 ) -> Result<(), NotLogged> {
-    if node.options.limits.is_empty() {
+    if node.options.limits.is_empty() && !node.levels.has_default_quota {
         return Ok(());
     }
     let Some(last) = node.raft.as_ref().map(|raft| raft.last().index) else { return Ok(()) };

@@ -6,11 +6,11 @@
 use core::time::Duration;
 
 use atomix_protocol::client::{Attach, Attached, ClientResponse, EndReason, History};
-use atomix_protocol::{LinkId, Sequence, SessionId, limits};
+use atomix_protocol::{LinkId, Sequence, SessionId};
 use atomix_session::Action;
 use atomix_session::table::{Lookup, SessionInfo};
 
-use crate::admission::access;
+use crate::admission::{access, waiting_period};
 use crate::node::Node;
 
 /// Returns the session that a client wants to attach to. If the session doesn't exist or the client may not
@@ -61,35 +61,12 @@ pub(crate) fn is_ahead(node: &Node, id: LinkId) -> bool {
 /// restore (S13).
 pub(crate) fn tell_history(node: &mut Node, id: LinkId) {
     let leadership = node.table.leadership();
-    let settled_in_ms = millis(settled_in(node));
+    let settled_in_ms = millis(waiting_period::time_left(node));
     // A client that didn't send `Seen` doesn't track the history.
     let knows_history = node.links.client(id).is_some_and(|client| client.seen.is_some());
     if knows_history && (leadership.is_some() || settled_in_ms > 0) {
         node.respond(id, ClientResponse::History(History { leadership, settled_in_ms }));
     }
-}
-
-/// Returns how much longer clients may still be relying on sessions that they opened before a restore (S13).
-/// Only an established leader knows this, so other servers return zero.
-///
-/// The waiting period starts when this process starts. It lasts for the maximum session timeout if an
-/// operator lowered that setting, and for the default session timeout otherwise. If a session in the restored
-/// data has a longer timeout, the period lasts that long instead.
-fn settled_in(node: &mut Node) -> Duration {
-    if !node.is_established() {
-        return Duration::ZERO;
-    }
-    let Some(restored) = &mut node.disk.restored else { return Duration::ZERO };
-    let settled_at = *restored.settled_at.get_or_insert_with(|| {
-        let of_copy = node.table.sessions().take_while(|(session, _)| session.0 <= restored.last.0);
-        let longest = of_copy.map(|(_, timeout)| timeout).max().unwrap_or_default();
-        let limit =
-            Some(node.options.session_timeouts.1).filter(|limit| *limit < limits::SESSION_TIMEOUT_MAX);
-        let longest = limit.unwrap_or(limits::SESSION_TIMEOUT).max(longest);
-        // Round up, because clients receive the time in whole milliseconds.
-        restored.began + longest + Duration::from_millis(1)
-    });
-    settled_at.since(node.now)
 }
 
 pub(crate) fn millis(duration: Duration) -> u64 {

@@ -4,10 +4,11 @@
 
 use core::time::Duration;
 
-use atomix_protocol::LocalTime;
+use atomix_protocol::{Index, LocalTime};
 use atomix_raft::Raft;
 use atomix_session::{Measured, Sizes};
 
+use crate::admission::default_quota;
 use crate::admission::quotas::{self, Quota};
 use crate::disk;
 use crate::node::Node;
@@ -30,6 +31,8 @@ const COMPLETE_PAUSE: Duration = Duration::from_secs(60);
 pub(crate) struct Measuring {
     /// The time when the running measurement started, if there is one.
     since: Option<LocalTime>,
+    /// The applied index when the running or the last measurement started.
+    index: Index,
     /// The time when the last measurement finished, and how long it took.
     last: Option<(LocalTime, Duration)>,
     /// The time when the next complete measurement is due.
@@ -63,12 +66,14 @@ impl Measuring {
         if let Some(sizes) = node.machine.sizes_mut() {
             let measurement = sizes.begin_measuring(is_complete);
             self.since = Some(node.now);
+            self.index = node.table.applied().0;
             node.push(Output::Measure(measurement));
         }
     }
 
     pub(crate) fn on_measured(&mut self, node: &mut Node, measured: &[Measured]) {
         self.last = self.since.take().map(|since| (node.now, node.now.since(since)));
+        node.measured = self.index;
         if let Some(sizes) = node.machine.sizes_mut() {
             sizes.end_measuring(measured);
         }
@@ -106,6 +111,7 @@ pub(crate) fn gauges(node: &Node) -> Vec<(String, u64)> {
     if let Some(bytes) = node.state_memory() {
         let max = Quota::Memory.maximum(node).unwrap_or(0);
         gauges.extend([("state_memory_bytes", bytes), ("state_memory_quota_bytes", max)]);
+        gauges.push(("state_memory_default_quota_bytes", default_quota::of(&node.options).unwrap_or(0)));
     }
     if let Some(space) = node.disk.space {
         gauges.extend([

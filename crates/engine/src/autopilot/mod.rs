@@ -36,6 +36,8 @@ pub struct AutopilotOptions {
     pub standbys: usize,
     /// Whether this server loses its data when it exits. If so, it leaves the cluster whenever it stops.
     pub has_ephemeral_disk: bool,
+    /// Whether this server may join with an ephemeral disk even if every member has a persistent one.
+    pub mixed_disks: bool,
     /// This server's failure domain, or an empty string if it has none.
     pub zone: String,
     /// How long a member can be unresponsive before it loses its role. Only the leader's setting is used.
@@ -52,6 +54,7 @@ impl Default for AutopilotOptions {
             voters: 3,
             standbys: 2,
             has_ephemeral_disk: false,
+            mixed_disks: false,
             zone: String::new(),
             replace_after: Duration::from_secs(30),
             hand_over_timeout: Duration::from_secs(20),

@@ -200,7 +200,8 @@ impl Connections {
             node.peers.outgoing.insert(server, id);
             node.links.set_deadline(id, Some(node.now + PROBE_EVERY));
             node.send_profile(id);
-            node.send(id, &node.levels.announcement(node.options.program, node.options.hold));
+            let quota = crate::admission::default_quota::of(&node.options);
+            node.send(id, &node.levels.announcement(node.options.program, node.options.hold, quota));
             node.levels.changed();
             node.consensus(atomix_raft::Input::LinkOpened { to: server });
             return;

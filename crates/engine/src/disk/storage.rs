@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use atomix_protocol::peer::SnapshotMeta;
 use atomix_protocol::sizes::Space;
-use atomix_protocol::{Configuration, Entry, HardState, Identity, Index, LocalTime, WriteBatch};
+use atomix_protocol::{Configuration, Entry, HardState, Identity, Index, WriteBatch};
 use atomix_raft::OlderEntries;
 
 use crate::disk::repair::Repair;
@@ -85,8 +85,6 @@ pub(crate) struct Disk {
     /// The corruption that was found after startup, and its repair.
     pub(crate) repair: Repair,
     pub(crate) scrub: Scrub,
-    /// Set if the data may have been restored from a copy before this process started.
-    pub(crate) restored: Option<RestoredDisk>,
     /// Whether only the reserved space is left.
     pub(crate) full: bool,
     /// The disk usage that storage last reported.
@@ -110,25 +108,8 @@ pub(crate) struct Taken {
     pub(crate) used_up_at: Option<Index>,
 }
 
-/// Tracks how long to wait for old sessions to expire if this server's data may have been restored from a
-/// copy (S13).
-#[derive(Debug)]
-pub(crate) struct RestoredDisk {
-    /// The time when this process started. The restore must have been complete by then.
-    pub(crate) began: LocalTime,
-    /// The last log index in the restored data.
-    pub(crate) last: Index,
-    /// The time when all sessions from before the restore will have expired. This is `None` until this server
-    /// is an established leader, and has therefore applied all of the restored data.
-    pub(crate) settled_at: Option<LocalTime>,
-}
-
 impl Disk {
-    pub(crate) fn new(recovered: &Recovered, now: LocalTime) -> Self {
-        let snapshot = recovered.snapshot.as_ref().map(|meta| meta.last.index);
-        let last = recovered.entries.last().map(|entry| entry.id.index).or(snapshot).unwrap_or_default();
-        let restored = RestoredDisk { began: now, last, settled_at: None };
-        let restored = (recovered.may_be_a_copy && last > Index::ZERO).then_some(restored);
-        Disk { damage: recovered.damage.clone(), restored, ..Disk::default() }
+    pub(crate) fn new(recovered: &Recovered) -> Self {
+        Disk { damage: recovered.damage.clone(), ..Disk::default() }
     }
 }

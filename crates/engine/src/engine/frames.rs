@@ -203,7 +203,13 @@ impl Engine {
                 autopilot::on_profile(node, &mut self.members, id, peer.server, profile)
             }
             (LinkStage::Peer(_), true, Message::Release) => self.autopilot.on_release(),
-            (LinkStage::Forming(_), false, Message::Profile(_)) => link.has_profile = true,
+            (LinkStage::Forming(_), false, Message::Profile(_)) => {
+                link.has_profile = true;
+                let disks = Disks::decode(frame);
+                link.avoids_persistent =
+                    disks.is_some_and(|it| it.is_ephemeral && it.allows_mixed == Some(false));
+            }
+            (LinkStage::Forming(_), true, Message::AllPersistent) => self.forming.on_all_persistent(node),
             (LinkStage::Forming(_), false, Message::Discover(requester)) => {
                 self.forming.on_discover(node, id, requester)
             }

@@ -18,8 +18,8 @@ use atomix_session::table::Table;
 
 use self::calls::Calls;
 use self::postponing::Postponed;
-use crate::admission::limits;
 use crate::admission::sizes::Measuring;
+use crate::admission::{limits, waiting_period};
 use crate::autopilot::{Autopilot, standing};
 use crate::connections::{Connections, probing, survey};
 use crate::copies::checksums::Checksums;
@@ -27,7 +27,7 @@ use crate::copies::digests::OwnDigests;
 use crate::disk::repair::{self, Reading};
 use crate::disk::storage::Recovered;
 use crate::disk::{self, scrub, watch as disk_watch};
-use crate::forming::Forming;
+use crate::forming::{Forming, in_memory};
 use crate::input::Input;
 use crate::leader::Leader;
 use crate::members::Members;
@@ -235,6 +235,7 @@ impl Engine {
             self.calls.slice = core::time::Duration::ZERO;
             self.on_time();
             self.settle();
+            waiting_period::observe(&mut self.node);
             self.node.lag.observe(self.node.now, self.node.raft.as_ref());
             crate::autopilot::arrival::observe(&mut self.node);
             crate::autopilot::interim::observe(&mut self.node);
@@ -297,6 +298,7 @@ impl Engine {
         self.autopilot.on_time(node, &mut self.members);
         standing::observe(node, &self.forming);
         self.forming.forget_caller(node);
+        in_memory::stop_if_founding(node, &self.forming);
         survey::on_time(node);
         probing::dial_due(node);
         disk_watch::on_time(node);

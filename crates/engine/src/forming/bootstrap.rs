@@ -15,7 +15,8 @@ use atomix_protocol::{
 };
 use bytes::Bytes;
 
-use super::{Forming, REPEAT, joining, restored, twins};
+use super::{Forming, REPEAT, in_memory, joining, restored, twins};
+use crate::admission::waiting_period;
 use crate::connections::former_address;
 use crate::disk;
 use crate::disk::storage::Recovered;
@@ -56,6 +57,7 @@ impl Forming {
                         node.membership = Membership::Member { recovered: true };
                         let interrupted = joining::was_interrupted(node, &recovered);
                         become_member(node, configuration, recovered);
+                        waiting_period::delay_election(node);
                         if !former_address::ask(node) {
                             self.check_cluster(node);
                         }
@@ -285,7 +287,7 @@ pub(crate) fn send_messages(node: &mut Node, id: LinkId) {
         _ => (None, None),
     };
     if join.is_some() && !node.levels.own.is_empty() {
-        node.send(id, &node.levels.announcement(node.options.program, None));
+        node.send(id, &node.levels.announcement(node.options.program, None, None));
     }
     if join.is_some() {
         node.send_profile(id);
@@ -303,6 +305,10 @@ fn report(node: &mut Node, id: LinkId, address: Address) {
     if matches!(node.membership, Membership::Fresh | Membership::Adopting(_)) {
         return;
     }
+    // The other server would form a cluster with this one if it learned that this one is empty.
+    if node.roster.committed.is_none() && in_memory::refusal(node).is_some() {
+        return;
+    }
     let incarnation = node.identity.incarnation;
     let configuration = node.roster.committed.clone();
     node.send(id, &Frame::Bootstrap(BootstrapMessage::Report { address, incarnation, configuration }));
@@ -317,7 +323,7 @@ fn adopt(node: &mut Node, adoption: Adoption) {
 /// Forms a cluster if this server has the lowest listed address and all listed servers reported that they are
 /// empty (I2).
 fn consider_forming(node: &mut Node) {
-    if !matches!(node.membership, Membership::Empty { .. }) {
+    if !matches!(node.membership, Membership::Empty { .. }) || in_memory::refusal(node).is_some() {
         return;
     }
     let list = listed(node);

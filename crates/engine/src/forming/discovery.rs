@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use atomix_protocol::autopilot::{Discovery, Message, SEEDS};
 use atomix_protocol::{Address, ClusterId, Incarnation, LinkId};
 
-use super::{Forming, REPEAT, bootstrap};
+use super::{Forming, REPEAT, bootstrap, in_memory};
 use crate::node::Node;
 use crate::node::links::LinkStage;
 use crate::node::membership::Membership;
@@ -28,6 +28,7 @@ const MAX_NAMED: usize = 8;
 /// Why an empty server can't form a cluster now.
 enum Obstacle<'a> {
     NoSeeds,
+    InMemory(String),
     ExpectsCluster(&'a Address),
     DialedByMember(ClusterId),
     Missing(Vec<&'a str>),
@@ -58,6 +59,9 @@ impl Forming {
         let (Some(settings), Membership::Empty { .. }) = (&node.options.autopilot, &node.membership) else {
             return;
         };
+        if in_memory::refusal(node).is_some() {
+            return;
+        }
         // The requester may form a cluster based on our response, so respond only if there is space to record
         // the requester.
         if self.requesters.len() >= SEEDS && !self.requesters.contains_key(&requester) {
@@ -117,7 +121,7 @@ impl Forming {
     }
 }
 
-fn expects_cluster(node: &Node) -> bool {
+pub(super) fn expects_cluster(node: &Node) -> bool {
     let has_met_one = matches!(node.membership, Membership::Empty { outside_of: Some(_) });
     has_met_one || node.options.autopilot.as_ref().is_some_and(|settings| settings.expects_cluster)
 }
@@ -138,6 +142,9 @@ fn founders<'a>(node: &'a Node, forming: &Forming) -> Result<Vec<(Address, Incar
     let expecting = answers().find(|(_, answer)| answer.expects_cluster).map(|(_, answer)| &answer.address);
     if let Some(address) = expects_cluster(node).then_some(own).or(expecting) {
         return Err(Obstacle::ExpectsCluster(address));
+    }
+    if let Some(reason) = in_memory::refusal(node) {
+        return Err(Obstacle::InMemory(reason));
     }
     let missing = others().filter(|(_, target)| target.discovered.is_none());
     let missing: Vec<&str> = missing.map(|(address, _)| address.as_str()).collect();
@@ -167,6 +174,7 @@ pub(crate) fn why_waiting(node: &Node, forming: &Forming) -> String {
     match founders(node, forming) {
         Ok(_) => "this server is forming the cluster".into(),
         Err(Obstacle::NoSeeds) => "the seeds don't resolve to any address yet".into(),
+        Err(Obstacle::InMemory(reason)) => format!("no existing cluster has responded, and {reason}"),
         Err(Obstacle::ExpectsCluster(address)) => format!(
             "{address} reports that the cluster already exists, but no member is responding at the seed \
              addresses. This server won't form a new cluster, because a new cluster wouldn't have the \

@@ -18,8 +18,13 @@ use crate::output::Notice;
 /// How long a joining server waits to be admitted through a listed address before it redials that address.
 /// This is also how long a configuration that a seed reported counts as recent.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a rejection because of a full member list remains valid. This is long enough to span an election.
+/// How long the leader's rejection of a join request remains valid. This is long enough to span an election.
 pub(crate) const FULL_LIST_TIME: Duration = Duration::from_secs(3);
+/// Why a server with an ephemeral disk can't join.
+const ALL_PERSISTENT: &str = "this server has an ephemeral disk, and won't join a cluster whose members all \
+    have persistent disks, because replacing them in an ordinary rollout would lose the majority. If the \
+    existing servers are meant to remain, set `mixed-disks` on this server. To replace them, follow \
+    \"Switch to ephemeral disks\" in the manual's page on membership";
 
 impl Forming {
     /// Returns whether this server, which has no configuration yet, is joining `cluster` or used to be a
@@ -35,6 +40,18 @@ impl Forming {
 
     pub(crate) fn on_full_list(&mut self, node: &Node, leader: ServerId) {
         self.full_list = Some((leader, node.now));
+    }
+
+    /// Records that the leader rejected this server's ephemeral disk, and logs that the first time.
+    pub(crate) fn on_all_persistent(&mut self, node: &mut Node) {
+        if self.all_persistent_at.replace(node.now).is_none() {
+            node.notice(Notice::AllPersistent(ALL_PERSISTENT));
+        }
+    }
+
+    /// Returns the explanation if the leader recently rejected this server's ephemeral disk.
+    pub(crate) fn disk_rejection(&self, node: &Node) -> Option<&'static str> {
+        self.all_persistent_at.filter(|at| node.now.since(*at) < FULL_LIST_TIME).map(|_| ALL_PERSISTENT)
     }
 
     /// Returns the leader's ID if this server can't join only because the cluster's member list is full.

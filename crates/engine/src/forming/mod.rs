@@ -9,8 +9,9 @@ pub(crate) mod bootstrap;
 mod callers;
 mod check;
 pub(crate) mod discovery;
+pub(crate) mod in_memory;
 pub(crate) mod joining;
-mod restored;
+pub(crate) mod restored;
 pub(crate) mod successors;
 pub(crate) mod twins;
 
@@ -56,6 +57,8 @@ pub(crate) struct Forming {
     discovered_at: LocalTime,
     /// The last leader that turned this server away because the member list was full, and when it did so.
     full_list: Option<(ServerId, LocalTime)>,
+    /// When a leader last turned this server away because every member has a persistent disk.
+    all_persistent_at: Option<LocalTime>,
 }
 
 impl Forming {

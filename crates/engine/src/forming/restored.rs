@@ -21,7 +21,7 @@ const NEVER: Duration = Duration::from_hours(100 * 365 * 24);
 
 /// Returns the index of the data directory's latest configuration, if a restore wrote that configuration.
 /// Only a restore writes a configuration in which a member has no address.
-pub(super) fn index_of(recovered: &Recovered) -> Option<Index> {
+pub(crate) fn index_of(recovered: &Recovered) -> Option<Index> {
     let configuration = recovered.configuration.as_ref()?;
     let lacks_address = configuration.members.iter().any(|member| member.peer_address.as_str().is_empty());
     lacks_address.then_some(configuration.index)

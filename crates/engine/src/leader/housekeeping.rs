@@ -11,6 +11,8 @@ use atomix_protocol::{LocalTime, Round, SessionId, Term};
 use atomix_raft::Refused;
 
 use super::Leader;
+use crate::admission::{default_quota, waiting_period};
+use crate::members::mixed_disks;
 use crate::node::Node;
 
 /// The maximum time between two log entries while a timer is pending or a session is open. Every entry
@@ -89,14 +91,31 @@ impl Leader {
 
     /// Proposes the entries that are due, stopping at the first one that Raft rejects.
     fn propose_due(&mut self, node: &mut Node) -> Result<(), Refused> {
+        waiting_period::begin_if_owed(node)?;
         self.expire_silent(node)?;
         self.raise_levels(node)?;
+        self.log_record(node)?;
         self.give_up_overflowing(node)?;
         self.give_up_readers(node)?;
         self.log_stops(node)?;
         self.fold_if_wanted(node)?;
         self.log_time(node)?;
         self.describe_clients(node)
+    }
+
+    /// Proposes the next record that is due. Records depend on the applied state, so this waits until the
+    /// previous one is applied.
+    fn log_record(&mut self, node: &mut Node) -> Result<(), Refused> {
+        if !node.is_established() || node.table.applied().0 < self.housekeeping.record {
+            return Ok(());
+        }
+        let due = waiting_period::due_record(node)
+            .or_else(|| mixed_disks::due_record(node))
+            .or_else(|| default_quota::due_record(node, self.since));
+        if let Some((name, level)) = due {
+            self.housekeeping.record = node.propose_level(name, level)?;
+        }
+        Ok(())
     }
 
     /// Proposes to expire the sessions that timed out. A session ends only when its entry is committed, and
@@ -135,10 +154,15 @@ impl Leader {
         self.next_timer_entry(node).into_iter().chain(self.next_entry_for_readers(node)).min()
     }
 
-    /// Returns the deadline for logging a `Time` entry in order to fire a timer or end an upgrade hold. If
-    /// neither is pending, returns the deadline for an idle cluster to log its time.
+    /// Returns the deadline for logging a `Time` entry in order to fire a timer, end an upgrade hold or advance
+    /// a waiting period. If none is pending, returns the deadline for an idle cluster to log its time.
     fn next_timer_entry(&self, node: &Node) -> Option<LocalTime> {
-        let deadlines = node.table.next_deadline().into_iter().chain(Leader::end_of_hold(node));
+        let deadlines = node
+            .table
+            .next_deadline()
+            .into_iter()
+            .chain(Leader::end_of_hold(node))
+            .chain(waiting_period::next_step(node));
         let Some(deadline) = deadlines.min() else { return self.next_idle_entry(node) };
         let raft = node.raft.as_ref()?;
         let left = Duration::from_millis(deadline.0.saturating_sub(raft.cluster_time(node.now).0));

@@ -116,6 +116,8 @@ struct Housekeeping {
     /// When an entry was last applied.
     last_entry: LocalTime,
     upgrade: upgrades::Upgrade,
+    /// The index of the last entry that `log_record` proposed.
+    record: Index,
     /// The time to try again after a rejected proposal.
     retry_at: Option<LocalTime>,
 }

@@ -8,7 +8,6 @@ use core::time::Duration;
 use std::collections::VecDeque;
 
 use atomix_protocol::feature::is_record;
-use atomix_protocol::session::{RaiseLevel, SessionEntry};
 use atomix_protocol::upgrade::{UpgradeAction, UpgradeStatus};
 use atomix_protocol::{ClusterTime, Index, LinkId};
 use atomix_raft::Refused;
@@ -240,8 +239,7 @@ impl Leader {
     }
 
     fn log_level(&mut self, node: &mut Node, kind: String, level: u16) -> Result<(), Refused> {
-        let entry = SessionEntry::RaiseLevel(RaiseLevel { kind, level, decided_in: self.term });
-        self.housekeeping.upgrade.entry = self.propose_in_term(node, &entry)?;
+        self.housekeeping.upgrade.entry = node.propose_level(kind, level)?;
         Ok(())
     }
 }

@@ -12,7 +12,7 @@ use atomix_protocol::{Address, Configuration, EntryId, LinkId, Member, MemberKin
 
 use super::presence::Presences;
 use super::requests::Purpose;
-use super::{Members, fitness, moved};
+use super::{Members, fitness, mixed_disks, moved};
 use crate::admission::access;
 use crate::autopilot;
 use crate::node::Node;
@@ -33,7 +33,10 @@ impl Members {
         let Some(change) = requested_change(node, &self.presences, id, &joining) else { return };
         let members = node.configuration().map_or(0, |configuration| configuration.members.len());
         let is_full = members + change.add.len() > limits::MEMBERS + change.remove.len();
-        if let Some(leader) = node.server().filter(|_| has_seeds && is_full) {
+        let avoids_persistent = node.links.link(id).is_some_and(|link| link.avoids_persistent);
+        if avoids_persistent && !change.add.is_empty() && mixed_disks::is_all_persistent(node) {
+            node.send_autopilot(id, &Message::AllPersistent);
+        } else if let Some(leader) = node.server().filter(|_| has_seeds && is_full) {
             node.roster.last_full_rejection = Some(node.now);
             node.send_autopilot(id, &Message::ListIsFull(leader));
         } else if self.waiting_on(id) == 0 {

@@ -3,6 +3,7 @@
 
 pub(crate) mod fitness;
 mod joins;
+pub(crate) mod mixed_disks;
 mod moved;
 pub(crate) mod new_address;
 mod operators;
@@ -84,6 +85,7 @@ impl Members {
             |id: &ServerId| configuration.member(*id).is_some() || id.0 >= configuration.next_server_id;
         node.roster.profiles.retain(|id, _| exists(id));
         node.roster.disks.retain(|id, _| exists(id));
+        node.roster.undeclared_ephemeral.retain(exists);
         node.roster.processes.retain(|id, _| exists(id));
 
         // Reevaluate the feature versions, because the server that didn't support one may have been removed.

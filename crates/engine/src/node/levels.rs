@@ -18,6 +18,9 @@ use atomix_session::{KindLevel, StateMachine};
 use bytes::Bytes;
 
 use super::holds::{self, LoggedHold};
+use crate::admission::default_quota;
+use crate::admission::waiting_period::LoggedWait;
+use crate::members::mixed_disks;
 
 /// The levels that another server announced.
 #[derive(Debug)]
@@ -28,6 +31,8 @@ pub(crate) struct Announced {
     pub(crate) levels: BTreeMap<String, u16>,
     /// The server's setting for upgrade holds.
     pub(crate) hold: Option<Hold>,
+    /// The server's default memory quota, if it has no explicit one.
+    pub(crate) default_quota: Option<u64>,
 }
 
 /// The levels that this server and the other members support, and those that the cluster has enabled.
@@ -44,6 +49,12 @@ pub(crate) struct MemberLevels {
     pub(crate) hold: Option<LoggedHold>,
     /// The time of the last backup, as recorded in the replicated levels.
     pub(crate) last_backup: Option<atomix_protocol::ClusterTime>,
+    /// The waiting period after a restore, as recorded in the replicated levels.
+    pub(crate) wait: Option<LoggedWait>,
+    /// Whether the replicated levels enable the default memory quota.
+    pub(crate) has_default_quota: bool,
+    /// The last day on which the replicated levels record a member with an ephemeral disk, or zero.
+    pub(crate) ephemeral_day: u16,
     /// The features that this binary supports but doesn't announce, because `own` would exceed the limit on
     /// the number of levels.
     unannounced: Vec<Feature>,
@@ -81,14 +92,18 @@ impl MemberLevels {
         MemberLevels { own, unannounced, revisions, ..MemberLevels::default() }
     }
 
-    /// Returns the frame that announces this server's levels and hold setting on a connection that it opened.
-    pub(crate) fn announcement(&self, program: u64, hold: Option<Hold>) -> Frame {
+    /// Returns the frame that announces this server's levels, hold setting and default quota on a connection
+    /// that it opened.
+    pub(crate) fn announcement(&self, program: u64, hold: Option<Hold>, quota: Option<u64>) -> Frame {
         let mut levels = self.of_program(program);
         if self.has_seen_other_binary && levels.contains_key(PROGRAM) {
             levels.insert(UPGRADE.into(), 1);
         }
         if let Some(hold) = hold.filter(|_| levels.len() < limits::KINDS) {
             levels.insert(holds::announced(hold), 1);
+        }
+        if let Some(quota) = quota.filter(|_| levels.len() < limits::KINDS) {
+            levels.insert(default_quota::announced(quota), 1);
         }
         Frame::Kinds(levels.into_iter().collect())
     }
@@ -108,10 +123,11 @@ impl MemberLevels {
         let mut levels: BTreeMap<_, _> = levels.into_iter().collect();
         self.has_heard_of_upgrade |= levels.remove(UPGRADE).is_some();
         let hold = levels.keys().find_map(|name| holds::setting_in(name));
+        let default_quota = levels.keys().find_map(|name| default_quota::announced_in(name));
         levels.retain(|name, _| !feature::is_record(name));
         self.has_seen_other_binary |= levels != self.of_program(program);
         levels.remove(PROGRAM);
-        self.others.insert(from, Announced { link, levels, hold });
+        self.others.insert(from, Announced { link, levels, hold, default_quota });
         self.changed();
     }
 
@@ -139,6 +155,9 @@ impl MemberLevels {
         self.agreed = agreed.clone();
         self.hold = LoggedHold::find(agreed);
         self.last_backup = crate::snapshots::last_backup::find(agreed);
+        self.wait = LoggedWait::find(agreed);
+        self.has_default_quota = default_quota::is_enabled(agreed);
+        self.ephemeral_day = mixed_disks::last_day(agreed);
         self.changed();
         let is_lacking = |(name, level): &(&str, u16)| !feature::is_record(name) && *level > self.known(name);
         let lacking: Vec<_> = agreed.iter().filter(is_lacking).collect();

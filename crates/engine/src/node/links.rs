@@ -40,6 +40,9 @@ pub(crate) struct Link {
     /// Whether the server that opened this connection sent a profile, which shows that it was started from
     /// seeds.
     pub(crate) has_profile: bool,
+    /// Whether the joining server that opened this connection has an ephemeral disk, and must not be added to
+    /// a cluster that has only persistent ones.
+    pub(crate) avoids_persistent: bool,
     /// The number of liveness checks since the last frame arrived.
     pub(crate) unanswered: u32,
     /// Set if this connection carries a relayed client. `origin` then describes the client, not the relay.
@@ -244,6 +247,7 @@ impl Links {
             feature_level: 0,
             joiner_levels: None,
             has_profile: false,
+            avoids_persistent: false,
             unanswered: 0,
             relayed: None,
             deadline: None,

@@ -106,6 +106,8 @@ pub(crate) struct Roster {
     pub(crate) profiles: BTreeMap<ServerId, Option<Profile>>,
     /// Whether each member's disk is persistent or ephemeral, as far as profiles have shown.
     pub(crate) disks: BTreeMap<ServerId, Disk>,
+    /// The members that have an ephemeral disk, but not the `mixed-disks` setting.
+    pub(crate) undeclared_ephemeral: BTreeSet<ServerId>,
     /// The latest process of each member that was started from seeds.
     pub(crate) processes: BTreeMap<ServerId, Process>,
     pub(crate) arrival: Arrival,

@@ -21,6 +21,7 @@ mod sending;
 pub(crate) mod traffic;
 
 use atomix_protocol::change::NewMember;
+use atomix_protocol::session::{RaiseLevel, SessionEntry};
 use atomix_protocol::upgrade::HoldStatus;
 use atomix_protocol::{
     Configuration, Entry, EntryKind, Identity, Index, LocalTime, Member, MemberKind, ServerId, Term,
@@ -39,6 +40,7 @@ use self::links::Links;
 use self::membership::{DiskFailure, Membership, Roster};
 use self::peers::Peers;
 use self::sending::Outgoing;
+use crate::admission::waiting_period::Doubt;
 use crate::calls::watch::CallWatch;
 use crate::connections::old_peers::OldPeers;
 use crate::connections::survey::Survey;
@@ -72,10 +74,14 @@ pub(crate) struct Node {
     /// The replicated resources.
     pub(crate) machine: Lendable<dyn StateMachine>,
     pub(crate) outline: Outline,
+    /// The applied index when the last finished measurement of the state started.
+    pub(crate) measured: Index,
     pub(crate) call_watch: CallWatch,
     pub(crate) levels: MemberLevels,
     pub(crate) differences: Differences,
     pub(crate) disk: Disk,
+    /// Set while this server must assume that its data was restored, and that no waiting period has begun.
+    pub(crate) doubt: Option<Doubt>,
     pub(crate) disk_watch: DiskWatch,
     pub(crate) elections: Elections,
     pub(crate) lag: Lag,
@@ -114,9 +120,11 @@ impl Node {
             levels: MemberLevels::new(machine.kinds(), machine.further_levels()),
             machine: Lendable::new(machine),
             outline: Outline::default(),
+            measured: Index::ZERO,
             call_watch: CallWatch::default(),
             differences: Differences::default(),
-            disk: Disk::new(recovered, now),
+            disk: Disk::new(recovered),
+            doubt: Doubt::of(recovered),
             disk_watch: DiskWatch::new(now),
             elections: Elections::new(recovered.hard_state.term),
             lag: Lag::default(),
@@ -151,6 +159,15 @@ impl Node {
     pub(crate) fn propose(&mut self, payload: Bytes, decided_in: Option<Term>) -> Result<Index, Refused> {
         let Some(raft) = &mut self.raft else { return Err(Refused::NotLeader { leader: None }) };
         Ok(raft.propose(self.now, EntryKind::Session, payload, decided_in)?.index)
+    }
+
+    /// Appends an entry that raises a feature version or stores a record, and returns its index.
+    pub(crate) fn propose_level(&mut self, kind: String, level: u16) -> Result<Index, Refused> {
+        let decided_in = self.leads_in.ok_or(Refused::NotLeader { leader: None })?;
+        self.propose(
+            SessionEntry::RaiseLevel(RaiseLevel { kind, level, decided_in }).encode(),
+            Some(decided_in),
+        )
     }
 
     /// Queues an output for the driver. Drops the output if the server has stopped, or if it is meant for a

@@ -22,7 +22,8 @@ impl Node {
         let members = self.configuration().into_iter().flat_map(|configuration| &configuration.members);
         let others = members.map(|member| member.id).filter(|member| Some(*member) != self.server());
         let lasting = others.filter(|member| self.disk_of(*member) == Disk::Persistent).collect();
-        let disks = Disks { is_ephemeral: self.has_ephemeral_disk(), lasting };
+        let allows_mixed = self.options.autopilot.as_ref().map(|settings| settings.mixed_disks);
+        let disks = Disks { is_ephemeral: self.has_ephemeral_disk(), lasting, allows_mixed };
         self.push(Output::Send(id, disks.encode_behind(profile)));
     }
 
@@ -42,8 +43,13 @@ impl Node {
     /// Records the disk types from a profile frame. What a member says about its own disk overrides what
     /// others said about it.
     pub(crate) fn note_disks(&mut self, from: ServerId, disks: Option<Disks>) {
-        let Some(Disks { is_ephemeral, lasting }) = disks else { return };
+        let Some(Disks { is_ephemeral, lasting, allows_mixed }) = disks else { return };
         self.note_disk(from, if is_ephemeral { Disk::Ephemeral } else { Disk::Persistent });
+        if is_ephemeral && allows_mixed != Some(true) && self.roster.disks.contains_key(&from) {
+            self.roster.undeclared_ephemeral.insert(from);
+        } else {
+            self.roster.undeclared_ephemeral.remove(&from);
+        }
         for server in lasting {
             if self.disk_of(server) == Disk::Unknown {
                 self.note_disk(server, Disk::Persistent);

@@ -80,6 +80,8 @@ pub enum Output {
     /// Delete the files that the repair's snapshot replaced, on the storage thread, and report
     /// `RepairFinished`.
     FinishRepair,
+    /// Tell the storage to stop reporting its data as a copy, because the cluster has dealt with that (S13).
+    AcknowledgeCopy,
     /// Run the measurement outside the event loop, and report `Measured`.
     Measure(Measurement),
     /// Compute a page of checksums outside the event loop, and report `Checksums`.
@@ -166,6 +168,7 @@ impl Output {
             | Output::Scrub(_)
             | Output::BeginRepair
             | Output::FinishRepair
+            | Output::AcknowledgeCopy
             | Output::Measure(_)
             | Output::Checksums(_)
             | Output::EncodeBackup(..)
@@ -214,6 +217,7 @@ impl fmt::Debug for Output {
             Output::Scrub(step) => write!(f, "Scrub({}B)", step.bytes),
             Output::BeginRepair => write!(f, "BeginRepair"),
             Output::FinishRepair => write!(f, "FinishRepair"),
+            Output::AcknowledgeCopy => write!(f, "AcknowledgeCopy"),
             Output::Measure(_) => write!(f, "Measure"),
             Output::Checksums(_) => write!(f, "Checksums"),
             Output::EncodeBackup(meta, _) => write!(f, "EncodeBackup({:?})", meta.last),

@@ -158,6 +158,11 @@ pub enum Notice {
     /// This server was restored, and won't become the leader until all listed servers have responded. The
     /// message gives the cause and how to fix it.
     RestoredWaits(String),
+    /// This leader's data was restored or may be a copy, so it started a waiting period of this length (S13).
+    WaitingPeriod(core::time::Duration),
+    /// This server has an ephemeral disk, and can't join because every member has a persistent one. The
+    /// message gives the cause and how to fix it.
+    AllPersistent(&'static str),
     /// An address leads, or may lead, to another cluster. The message gives the cause and how to fix it.
     OtherCluster(String),
     /// The seeds no longer lead to another cluster.

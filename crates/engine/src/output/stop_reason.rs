@@ -36,6 +36,9 @@ pub enum StopReason {
     /// support.
     #[error("{0}")]
     Outdated(String),
+    /// The server would have to help form a new cluster, but its data directory is kept in memory.
+    #[error("{0}")]
+    InMemory(String),
     /// An operator removed this server from the cluster. Applies only to servers that started from seeds.
     #[error("{0}")]
     Removed(String),

@@ -13,7 +13,7 @@ use crate::autopilot::arrival::{self, Arrival};
 use crate::autopilot::interim;
 use crate::connections::{former_address, naming};
 use crate::disk::{self, repair};
-use crate::forming::{Forming, bootstrap, discovery, joining};
+use crate::forming::{Forming, bootstrap, discovery, in_memory, joining};
 use crate::members::{new_address, presence};
 use crate::node::Node;
 use crate::node::membership::Membership;
@@ -156,6 +156,9 @@ fn notice_in_words(node: &Node, forming: &Forming) -> String {
         ),
         (Membership::Empty { .. }, _) if let Some((address, refused)) = node.peers.refusals().next() => {
             format!("no vote: {address} rejected this server: {refused}")
+        }
+        (Membership::Empty { .. }, _) if let Some(reason) = forming.disk_rejection(node) => {
+            format!("{NO_VOTE_YET}: {reason}")
         }
         (Membership::Empty { outside_of: Some(cluster) }, _) if node.options.autopilot.is_some() => format!(
             "{NO_VOTE_YET}: cluster {cluster} was asked to add this server. The cluster can only add \
@@ -312,6 +315,9 @@ fn why_lower_role(node: &Node, forming: &Forming, own: &Member) -> String {
 }
 
 fn what_forming_waits_for(node: &Node) -> String {
+    if let Some(reason) = in_memory::refusal(node) {
+        return format!("no vote: {reason}");
+    }
     let list = bootstrap::listed(node);
     if list.is_empty() {
         return "no vote: no servers are listed to form a cluster with".into();

@@ -1,18 +1,14 @@
 //! Tests clients that have seen newer state than the cluster has, because all servers were restored from an
-//! older copy (S12, S13).
+//! older copy (S12).
 
 use std::time::Duration;
 
-use atomix_engine::{Options, Recovered};
-use atomix_protocol::client::{
-    Attach, ClientRequest, ClientResponse, EndReason, Leadership, OpenSession, Seen,
-};
+use atomix_protocol::client::{Attach, ClientRequest, ClientResponse, EndReason, Leadership, Seen};
 use atomix_protocol::codec::Frame;
 use atomix_protocol::peer::{AppendEntriesReply, AppendOutcome, PeerMessage, PreVoteReply, RequestVoteReply};
-use atomix_protocol::{ClientId, ClusterTime, Entry, EntryId, EntryKind, Index, LinkId, SessionId, Term};
-use bytes::Bytes;
+use atomix_protocol::{Index, LinkId, SessionId, Term};
 
-use crate::support::single_server::{KEY, SingleServer, address, client, leader, on_disk, open, peer};
+use crate::support::single_server::{KEY, SingleServer, client, leader, peer};
 
 fn attach(rig: &mut SingleServer, session: SessionId, seen: Seen) -> LinkId {
     let link = rig.greeted_by(client(None));
@@ -76,38 +72,6 @@ fn s12_a_leader_that_may_be_deposed_ends_no_session() {
         match expected {
             Some(reason) => assert_eq!(told, [ClientResponse::Ended { session, reason }]),
             None => assert!(matches!(told[..], [ClientResponse::NotLeader { .. }]), "{told:?}"),
-        }
-    }
-}
-
-#[test]
-fn s13_a_server_whose_disk_may_be_a_copy_says_for_how_long_others_may_count_on_more() {
-    let id = EntryId::new(Term(1), Index(1));
-    let entry = Entry { id, time: ClusterTime::ZERO, kind: EntryKind::NoOp, payload: Bytes::new() };
-    let hour = Duration::from_secs(3_600);
-    for (may_be_a_copy, limit, told) in
-        [(false, None, None), (true, None, Some(3_001)), (true, Some(hour), Some(3_598_001))]
-    {
-        let recovered = Recovered { may_be_a_copy, entries: vec![entry.clone()], ..on_disk(1) };
-        let change = |options: &mut Options| {
-            options.session_timeouts.1 = limit.unwrap_or(options.session_timeouts.1);
-        };
-        let mut rig = SingleServer::with(recovered, vec![address(1)], change);
-        rig.wait(Duration::from_secs(2));
-        rig.write();
-        // The timeout of a session that is opened now does not matter.
-        for (client_id, timeout_ms) in [(1, 60_000), (2, 1_000)] {
-            let link = rig.greeted_by(client(None));
-            rig.ask(link, ClientRequest::Seen(Seen::default()));
-            let open = OpenSession { client: ClientId(client_id), timeout_ms, ..open(1) };
-            rig.ask(link, ClientRequest::Open(open));
-            rig.write();
-            let settled = rig.told(link).into_iter().find_map(|response| match response {
-                ClientResponse::History(history) => Some(history.settled_in_ms),
-                _ => None,
-            });
-            assert_eq!(settled, told);
-            assert!(rig.opened(link).is_some());
         }
     }
 }

@@ -8,10 +8,15 @@ use crate::support::seeds::{REPLACE_AFTER, address};
 use crate::support::world::World;
 
 fn add(world: &mut World, seeds: &[usize], voters: u8, is_ephemeral: bool) -> usize {
+    add_with(world, seeds, voters, is_ephemeral, true)
+}
+
+fn add_with(world: &mut World, seeds: &[usize], voters: u8, is_ephemeral: bool, mixed_disks: bool) -> usize {
     let server = world.instance(seeds);
     let settings = world.servers[server].autopilot.as_mut().expect("settings");
     settings.voters = voters;
     settings.has_ephemeral_disk = is_ephemeral;
+    settings.mixed_disks = mixed_disks;
     world.start(server);
     server
 }
@@ -161,4 +166,46 @@ fn u9_a_voter_that_returns_from_a_long_stop_keeps_its_vote() {
         world.until_ready();
         assert_eq!(world.status(0).configuration_index, before, "the vote has moved");
     }
+}
+
+/// Starts an ephemeral server without `mixed-disks`, and returns it if it becomes ready.
+fn join_undeclared(world: &mut World) -> Option<usize> {
+    let new = add_with(world, &[0], 3, true, false);
+    world.run(REPLACE_AFTER);
+    let status = world.status(new);
+    if status.is_ready() {
+        return Some(new);
+    }
+    assert!(status.server.is_none() && status.notice.contains("`mixed-disks`"), "{status:?}");
+    let notices = world.servers[new].notices.iter();
+    assert_eq!(notices.filter(|notice| matches!(notice, Notice::AllPersistent(_))).count(), 1);
+    world.crash(new);
+    None
+}
+
+#[test]
+fn u9_an_ephemeral_server_needs_a_setting_to_join_only_persistent_members() {
+    let mut world = mixed(3, "LLL");
+    assert_eq!(join_undeclared(&mut world), None);
+    world.stop(&[2]);
+    assert_eq!(join_undeclared(&mut world), None, "a stopped member is still known to be persistent");
+    world.start(2);
+    let declared = add(&mut world, &[0], 3, true);
+    world.until_ready();
+    world.stop(&[declared]);
+    assert_eq!(join_undeclared(&mut world), None, "the setting of a former member doesn't count");
+}
+
+#[test]
+fn u9_a_cluster_that_is_already_mixed_needs_no_setting() {
+    let mut world = mixed(3, "LLLE");
+    let undeclared = join_undeclared(&mut world).expect("the cluster has an ephemeral member");
+    world.stop(&[3, undeclared]);
+    assert_eq!(world.roles(), [3, 0, 0]);
+    assert!(join_undeclared(&mut world).is_some(), "the ephemeral members have only just left");
+
+    let mut world = mixed(3, "LLLE");
+    (0..4).for_each(|server| world.crash(server));
+    (0..3).for_each(|server| world.start(server));
+    assert!(join_undeclared(&mut world).is_some(), "after a power cut, a member's type is unknown");
 }

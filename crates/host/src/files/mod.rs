@@ -1,6 +1,7 @@
 //! Helpers for file ownership and permissions. This module is for the other Atomix crates, and applications
 //! shouldn't use it.
 
+mod in_memory;
 #[cfg(unix)]
 mod obstacle;
 #[cfg(unix)]
@@ -15,6 +16,8 @@ use std::fmt::Display;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
+
+pub use in_memory::memory_file_system;
 
 /// The maximum number of symbolic links to follow, which is the same as on Linux.
 const LINKS: usize = 40;

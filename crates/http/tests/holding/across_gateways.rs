@@ -211,7 +211,10 @@ async fn a_cluster_from_a_backup_serves_no_session_of_the_old_one() {
     atomix.save_backup(&file).await.unwrap();
     atomix::restore(&file, &data, |registry| registry).unwrap();
     let address = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
-    let replica = atomix::Replica::builder(&*address).data_dir(&data).bootstrap([&*address]).await.unwrap();
+    // This shortens the waiting period after the restore.
+    let builder =
+        atomix::Replica::builder(&*address).longest_session_timeout(std::time::Duration::from_secs(3));
+    let replica = builder.data_dir(&data).bootstrap([&*address]).await.unwrap();
     let restored = replica.atomix();
     let gateway = crate::support::serve(atomix_http::Gateway::builder(&restored).build().router()).await;
     let holder = gateway.with("atomix-session", id);

@@ -39,6 +39,7 @@ pub(crate) enum Job {
     Space(SpaceTask),
     BeginRepair,
     FinishRepair,
+    AcknowledgeCopy,
     /// Checks for missing or corrupt files immediately. The sender is dropped once any finding has been
     /// reported.
     FindCorruption(oneshot::Sender<()>),
@@ -186,6 +187,7 @@ impl StorageLoop {
                 let is_complete = self.storage.finish_repair()?;
                 self.report(Input::RepairFinished(is_complete));
             }
+            Job::AcknowledgeCopy => self.storage.acknowledge_copy(),
             Job::FindCorruption(_waiter) => self.find_corruption(),
             Job::Measure(syncs) => self.syncs = syncs,
             Job::SetAside(opening) => {

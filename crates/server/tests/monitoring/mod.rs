@@ -115,6 +115,7 @@ async fn the_documents_name_the_metrics_of_a_running_server() {
             "atomix_queue_waiting_tasks",
             "atomix_state_bytes",
             "atomix_state_memory_bytes",
+            "atomix_state_memory_default_quota_bytes",
             "atomix_state_memory_quota_bytes",
             "atomix_state_quota_bytes",
             "atomix_tls_certificate_expiry_timestamp_seconds",

@@ -51,6 +51,9 @@ struct Pausing {
     memory: MemoryStorage,
     paused: Arc<Notify>,
     resume: mpsc::Receiver<()>,
+    /// Whether the storage fails as soon as it has set its data aside.
+    will_fail: bool,
+    has_failed: bool,
 }
 
 impl Storage for Pausing {
@@ -73,7 +76,12 @@ impl Storage for Pausing {
     fn set_aside(&mut self) -> Result<(), StorageError> {
         self.paused.notify_one();
         _ = self.resume.recv();
+        self.has_failed = self.will_fail;
         self.memory.set_aside()
+    }
+
+    fn has_room(&mut self) -> Result<bool, StorageError> {
+        if self.has_failed { Err(StorageError::Failed("the disk is gone".into())) } else { Ok(true) }
     }
 
     fn snapshot_writer(&mut self) -> Result<Box<dyn SnapshotWriter>, StorageError> {
@@ -99,21 +107,47 @@ fn is_ready_standby(status: &Status) -> bool {
     status.is_ready() && own.is_some_and(|own| own.kind == MemberKind::Learner)
 }
 
+/// Returns a leader, and the storage and incarnation of a member that it has removed.
+async fn with_removed_member(
+    network: &MemoryNetwork,
+) -> (Server, MemoryStorage, atomix_protocol::Incarnation) {
+    let leader = start_from_seed(network, "here", MemoryStorage::new()).await;
+    within(leader.ready()).await.expect("it leads");
+    let memory = MemoryStorage::new();
+    let server = start_from_seed(network, "there", memory.clone()).await;
+    let former = within(server.statuses().wait_for(is_ready_standby)).await.expect("it runs").incarnation;
+    within(server.leave()).await.expect("the leader removes it");
+    (leader, memory, former)
+}
+
+#[tokio::test]
+async fn a_storage_error_during_a_rejoin_stops_the_server() {
+    let network = MemoryNetwork::new();
+    let (_leader, memory, _) = with_removed_member(&network).await;
+    let paused = Arc::new(Notify::new());
+    let (resume, resumed) = mpsc::channel();
+    let storage =
+        Pausing { memory, paused: paused.clone(), resume: resumed, will_fail: true, has_failed: false };
+    let server = start_from_seed(&network, "there", storage).await;
+    within(paused.notified()).await;
+    drop(resume);
+    // The server shares this thread. Block it, so that the error is already queued when the rejoin continues.
+    std::thread::sleep(Duration::from_millis(100));
+    let error = within(server.failed()).await;
+    assert!(error.to_string().contains("the disk is gone"), "{error}");
+}
+
 #[tokio::test]
 async fn limits_that_are_replaced_before_or_during_a_rejoin_remain_in_effect() {
     for is_replaced_during in [false, true] {
         let network = MemoryNetwork::new();
-        let leader = start_from_seed(&network, "here", MemoryStorage::new()).await;
-        within(leader.ready()).await.expect("it leads");
-        let memory = MemoryStorage::new();
-        let server = start_from_seed(&network, "there", memory.clone()).await;
-        let former = within(server.statuses().wait_for(is_ready_standby)).await.expect("it runs").incarnation;
-        within(server.leave()).await.expect("the leader removes it");
+        let (_leader, memory, former) = with_removed_member(&network).await;
 
         // The server restarts with the data of a removed member, so it has to rejoin.
         let paused = Arc::new(Notify::new());
         let (resume, resumed) = mpsc::channel();
-        let storage = Pausing { memory, paused: paused.clone(), resume: resumed };
+        let storage =
+            Pausing { memory, paused: paused.clone(), resume: resumed, will_fail: false, has_failed: false };
         let server = start_from_seed(&network, "there", storage).await;
         server.replace_limits([(Limit::Sessions, 7)].into()).expect("a valid limit");
         within(paused.notified()).await;

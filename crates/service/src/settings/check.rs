@@ -18,8 +18,16 @@ use crate::http::{Identity, plain_transport};
 /// The settings for joining an existing cluster, which conflict with `bootstrap`.
 pub(super) const FOR_JOINING: [&str; 3] = ["join", "as", "priority"];
 /// The settings that require `seeds`.
-pub(super) const FOR_SEEDS: [&str; 7] =
-    ["voters", "standbys", "hand-over-timeout", "zone", "replace-after", "expect-cluster", "ephemeral-disk"];
+pub(super) const FOR_SEEDS: [&str; 8] = [
+    "voters",
+    "standbys",
+    "hand-over-timeout",
+    "zone",
+    "replace-after",
+    "expect-cluster",
+    "ephemeral-disk",
+    "mixed-disks",
+];
 /// The names of the settings that configure the cluster's TLS.
 pub const TLS: [&str; 3] = ["tls-ca", "tls-cert", "tls-key"];
 /// The names of the settings that configure a separate certificate for the `http` address.

@@ -4,6 +4,8 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::{self, Path};
 
+use atomix::host::files::memory_file_system;
+
 use crate::error::{Result, invalid};
 
 const DOUBLE_QUOTES: [char; 4] = ['"', '“', '”', '„'];
@@ -108,22 +110,6 @@ fn may_hold_data(path: &Path) -> bool {
         Ok(mut entries) => !entries.all(|entry| entry.is_ok_and(is_clutter)),
         Err(error) => error.kind() != ErrorKind::NotFound,
     }
-}
-
-#[cfg(target_os = "linux")]
-fn memory_file_system(path: &Path) -> Option<&'static str> {
-    // The magic numbers from `linux/magic.h`. The kernel's field is signed on some architectures.
-    const IN_MEMORY: [(u32, &str); 2] = [(0x0102_1994, "tmpfs"), (0x8584_58f6, "ramfs")];
-    let path = path::absolute(path).ok()?;
-    // A directory that doesn't exist yet will be created on the file system of its nearest existing ancestor.
-    let existing = path.ancestors().find(|ancestor| !matches!(ancestor.try_exists(), Ok(false)))?;
-    let magic = i128::from(rustix::fs::statfs(existing).ok()?.f_type) & i128::from(u32::MAX);
-    IN_MEMORY.into_iter().find(|(known, _)| i128::from(*known) == magic).map(|(_, name)| name)
-}
-
-#[cfg(not(target_os = "linux"))]
-fn memory_file_system(_path: &Path) -> Option<&'static str> {
-    None
 }
 
 /// Formats a path for a message, as an absolute path without raw control characters.

@@ -58,13 +58,17 @@ pub struct Flags {
     #[arg(num_args = 0..=1, default_value = "false", default_missing_value = "true")]
     pub expect_cluster: bool,
     /// Declare that the data directory is lost when this process stops, so the server leaves the cluster
-    /// whenever it stops. Requires --seeds. Don't set it on a persistent disk. If a rollout adds this setting
-    /// at new addresses, stop the old servers one at a time, and run `atomix member remove` for each before
-    /// you stop the next, or the cluster can lose its majority. With fewer than three voters, remove each
-    /// server before you stop it
+    /// whenever it stops. Requires --seeds. Don't set it on a persistent disk. If all members have
+    /// persistent disks, the server joins only with --mixed-disks
     #[arg(long, value_name = "BOOL", value_parser = BoolishValueParser::new(), action = ArgAction::Set)]
     #[arg(num_args = 0..=1, default_value = "false", default_missing_value = "true")]
     pub ephemeral_disk: bool,
+    /// Let a server with --ephemeral-disk join a cluster whose members all have persistent disks. Requires
+    /// --seeds. If you then retire those members, you must remove them one at a time with `atomix member
+    /// remove`, or the cluster loses its majority
+    #[arg(long, value_name = "BOOL", value_parser = BoolishValueParser::new(), action = ArgAction::Set)]
+    #[arg(num_args = 0..=1, default_value = "false", default_missing_value = "true")]
+    pub mixed_disks: bool,
     /// Form a new cluster with fixed roles from these servers, which must include this one. Use it instead of
     /// --seeds if you want to assign roles yourself
     #[arg(
@@ -98,8 +102,8 @@ pub struct Flags {
     /// machine. Can't exceed the minimum election timeout [default: no lease]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub lease: Option<Duration>,
-    /// Maximum session timeout that a client can have. After a restore, the cluster waits this long before it
-    /// grants any lock [default: 24h, and after a restore the longest timeout in the copy, at least 5s]
+    /// Maximum session timeout that a client can have. After a restore, the cluster waits for 30s before it
+    /// grants any lock, or for this long if you lower it [default: 24h]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub longest_session_timeout: Option<Duration>,
     /// Maximum session timeout for read-only clients. This limits how long such a client can delay writers of
@@ -238,7 +242,7 @@ fn limit_flag(each: &Limit) -> Arg {
         }
         Limit::StateMemory => {
             "Quota for the memory used by all resources. Once it is reached, commands that may add data are \
-             rejected. A server needs three times this much memory"
+             rejected. A server needs three times this much memory. Use `none` to turn the quota off"
         }
         _ => "A limit on clients",
     };
@@ -246,15 +250,18 @@ fn limit_flag(each: &Limit) -> Arg {
     let max = each.default_value();
     let (default, unit) = if is_size && max.is_multiple_of(1 << 20) { (max >> 20, "MiB") } else { (max, "") };
     let condition = if *each == Limit::AllConnections { "" } else { " with TLS or rules" };
-    let default = if max == u64::MAX { "none".into() } else { format!("{default}{unit}{condition}") };
+    let default = match each {
+        Limit::StateMemory => "a third of the container's or the machine's memory".into(),
+        _ if max == u64::MAX => "none".into(),
+        _ => format!("{default}{unit}{condition}"),
+    };
     Arg::new(each.name())
         .long(each.name())
         .value_name(if is_size { "BYTES" } else { "NUMBER" })
         .value_parser(move |text: &str| {
-            // Accept `none` for a limit that is off by default, so that a variable or flag can remove a quota
-            // that the configuration file sets.
-            let is_lifted = max == u64::MAX && text.trim().eq_ignore_ascii_case("none");
-            if is_lifted { Ok(u64::MAX) } else { limit(text, is_size) }
+            // Only quotas can be turned off.
+            let is_off = ["none", "off", "unlimited"].iter().any(|it| text.trim().eq_ignore_ascii_case(it));
+            if max == u64::MAX && is_off { Ok(u64::MAX) } else { limit(text, is_size) }
         })
         .help(format!("{meaning} [default: {default}]"))
         .help_heading("Limits")

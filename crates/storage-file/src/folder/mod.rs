@@ -315,6 +315,10 @@ impl Disk for FolderDisk {
         self.may_be_a_copy
     }
 
+    fn acknowledge_copy(&mut self) {
+        self.folder.lock.iter().for_each(atomix_storage::acknowledge_copy);
+    }
+
     fn list(&mut self) -> io::Result<Vec<(String, u64)>> {
         let mut names = Vec::new();
         for item in std::fs::read_dir(&self.folder.path)? {

@@ -19,6 +19,8 @@ use crate::support::run::{WAIT, command, executable, run};
 /// The first server of a new cluster.
 fn serve(address: &str, directory: &Path) -> Child {
     let mut server = command(&["serve", "--exit-with-stdin", "--listen", address, "--bootstrap", address]);
+    // This shortens the waiting period after a restore.
+    server.args(["--longest-session-timeout", "5s"]);
     server.arg("--data-dir").arg(directory).stdin(Stdio::piped()).stderr(Stdio::null());
     server.spawn().expect("the binary starts")
 }

@@ -33,6 +33,8 @@ pub(crate) struct Disk {
     pub(crate) has_bad_snapshot: bool,
     /// How many further snapshots are corrupt as soon as they are published.
     pub(crate) spoils: u32,
+    /// Whether the disk reports a copy, which it does until the server acknowledges that.
+    pub(crate) is_copy: bool,
     receiving: Vec<u8>,
     finished: BTreeMap<EntryId, (SnapshotMeta, Bytes)>,
 }
@@ -56,7 +58,7 @@ impl Disk {
             snapshot: self.snapshot.as_ref().map(|(meta, _)| meta.clone()),
             older,
             entries,
-            may_be_a_copy: false,
+            may_be_a_copy: self.is_copy,
         }
     }
 
@@ -166,6 +168,10 @@ impl Disk {
             }
             Output::ReleaseMemory => {
                 self.memory_releases += 1;
+                Vec::new()
+            }
+            Output::AcknowledgeCopy => {
+                self.is_copy = false;
                 Vec::new()
             }
             Output::BeginRepair | Output::Retire(_) => Vec::new(),

@@ -111,6 +111,7 @@ pub(super) async fn run(process: Process) -> Result {
         .transport(dns::transport(process, vec![spec.view, spec.service]))
         .cluster_name(spec.service)
         .ephemeral_disk(spec.has_ephemeral_disk)
+        .mixed_disks(true)
         .voters(if spec.service == STAGING { 1 } else { voters })
         .standbys(standbys)
         .zone(spec.zone)

@@ -60,6 +60,10 @@ impl VersionSafety {
             self.held_until = ClusterTime(if raise.level == 1 && self.has_levels { end } else { 0 });
             return Ok(());
         }
+        // Every release preserves records, so they are allowed at any time.
+        if atomix_protocol::feature::is_record(&raise.kind) {
+            return Ok(());
+        }
         self.has_levels = true;
         let until = self.held_until;
         check!(

@@ -36,7 +36,7 @@ pub(crate) enum Task {
 pub(crate) fn lane_of(output: &Output) -> Option<usize> {
     match output {
         Output::Write(..) | Output::Probe | Output::Publish(_) | Output::Compact(_) => Some(LOG),
-        Output::Space(_) | Output::BeginRepair | Output::FinishRepair => Some(LOG),
+        Output::Space(_) | Output::BeginRepair | Output::FinishRepair | Output::AcknowledgeCopy => Some(LOG),
         Output::Measure(_) | Output::Checksums(_) | Output::EncodeBackup(..) | Output::Scrub(_) => {
             Some(READS)
         }
@@ -267,6 +267,7 @@ impl Threads {
                 self.shortage.has_reclaimed = true;
             }
             Task::Do(Output::BeginRepair) => self.storage.begin_repair()?,
+            Task::Do(Output::AcknowledgeCopy) => self.storage.acknowledge_copy(),
             Task::Do(Output::FinishRepair) => {
                 run.reports.push(Input::RepairFinished(self.storage.finish_repair()?))
             }

@@ -1,0 +1,186 @@
+//! The waiting period after a restore, during which clients don't treat new grants as valid (S13).
+//!
+//! A server whose data was restored, or may be a copy, starts with a *doubt*: clients may hold locks that its
+//! log has lost. If it wins an election in that state, it logs the start of a waiting period. If it follows a
+//! leader instead, either that leader logged one or the cluster kept running, so it drops the doubt.
+//!
+//! The period is measured in cluster time, so every later leader continues it. It is stored as a record among
+//! the feature versions, which every release preserves without interpreting it. The period therefore works
+//! during an upgrade hold, and doesn't prevent a rollback.
+
+use core::time::Duration;
+
+use atomix_protocol::feature::Record;
+use atomix_protocol::{ClusterTime, EntryId, EntryKind, Index, limits};
+use atomix_raft::{Refused, Role};
+
+use crate::admission::sessions::millis;
+use crate::disk::storage::Recovered;
+use crate::forming::restored;
+use crate::node::Node;
+use crate::node::holds::{BEGUN, ENDED};
+use crate::options::Options;
+use crate::output::{Notice, Output};
+
+/// How long a server with a doubt leaves elections to the others, as a multiple of the maximum election
+/// timeout.
+const ELECTIONS: u32 = 3;
+/// The number of times that the leader logs the cluster time during a period. Cluster time resumes from the
+/// last entry after all servers restart, so a restart repeats at most one such step.
+const STEPS: u64 = 30;
+
+/// The possibility that this server's log lost entries that clients still rely on.
+#[derive(Debug, Default)]
+pub(crate) struct Doubt {
+    /// The entry that resolves the doubt once it is committed, and the term in which it was chosen.
+    resolved_by: Option<EntryId>,
+}
+
+impl Doubt {
+    pub(crate) fn of(recovered: &Recovered) -> Option<Self> {
+        let has_data = recovered.snapshot.is_some() || !recovered.entries.is_empty();
+        // The first leader after a restore may have crashed between its no-op entry and the record.
+        let has_not_served = recovered.entries.iter().all(|entry| entry.kind == EntryKind::NoOp);
+        let snapshot = recovered.snapshot.as_ref().map(|meta| meta.last.index);
+        let is_restored = snapshot.is_some() && restored::index_of(recovered) == snapshot && has_not_served;
+        (is_restored || (recovered.may_be_a_copy && has_data)).then(Doubt::default)
+    }
+}
+
+/// A waiting period, as recorded in the log. Only the one with the highest index applies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct LoggedWait {
+    /// The leader's last log index when it started the period.
+    index: Index,
+    since: ClusterTime,
+    millis: u64,
+}
+
+impl LoggedWait {
+    /// Returns the latest period, unless a leader has logged its end.
+    pub(crate) fn find(levels: &atomix_session::Levels) -> Option<Self> {
+        let all = levels.iter().filter_map(|(name, level)| Some((LoggedWait::parse(name)?, level)));
+        let (latest, level) = all.max_by_key(|(wait, _)| wait.index)?;
+        (level == BEGUN).then_some(latest)
+    }
+
+    fn name(&self) -> String {
+        Record::Wait.name(&format!("{} {} {}", self.index.0, self.since.0, self.millis))
+    }
+
+    fn parse(name: &str) -> Option<Self> {
+        let mut numbers = Record::Wait.text_of(name)?.split(' ').map(|number| number.parse().ok());
+        let (index, since) = (Index(numbers.next()??), ClusterTime(numbers.next()??));
+        Some(LoggedWait { index, since, millis: numbers.next()?? })
+    }
+
+    /// Returns when the period ends. An operator can shorten it by lowering the longest session timeout.
+    fn end(&self, options: &Options) -> ClusterTime {
+        ClusterTime(self.since.0.saturating_add(self.millis.min(millis(options.session_timeouts.1))))
+    }
+}
+
+/// Returns the length of a new period, which is the longest session timeout if an operator lowered it.
+fn length(options: &Options) -> Duration {
+    let (_, longest) = options.session_timeouts;
+    if longest < limits::SESSION_TIMEOUT_MAX { longest } else { limits::RESTORE_WAIT }
+}
+
+/// Returns whether this server was elected despite its doubt. A leadership transfer doesn't count, because
+/// the previous leader hands over its whole log.
+fn leads_in_doubt(node: &Node) -> bool {
+    node.doubt.is_some()
+        && node.raft.as_ref().is_some_and(|raft| raft.role() == Role::Leader && !raft.began_by_transfer())
+}
+
+/// Delays this server's first election if it has a doubt.
+///
+/// A directory also looks like a copy after `chown`. If the other voters kept running, they elect one of
+/// themselves in the meantime, so the cluster doesn't have to wait.
+pub(crate) fn delay_election(node: &mut Node) {
+    if node.doubt.is_some()
+        && !node.is_majority_alone()
+        && let Some(raft) = &mut node.raft
+    {
+        raft.campaign_at(node.now + node.options.raft.election_timeout.1 * ELECTIONS);
+    }
+}
+
+/// Logs the start of a period if this leader owes one. It does so before it is established, so that the record
+/// directly follows its no-op entry.
+pub(crate) fn begin_if_owed(node: &mut Node) -> Result<(), Refused> {
+    let (Some(raft), Some(doubt)) = (&node.raft, &node.doubt) else { return Ok(()) };
+    let term = raft.term();
+    if !leads_in_doubt(node) || doubt.resolved_by.is_some_and(|entry| entry.term == term) {
+        return Ok(());
+    }
+    let length = length(&node.options);
+    let wait =
+        LoggedWait { index: raft.last().index, since: raft.cluster_time(node.now), millis: millis(length) };
+    let index = node.propose_level(wait.name(), BEGUN)?;
+    node.doubt = Some(Doubt { resolved_by: Some(EntryId::new(term, index)) });
+    node.notice(Notice::WaitingPeriod(length));
+    Ok(())
+}
+
+/// Returns the record that ends the current period, once the applied log has reached its end.
+pub(crate) fn due_record(node: &Node) -> Option<(String, u16)> {
+    let wait = node.levels.wait.filter(|wait| wait.end(&node.options) <= node.table.applied().1)?;
+    Some((wait.name(), ENDED))
+}
+
+/// Returns the cluster time at which the leader must next log the time for the current period.
+pub(crate) fn next_step(node: &Node) -> Option<ClusterTime> {
+    let wait = node.levels.wait?;
+    let (_, applied) = node.table.applied();
+    let end = Some(wait.end(&node.options)).filter(|end| *end > applied)?;
+    Some(end.min(ClusterTime(applied.0.saturating_add(wait.millis.div_ceil(STEPS)))))
+}
+
+/// Drops the doubt once this server's log contains whatever period the current leader knows of.
+pub(crate) fn observe(node: &mut Node) {
+    let is_owed = leads_in_doubt(node);
+    let (Some(raft), Some(doubt)) = (&node.raft, &mut node.doubt) else { return };
+    let term = raft.term();
+    doubt.resolved_by.take_if(|entry| entry.term != term);
+    // A leader proposes its record before it commits anything. A follower that learns of a commit in this
+    // term has therefore received the record too, if there is one.
+    if !is_owed && raft.leader().is_some() && raft.entry_term(raft.commit_index()) == Some(term) {
+        doubt.resolved_by.get_or_insert(EntryId::new(term, raft.last().index));
+    }
+    // The leader reads the period from the applied state as soon as it has no doubt.
+    let reached = if is_owed { raft.applied_index() } else { raft.commit_index() };
+    if doubt.resolved_by.is_some_and(|entry| entry.index <= reached.min(raft.durable_index())) {
+        node.doubt = None;
+        node.push(Output::AcknowledgeCopy);
+    }
+}
+
+/// Returns how much longer clients may still rely on sessions from before a restore. Only an established
+/// leader knows this, so other servers return zero.
+pub(crate) fn time_left(node: &Node) -> Duration {
+    let Some(raft) = node.raft.as_ref().filter(|_| node.is_established()) else { return Duration::ZERO };
+    if leads_in_doubt(node) {
+        return length(&node.options);
+    }
+    node.levels.wait.map_or(Duration::ZERO, |wait| wait.end(&node.options).since(raft.cluster_time(node.now)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn s13_only_the_latest_record_counts_until_it_ends() {
+        let wait = LoggedWait { index: Index(9), since: ClusterTime(70), millis: 5 };
+        let later = LoggedWait { index: Index(10), ..wait };
+        assert_eq!(wait.name(), "(wait) 9 70 5");
+        let mut levels = atomix_session::Levels::default();
+        for (wait, level, found) in
+            [(wait, BEGUN, Some(wait)), (later, BEGUN, Some(later)), (later, ENDED, None)]
+        {
+            levels.raise(wait.name(), level);
+            assert_eq!(LoggedWait::find(&levels), found);
+        }
+    }
+}
