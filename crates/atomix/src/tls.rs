@@ -4,6 +4,9 @@
 //! TLS, pass it to [`AtomixBuilder::tls`](crate::AtomixBuilder::tls) or
 //! [`ReplicaBuilder::tls`](crate::ReplicaBuilder::tls).
 //!
+//! Servers don't need certificate files. With the `certificates` feature, give each of them
+//! `TlsFiles::new("ca.pem").ca_key("ca.key")`, and they issue their own.
+//!
 //! A certificate identifies its owner with a URI in its subject alternative names, either
 //! `atomix://CLUSTER/server/NAME` or `atomix://CLUSTER/client/NAME`. [ACL rules](crate::permissions) refer to
 //! a client by that name. You can issue such certificates with the `atomix cert` command, or with `Authority`

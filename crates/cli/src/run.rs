@@ -6,8 +6,10 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use atomix::Storage;
+use atomix::host::files::{SECRET_AS_PATH, looks_like_secret};
 use atomix::resource::Registry;
 use atomix_service::internal::variables::Reader;
+use clap::error::ContextValue;
 use clap::{ArgMatches, FromArgMatches};
 
 use crate::args::{Command, command_line, move_after_command};
@@ -138,6 +140,10 @@ fn refuse(error: &clap::Error) -> ! {
     if error.use_stderr() && !stderr::is_writable() {
         std::process::exit(error.exit_code());
     }
+    if let Some(flag) = flag_before_secret(error) {
+        crate::exit::note(&format!("error: {flag} {SECRET_AS_PATH}"));
+        std::process::exit(error.exit_code());
+    }
     if error.kind() == clap::error::ErrorKind::MissingRequiredArgument {
         warnings::warn_of_variables(Reader::Client);
     }
@@ -146,6 +152,23 @@ fn refuse(error: &clap::Error) -> ! {
         std::process::exit(error.exit_code());
     }
     error.exit()
+}
+
+/// Returns the last flag that takes a credential's path, if `error` would print what looks like a key after
+/// it.
+///
+/// clap mistakes PEM text for an option because it starts with dashes, and an unquoted key with several lines
+/// for additional arguments.
+fn flag_before_secret(error: &clap::Error) -> Option<String> {
+    let rejected = error.context().find_map(|(_, value)| match value {
+        ContextValue::String(text) if looks_like_secret(Path::new(text)) => Some(text),
+        _ => None,
+    })?;
+    let words = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
+    let earlier = words.take_while(|word| !word.starts_with(rejected));
+    let flags = earlier.filter_map(|word| Some(word.split('=').next()?.to_owned()));
+    let takes_path = |flag: &String| ["-ca", "-cert", "-key", "-file"].iter().any(|end| flag.ends_with(end));
+    flags.filter(|flag| flag.starts_with("--") && takes_path(flag)).last()
 }
 
 /// Runs a command and returns its exit code.

@@ -69,6 +69,14 @@ fn check_lists(options: &ServerOptions) -> Result<(), ServerError> {
     Ok(())
 }
 
+fn check_security(options: &ServerOptions) -> Result<(), ServerError> {
+    if options.insecure && options.require_auth {
+        let problem = "a server can't both be insecure and require authentication: remove one of the two";
+        return Err(ServerError::Settings(problem.into()));
+    }
+    Ok(())
+}
+
 fn check_seeds(options: &ServerOptions) -> Result<(), String> {
     let ServerOptions { voters, replace_after, election_timeout: (_, longest), .. } = *options;
     if !options.bootstrap.is_empty() || !options.join.is_empty() {
@@ -98,11 +106,21 @@ fn check_seeds(options: &ServerOptions) -> Result<(), String> {
     }
 }
 
+impl ServerOptions {
+    /// Validates the options in the same way as [`Server::start`](crate::Server::start), without starting a
+    /// server.
+    #[doc(hidden)]
+    pub fn check(&self, transport: &dyn Transport) -> Result<(), ServerError> {
+        engine_options(self, transport).map(drop)
+    }
+}
+
 pub(crate) fn engine_options(
     options: &ServerOptions,
     transport: &dyn Transport,
 ) -> Result<Options, ServerError> {
     check_lists(options)?;
+    check_security(options)?;
     let mut engine = Options::new(options.address.clone(), options.bootstrap.clone());
     engine.client_address = options.client_address.clone().unwrap_or_else(|| options.address.clone());
     engine.join.clone_from(&options.join);

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use atomix::resource::Registry;
 use atomix::resource::limits::COMMAND_BYTES_MAX;
 use atomix::tls::TlsFiles;
-use atomix::{Address, Replica, ReplicaBuilder, Storage, parse_addresses};
+use atomix::{Address, ConfiguredBy, Replica, ReplicaBuilder, Storage, parse_addresses};
 use atomix_http::server::ConnectionLimits;
 use atomix_http::{Gateway, GatewayBuilder, Limits};
 use tokio::net::lookup_host;
@@ -22,6 +22,7 @@ use crate::service::LOG_TARGET;
 use crate::settings::check::ValidSettings;
 use crate::settings::data_dir::memory_warning;
 use crate::settings::flags::Flags;
+use crate::settings::security::check_exposure;
 use crate::{Service, ServiceError, Settings};
 
 /// Configures the parts of a [`Service`] that don't come from its [`Settings`], and starts it.
@@ -46,6 +47,14 @@ impl ServiceBuilder {
     /// You should register the same types on every instance.
     pub fn registry(self, add: impl FnOnce(Registry) -> Registry) -> Self {
         self.replica(|replica| replica.registry(add))
+    }
+
+    /// Allows the server to listen on non-loopback addresses without TLS, as the `insecure` setting does.
+    ///
+    /// **Any process that can reach the server can then read, change and delete all data.**
+    pub fn insecure(mut self) -> Self {
+        self.settings.flags.insecure = true;
+        self.replica(ReplicaBuilder::insecure)
     }
 
     /// Makes the server use a custom storage instead of the default files in its data directory.
@@ -75,7 +84,9 @@ impl ServiceBuilder {
     /// one.
     ///
     /// # Errors
-    /// Fails if the data directory can't be used, or if the server can't listen on one of its addresses.
+    /// Fails if the data directory can't be used, or if the server can't listen on one of its addresses. Also
+    /// fails if it would listen on a non-loopback address without TLS, unless it is
+    /// [`insecure`](Self::insecure).
     pub async fn start(mut self) -> Result<Service, ServiceError> {
         let storage = self.storage.take();
         Box::pin(self.start_over(|_| Ok(storage))).await
@@ -150,7 +161,7 @@ fn start_http(
     let Some(address) = &args.http else { return Ok(None) };
     let listener = http::bind(address)?;
     if tls.is_none() {
-        http::check_exposure(&listener, "the HTTP API", args.require_auth)?;
+        check_exposure(&listener, "the HTTP API", args)?;
     }
     // Ignore the error. An application that installed its own recorder serves its metrics itself.
     _ = Health::record();
@@ -195,7 +206,7 @@ async fn warn_of_aliases(listed: Vec<Address>) {
     }
 }
 
-fn configure(builder: ReplicaBuilder, args: &Flags) -> ReplicaBuilder {
+pub(crate) fn configure(builder: ReplicaBuilder, args: &Flags) -> ReplicaBuilder {
     let (shortest, longest) = args.election_timeout;
     let builder = builder.heartbeat(args.heartbeat).election_timeout(shortest, longest);
     let builder = set(builder, args.advertise.as_deref(), ReplicaBuilder::advertise);
@@ -226,6 +237,8 @@ fn configure(builder: ReplicaBuilder, args: &Flags) -> ReplicaBuilder {
     let superusers = args.superuser.iter().map(|name| name.trim()).filter(|name| !name.is_empty());
     let builder = superusers.fold(builder, ReplicaBuilder::superuser);
     let builder = args.limits.iter().fold(builder, |builder, (limit, max)| builder.limit(*limit, *max));
+    let builder = builder.configured_by(ConfiguredBy::Settings);
+    let builder = if args.insecure { builder.insecure() } else { builder };
     if args.require_auth { builder.require_auth() } else { builder }
 }
 

@@ -26,7 +26,7 @@ use crate::error::{Result, invalid};
 use crate::health::{Health, PROBES};
 
 /// The log target for this module. It differs from the module path, but operators' log filters depend on it.
-const LOG_TARGET: &str = "atomix_cli::http";
+pub(crate) const LOG_TARGET: &str = "atomix_cli::http";
 
 /// The maximum number of request threads. Below this limit, there is one thread for every two cores.
 const THREADS: usize = 8;
@@ -108,25 +108,6 @@ pub fn bind_flag(flag: &str, address: &str) -> Result<TcpListener> {
     })?;
     warn_of_loopback_name(address, listener.local_addr()?);
     Ok(listener)
-}
-
-/// Checks whether a listener would expose an API to other machines in a cluster that doesn't use TLS.
-///
-/// If so, this function logs a warning, or fails if `requires_auth` is set.
-pub fn check_exposure(listener: &TcpListener, api: &str, requires_auth: bool) -> Result {
-    let address = listener.local_addr()?;
-    if address.ip().to_canonical().is_loopback() {
-        return Ok(());
-    }
-    let problem = format!(
-        "this server serves {api} at {address} for a cluster without TLS, so any process that can reach it \
-         can read, change and delete all data: set up TLS, or listen only on loopback"
-    );
-    if requires_auth {
-        return Err(invalid!("authentication is required, but {problem}"));
-    }
-    tracing::warn!(target: LOG_TARGET, "{problem}");
-    Ok(())
 }
 
 /// Starts a dedicated runtime for handling the requests of one listener.

@@ -12,6 +12,7 @@
 //!
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
 //! // For example: ATOMIX_LISTEN=10.0.0.7:8701 ATOMIX_SEEDS=shop.internal:8701 ATOMIX_DATA_DIR=/data
+//! //              ATOMIX_TLS_CA_KEY=/secrets/ca.key
 //! let service = Service::builder(Settings::from_env()?).start().await?;
 //! let app = axum::Router::new().merge(service.routes());
 //! let listener = tokio::net::TcpListener::bind("0.0.0.0:8080").await?;
@@ -46,10 +47,11 @@ pub mod internal {
     pub use crate::admin::Admin;
     pub use crate::builder::set;
     pub use crate::health::Health;
-    pub use crate::http::{Certificates, Http, bind, bind_flag, check_exposure, request_threads};
-    pub use crate::settings::check::{HTTPS, TLS, ValidSettings};
+    pub use crate::http::{Certificates, Http, bind, bind_flag, request_threads};
+    pub use crate::settings::check::{HTTPS, ValidSettings};
     pub use crate::settings::flags::Flags;
     pub use crate::settings::layers::{Layers, Origin, Setting, Values};
+    pub use crate::settings::security::{TLS, ca_beside, check_exposure, warn_of_exposure};
     pub use crate::settings::{data_dir, sources, values, variables};
 }
 

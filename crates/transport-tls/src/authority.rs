@@ -9,7 +9,7 @@ use rustls::pki_types::ServerName;
 
 use crate::certificate::{Fields, Holder, SCHEME, check_name, host};
 use crate::credentials::Credentials;
-use crate::files::{Source, TlsError, TlsFiles};
+use crate::files::{Pem, Source, TlsError, TlsFiles};
 
 /// The period during which a certificate is valid, with a precision of one second.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -95,27 +95,28 @@ impl Authority {
     /// Returns an error if either argument isn't valid PEM, if the key doesn't match the certificate, or if
     /// another tool created the CA.
     pub fn from_pem(certificate: impl AsRef<[u8]>, key: impl AsRef<[u8]>) -> Result<Self, TlsError> {
+        let certificate = Source::Memory(certificate.as_ref().into()).read("CA")?;
+        Self::load(&certificate, &Source::Memory(key.as_ref().into()).read("CA key")?)
+    }
+
+    pub(crate) fn load(certificate: &Pem, key_file: &Pem) -> Result<Self, TlsError> {
         let foreign = || {
-            TlsError::Invalid(
+            certificate.error(
                 "this CA wasn't created by `atomix cert init`. Issue certificates with the tool that \
-                 created the CA"
-                    .into(),
+                 created the CA",
             )
         };
-        let bundle = Source::Memory(certificate.as_ref().into()).read("CA")?.certificates()?;
-        let key = Source::Memory(key.as_ref().into()).read("CA key")?.key()?;
-        let key = KeyPair::try_from(&key).map_err(|_| foreign())?;
+        let bundle = certificate.certificates()?;
+        let key = KeyPair::try_from(&key_file.key()?).map_err(|_| foreign())?;
         let public = key.public_key_raw();
         let own = bundle.iter().find(|der| der.windows(public.len()).any(|bytes| bytes == public));
         let own = own.ok_or_else(|| {
-            TlsError::Invalid(
-                "the key does not match the CA certificate. Use the key that was created with it".into(),
-            )
+            key_file.error("the key does not match the CA certificate. Use the key that was created with it")
         })?;
         let uri = Fields::parse(own).ok().and_then(|mut fields| fields.uris.pop()).ok_or_else(foreign)?;
         let authority = Authority {
             cluster: uri[SCHEME.len()..].into(),
-            certificate: String::from_utf8_lossy(certificate.as_ref()).into(),
+            certificate: String::from_utf8_lossy(&certificate.bytes).into(),
             key: key.serialize_pem(),
             issuer: Issuer::new(ca_params(&key), key),
         };
@@ -136,7 +137,7 @@ impl Authority {
         &self.certificate
     }
 
-    /// Returns the CA's private key in PEM format. Keep the key secret; servers and clients don't need it.
+    /// Returns the CA's private key in PEM format. Anyone who has it can act as any server or client.
     #[must_use]
     pub fn key_pem(&self) -> &str {
         &self.key

@@ -18,6 +18,7 @@ use crate::certificate::{Holder, check_name, host};
 use crate::expiry;
 use crate::failure::{Cause, Failure};
 use crate::files::{Contents, Pem, TlsError, TlsFiles};
+use crate::self_issued;
 use crate::verifier::{Endpoint, Verifier};
 
 const EXPIRY: &str = "atomix_tls_certificate_expiry_timestamp_seconds";
@@ -29,11 +30,13 @@ pub(crate) struct Credentials {
     /// The earliest expiration time in the chain of this process's certificate, or `None` without a
     /// certificate.
     pub(crate) chain_expiry: Option<SystemTime>,
+    /// When this process issued its own certificate, or `None` if it didn't.
+    pub(crate) issued_at: Option<SystemTime>,
 }
 
 impl Credentials {
     pub(crate) fn check(contents: &Contents) -> Result<Self, TlsError> {
-        let Contents { ca, identity, cluster, provider } = contents;
+        let Contents { ca, identity, issuer, cluster, provider } = contents;
         if let Some(cluster) = cluster {
             check_name("cluster", cluster).map_err(TlsError::Invalid)?;
         }
@@ -49,16 +52,24 @@ impl Credentials {
         let webpki = webpki.map_err(|error| ca.error(error.to_string()))?;
         let mut verifier =
             Verifier { provider, roots, webpki, cluster: cluster.clone(), endpoint: Endpoint::Server };
+        let issued = issuer.as_ref().map(|(key, names)| self_issued::issue(ca, key, names)).transpose()?;
+        let issued_at = issued.is_some().then(SystemTime::now);
         let own = identity
             .as_ref()
+            .or(issued.as_ref())
             .map(|(certificate, key)| check_own(&verifier, ca, certificate, key))
             .transpose()?;
         let Some((holder, pair)) = own else {
-            return Ok(Credentials { verifier, own: None, chain_expiry: None });
+            return Ok(Credentials { verifier, own: None, chain_expiry: None, issued_at });
         };
         verifier.cluster = Some(holder.cluster.clone());
         let end = expiry::of_chain(&pair.cert, holder.expires_at, &ca.certificates()?, &verifier.provider);
-        Ok(Credentials { verifier, own: Some((holder, Arc::new(pair.into()))), chain_expiry: Some(end) })
+        Ok(Credentials {
+            verifier,
+            own: Some((holder, Arc::new(pair.into()))),
+            chain_expiry: Some(end),
+            issued_at,
+        })
     }
 
     pub(crate) fn holder(&self) -> Option<&Holder> {
@@ -208,6 +219,13 @@ impl Store {
             warn!(%error, "can't load the updated TLS files; continuing to use the previous ones");
         }
         origin.warned = refused;
+        if self.current().issued_at.is_some_and(self_issued::is_due) {
+            // Use the contents that last worked, so that a missing or broken file can't prevent the renewal.
+            match Credentials::check(&origin.in_use) {
+                Ok(renewed) => self.install(renewed),
+                Err(error) => warn!(%error, "can't renew this process's TLS certificate"),
+            }
+        }
         self.publish_expiry();
         self.current()
     }
@@ -215,10 +233,31 @@ impl Store {
     pub(crate) fn replace(&self, mut files: TlsFiles) -> Result<(), TlsError> {
         let mut origin = self.origin.lock();
         files.provider.get_or_insert_with(|| origin.in_use.provider.clone());
+        files.names.own.clone_from(&origin.files.names.own);
+        files.names.shared.clone_from(&origin.files.names.shared);
         self.take(&mut origin, files.read()?)?;
         origin.files = files;
         self.publish_expiry();
         Ok(())
+    }
+
+    /// Records the server's addresses. If this process issues its own certificate, issues one that covers
+    /// them.
+    pub(crate) fn set_addresses(&self, own: &[String], shared: &[String]) -> Result<(), TlsError> {
+        let Origin { files, in_use, .. } = &mut *self.origin.lock();
+        files.names.own = own.into();
+        files.names.shared = shared.into();
+        if let Some((_, names)) = &mut in_use.issuer {
+            names.clone_from(&files.names);
+            self.install(Credentials::check(in_use)?);
+        }
+        Ok(())
+    }
+
+    fn install(&self, new: Credentials) {
+        let end = new.chain_expiry.unwrap_or(UNIX_EPOCH);
+        *self.current.lock() = Arc::new(new);
+        self.chain_expiry.send_replace(end);
     }
 
     /// Switches to `contents` if they are valid and keep this process's cluster, role and server identity.
@@ -257,9 +296,7 @@ impl Store {
                 "the new TLS files must also be for the cluster `{cluster}`"
             )));
         }
-        let end = new.chain_expiry.unwrap_or(UNIX_EPOCH);
-        *self.current.lock() = Arc::new(new);
-        self.chain_expiry.send_replace(end);
+        self.install(new);
         origin.in_use = contents;
         info!("new connections will use the updated TLS certificates");
         Ok(())

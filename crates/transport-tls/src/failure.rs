@@ -39,7 +39,7 @@ causes! {
     NOT_YET_VALID "not_yet_valid" "{} is not yet valid" "Correct the clock, or wait until the certificate is valid";
     WRONG_NAME "wrong_name" "{} has the wrong name for the requested host"
         "Connect to a host that the certificate lists, or add the host to the certificate as a DNS or IP \
-         name";
+         name (with `tls-ca-key`, add it to the server's `http-host`)";
     UNKNOWN_ISSUER "unknown_issuer" "{} has an unknown issuer"
         "Add its CA to the CA file on both ends, and append any intermediate certificates to the \
          certificate file";

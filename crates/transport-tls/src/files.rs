@@ -12,6 +12,7 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use crate::provider::Provider;
+use crate::self_issued::Names;
 
 /// The maximum number of bytes that are read from a file.
 const FILE_BYTES: u64 = 4 << 20;
@@ -50,6 +51,10 @@ pub enum TlsError {
 pub struct TlsFiles {
     ca: Source,
     identity: Option<(Source, Source)>,
+    /// The key with which this process issues its own certificate. Invariant: `identity` is then `None`.
+    ca_key: Option<Source>,
+    /// The names in that certificate.
+    pub(crate) names: Names,
     cluster: Option<String>,
     pub(crate) provider: Option<Provider>,
 }
@@ -57,12 +62,55 @@ pub struct TlsFiles {
 impl TlsFiles {
     /// Creates a configuration that trusts all CA certificates in the file at the path `ca`.
     pub fn new(ca: impl Into<PathBuf>) -> Self {
-        TlsFiles { ca: Source::File(ca.into()), identity: None, cluster: None, provider: None }
+        Self::trusting(Source::File(ca.into()))
     }
 
     /// Creates a configuration that trusts all CA certificates in the PEM data `ca`.
     pub fn from_pem(ca: impl AsRef<[u8]>) -> Self {
-        TlsFiles { ca: Source::Memory(ca.as_ref().into()), identity: None, cluster: None, provider: None }
+        Self::trusting(Source::Memory(ca.as_ref().into()))
+    }
+
+    fn trusting(ca: Source) -> Self {
+        TlsFiles { ca, identity: None, ca_key: None, names: Names::default(), cluster: None, provider: None }
+    }
+
+    /// Makes a server issue its own certificate with the CA's private key, which is in the file at the path
+    /// `key`. This is an alternative to [`identity`](Self::identity), and lets all servers use the same
+    /// files.
+    ///
+    /// The certificate exists only in memory, and is renewed automatically. It is valid for the server's
+    /// advertised address, the address that the cluster has recorded for it, the hosts of its seeds and
+    /// localhost. The CA must come from `atomix cert init` or [`Authority`](crate::Authority).
+    ///
+    /// **Anyone who has this key can act as any server or client**, so you should give it only to servers.
+    ///
+    /// ```
+    /// let for_servers = atomix_transport_tls::TlsFiles::new("ca.pem").ca_key("ca.key");
+    /// ```
+    #[cfg(any(test, feature = "issue"))]
+    #[cfg_attr(docsrs, doc(cfg(feature = "issue")))]
+    pub fn ca_key(self, key: impl Into<PathBuf>) -> Self {
+        TlsFiles { identity: None, ca_key: Some(Source::File(key.into())), ..self }
+    }
+
+    /// Does the same as [`ca_key`](Self::ca_key), but takes the key as PEM data in memory.
+    #[cfg(any(test, feature = "issue"))]
+    #[cfg_attr(docsrs, doc(cfg(feature = "issue")))]
+    pub fn ca_key_pem(self, key: impl AsRef<[u8]>) -> Self {
+        TlsFiles { identity: None, ca_key: Some(Source::Memory(key.as_ref().into())), ..self }
+    }
+
+    /// Adds a DNS name or IP address, such as that of a load balancer, to the certificate that a server
+    /// issues with [`ca_key`](Self::ca_key). A port after the name is ignored.
+    ///
+    /// ```
+    /// let files = atomix_transport_tls::TlsFiles::new("ca.pem").ca_key("ca.key").host("atomix.example.com");
+    /// ```
+    #[cfg(any(test, feature = "issue"))]
+    #[cfg_attr(docsrs, doc(cfg(feature = "issue")))]
+    pub fn host(mut self, name: impl Into<String>) -> Self {
+        self.names.hosts.push(name.into());
+        self
     }
 
     /// Sets the paths of the certificate and private key with which this client or server identifies itself.
@@ -71,6 +119,7 @@ impl TlsFiles {
     /// in its file.
     pub fn identity(mut self, certificate: impl Into<PathBuf>, key: impl Into<PathBuf>) -> Self {
         self.identity = Some((Source::File(certificate.into()), Source::File(key.into())));
+        self.ca_key = None;
         self
     }
 
@@ -79,6 +128,7 @@ impl TlsFiles {
     pub fn identity_pem(mut self, certificate: impl AsRef<[u8]>, key: impl AsRef<[u8]>) -> Self {
         self.identity =
             Some((Source::Memory(certificate.as_ref().into()), Source::Memory(key.as_ref().into())));
+        self.ca_key = None;
         self
     }
 
@@ -111,13 +161,15 @@ impl TlsFiles {
     }
 
     pub(crate) fn read(&self) -> Result<Contents, TlsError> {
+        let issuer = self.ca_key.as_ref().map(|key| key.read("CA key")).transpose()?;
+        let issuer = issuer.map(|key| (key, self.names.clone()));
         let ca = self.ca.read("CA")?;
         let identity = match &self.identity {
             Some((certificate, key)) => Some((certificate.read("certificate")?, key.read("key")?)),
             None => None,
         };
         let provider = self.provider.clone().unwrap_or_else(Provider::of_process);
-        Ok(Contents { ca, identity, cluster: self.cluster.clone(), provider })
+        Ok(Contents { ca, identity, issuer, cluster: self.cluster.clone(), provider })
     }
 }
 
@@ -131,6 +183,7 @@ pub(crate) enum Source {
 impl fmt::Debug for Source {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Source::File(path) if files::looks_like_secret(path) => f.write_str("file"),
             Source::File(path) => write!(f, "file {}", path.display()),
             Source::Memory(_) => f.write_str("text"),
         }
@@ -142,12 +195,8 @@ impl Source {
         let mut pem = Pem { file: format!("TLS {purpose} {self:?}"), bytes: Vec::new() };
         match self {
             Source::Memory(bytes) => pem.bytes.clone_from(bytes),
-            Source::File(path) if path.to_string_lossy().contains("-----BEGIN") => {
-                let problem = format!(
-                    "the TLS {purpose} was given as PEM text instead of a file path. Save the text to a \
-                     file, and pass that file's path"
-                );
-                return Err(TlsError::Invalid(problem));
+            Source::File(path) if files::looks_like_secret(path) => {
+                return Err(TlsError::Invalid(format!("the TLS {purpose} {}", files::SECRET_AS_PATH)));
             }
             Source::File(path) => {
                 let read =
@@ -169,6 +218,8 @@ impl Source {
 pub(crate) struct Contents {
     pub(crate) ca: Pem,
     pub(crate) identity: Option<(Pem, Pem)>,
+    /// The CA's key and the names to put in the certificate, if this process issues its own.
+    pub(crate) issuer: Option<(Pem, Names)>,
     pub(crate) cluster: Option<String>,
     pub(crate) provider: Provider,
 }
@@ -176,7 +227,7 @@ pub(crate) struct Contents {
 #[derive(PartialEq)]
 pub(crate) struct Pem {
     pub(crate) file: String,
-    bytes: Vec<u8>,
+    pub(crate) bytes: Vec<u8>,
 }
 
 impl Pem {

@@ -29,6 +29,7 @@
 //! | `records` | Implements the two halves of an established connection |
 //! | `https` | Manages the certificates of an HTTPS server: [`Https`] |
 //! | `foreign` | Accepts HTTPS client certificates that have no Atomix URI |
+//! | `self_issued` | Issues and renews the certificate of a process that has the CA's key |
 //! | `authority` | Issues certificates: `Authority`, which requires the `issue` feature |
 
 #![forbid(unsafe_code)]
@@ -48,6 +49,7 @@ mod https;
 mod listener;
 mod provider;
 mod records;
+mod self_issued;
 #[cfg(test)]
 mod tests;
 mod transport;

@@ -24,6 +24,7 @@ use tokio::task::{Id, JoinHandle, JoinSet};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, sleep_until, timeout};
 
 use crate::certificate::host;
+use crate::credentials::Store;
 use crate::dials::DIALS;
 use crate::failure::{Cause, FailureLog};
 use crate::handshake::{
@@ -68,8 +69,7 @@ type Serving = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 pub(crate) struct TlsListener {
     address: String,
-    name: Option<String>,
-    chain_expiry: watch::Receiver<SystemTime>,
+    store: Arc<Store>,
     accepted: mpsc::Receiver<Accepted>,
     backlog: Arc<OnceLock<AcceptBacklog>>,
     /// The future that owns the inner listener and runs the handshakes.
@@ -83,8 +83,7 @@ pub(crate) struct TlsListener {
 impl TlsListener {
     pub(crate) fn start(inner: Box<dyn Listener>, transport: TlsTransport) -> Self {
         let address = inner.address();
-        let name = transport.store.current().holder().map(|holder| holder.peer.clone());
-        let chain_expiry = transport.store.chain_expiry.subscribe();
+        let store = transport.store.clone();
         let (ready, accepted) = mpsc::channel(FINISHED);
         // Don't share the worker threads of `transport`, so that a server's outgoing handshakes don't wait
         // behind the handshakes of its clients.
@@ -101,7 +100,7 @@ impl TlsListener {
         let task = tokio::spawn(poll_fn(move |cx| {
             shared.lock().as_mut().map_or(Poll::Ready(()), |serving| serving.as_mut().poll(cx))
         }));
-        TlsListener { address, name, chain_expiry, accepted, backlog, serving, task }
+        TlsListener { address, store, accepted, backlog, serving, task }
     }
 }
 
@@ -126,12 +125,19 @@ impl Listener for TlsListener {
         Some(false)
     }
 
+    fn set_addresses(&mut self, own: &[String], shared: &[String]) -> Result<(), TransportError> {
+        self.store.set_addresses(own, shared).map_err(|error| TransportError::CannotListen {
+            address: self.address.clone(),
+            reason: error.to_string(),
+        })
+    }
+
     fn authenticated_name(&self) -> Option<String> {
-        self.name.clone()
+        self.store.current().holder().map(|holder| holder.peer.clone())
     }
 
     fn certificate_expiry(&self) -> Option<watch::Receiver<SystemTime>> {
-        Some(self.chain_expiry.clone())
+        Some(self.store.chain_expiry.subscribe())
     }
 
     fn address(&self) -> String {

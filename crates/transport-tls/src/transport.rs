@@ -223,11 +223,9 @@ impl Transport for TlsTransport {
 
     async fn listen(&self, address: &str) -> Result<Box<dyn Listener>, TransportError> {
         let reason = match self.store.current().holder() {
-            None => {
-                "listening with TLS requires a certificate and its key; set --tls-cert and --tls-key, or \
-                 call `TlsFiles::identity`"
-                    .into()
-            }
+            None => "listening with TLS requires a certificate and its key; call `TlsFiles::identity`, or \
+                 `TlsFiles::ca_key` to let the server issue its own"
+                .into(),
             Some(own) if self.endpoint == Endpoint::Server && !own.is_server() => {
                 format!(
                     "the TLS certificate identifies a client, not a server ({}). Issue a server \

@@ -109,9 +109,22 @@ pub trait Listener: Send {
     /// Returns whether other machines can connect to this listener without authenticating, or `None` if that
     /// is unknown.
     ///
+    /// A server refuses to start if its listener returns `Some(true)`, unless it is configured as insecure.
     /// The default implementation returns `None`.
     fn is_exposed(&self) -> Option<bool> {
         None
+    }
+
+    /// Tells the listener how its server is reached, before the server accepts or opens any connection.
+    ///
+    /// `own` contains the server's own addresses, starting with the advertised one. `shared` contains
+    /// addresses that may lead to this server or to others, such as its seeds. A listener that issues its own
+    /// certificate needs both. The default implementation does nothing.
+    ///
+    /// # Errors
+    /// Returns [`TransportError::CannotListen`] if the listener can't serve these addresses.
+    fn set_addresses(&mut self, _own: &[String], _shared: &[String]) -> Result<(), TransportError> {
+        Ok(())
     }
 
     /// Returns this listener's own authenticated name, which the other end of a connection sees in

@@ -37,9 +37,8 @@ x-settings: &settings
   # An upgrade can be undone for a day, or until `atomix upgrade finish`.
   ATOMIX_HOLD_UPGRADES: "24h"
   ATOMIX_REQUIRE_AUTH: "true"
-  ATOMIX_TLS_CA: "/etc/atomix/tls/ca.pem"
-  ATOMIX_TLS_CERT: "/etc/atomix/tls/server.pem"
-  ATOMIX_TLS_KEY: "/etc/atomix/tls/server.key"
+  # Each server issues its own certificate with this key. Don't give it to applications.
+  ATOMIX_TLS_CA_KEY: "/etc/atomix/tls/ca.key"
 
 # `atomix export` and `atomix import` need /tmp. It is a volume, because a tmpfs would count against mem_limit.
 services:
@@ -49,19 +48,19 @@ services:
     environment:
       <<: *settings
       ATOMIX_ADVERTISE: "atomix-0:8701"
-    volumes: ["data-0:/var/lib/atomix", "./tls/0:/etc/atomix/tls:ro", /tmp]
+    volumes: ["data-0:/var/lib/atomix", "./tls/servers:/etc/atomix/tls:ro", /tmp]
   atomix-1:
     <<: *server
     environment:
       <<: *settings
       ATOMIX_ADVERTISE: "atomix-1:8701"
-    volumes: ["data-1:/var/lib/atomix", "./tls/1:/etc/atomix/tls:ro", /tmp]
+    volumes: ["data-1:/var/lib/atomix", "./tls/servers:/etc/atomix/tls:ro", /tmp]
   atomix-2:
     <<: *server
     environment:
       <<: *settings
       ATOMIX_ADVERTISE: "atomix-2:8701"
-    volumes: ["data-2:/var/lib/atomix", "./tls/2:/etc/atomix/tls:ro", /tmp]
+    volumes: ["data-2:/var/lib/atomix", "./tls/servers:/etc/atomix/tls:ro", /tmp]
 
   # Makes one backup: docker compose run --rm backup
   backup:

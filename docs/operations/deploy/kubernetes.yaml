@@ -1,4 +1,4 @@
-# Generated from the Helm chart by `cargo xtask chart` (checksum d648a48d). Edit a copy.
+# Generated from the Helm chart by `cargo xtask chart` (checksum fa12fdbd). Edit a copy.
 ---
 # Source: atomix/templates/servers.yaml
 apiVersion: policy/v1
@@ -38,7 +38,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: atomix
   annotations:
-    atomix/pod-checksum: 8748a8fcd1035fb03e6ad1b0d47104476c5e73e9b3b6e55c9ddc4aaa48a117a6
+    atomix/pod-checksum: ce3826f1449d12eaa8629fe4b763e6257694b0dad8f45766d41b3413e57f641b
 spec:
   serviceName: "atomix"
   replicas: 3
@@ -98,13 +98,13 @@ spec:
             - { name: ATOMIX_CLUSTER_NAME, value: "atomix.$(NS)" }
             - { name: ATOMIX_DATA_DIR, value: "/var/lib/atomix/data" }
             - { name: ATOMIX_HOLD_UPGRADES, value: "24h" }
+            - { name: ATOMIX_HTTP_HOST, value: "atomix,atomix.$(NS),atomix.$(NS).svc,atomix.$(NS).svc.cluster.local,atomix-http,atomix-http.$(NS),atomix-http.$(NS).svc,atomix-http.$(NS).svc.cluster.local" }
             - { name: ATOMIX_LISTEN, value: "[::]:8701" }
             - { name: ATOMIX_MAX_STATE_MEMORY, value: "1024Mi" }
             - { name: ATOMIX_REQUIRE_AUTH, value: "true" }
             - { name: ATOMIX_SEEDS, value: "atomix-0.atomix.$(NS).svc:8701,atomix-1.atomix.$(NS).svc:8701,atomix-2.atomix.$(NS).svc:8701" }
             - { name: ATOMIX_TLS_CA, value: "/etc/atomix/tls/ca.pem" }
-            - { name: ATOMIX_TLS_CERT, value: "/etc/atomix/tls/$(POD).pem" }
-            - { name: ATOMIX_TLS_KEY, value: "/etc/atomix/tls/$(POD).key" }
+            - { name: ATOMIX_TLS_CA_KEY, value: "/etc/atomix/tls/ca.key" }
             - { name: ATOMIX_VOTERS, value: "3" }
             # Where Kubernetes does not copy this label from the node to the pod, the server has no zone.
             - name: ATOMIX_ZONE

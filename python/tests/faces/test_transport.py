@@ -5,6 +5,7 @@ import sys
 import threading
 from contextlib import ExitStack
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -165,6 +166,15 @@ async def test_tls_certificates_and_tokens(
     async with Client(f"https://{cluster.http[0]}") as stranger:
         with pytest.raises(NotDone, match="check `ca`"):
             await stranger.lock("/shop/lock").acquire()
+
+
+@pytest.mark.parametrize("argument", ["token_file", "ca", "cert", "key"])
+@pytest.mark.parametrize("secret", ["MIGHAgEAMBMG/" * 8, "-----BEGIN PRIVATE KEY-----\n" + "MIGHAgEA" * 40])
+def test_a_secret_in_place_of_a_path_is_not_shown(argument: str, secret: str) -> None:
+    files: dict[str, Any] = {"cert": __file__, argument: secret}
+    with pytest.raises(OSError, match=f"`{argument}`") as raised:
+        Client("https://127.0.0.1:1", **files)
+    assert "MIGH" not in f"{raised.value} {raised.value!r} {raised.value.__context__}"
 
 
 async def test_a_client_that_is_cut_off_warns_once_and_reports_the_end(

@@ -203,6 +203,32 @@ fn customizations_reach_the_pods_but_not_the_immutable_fields() {
 
 #[test]
 #[ignore = "needs helm"]
+fn servers_issue_their_certificates_unless_the_installation_has_its_own() {
+    let secret = |file: &str| json!({"live": {"Secret": {"atomix-tls": {"data": {file: ""}}}}});
+    for (values, expected) in [
+        (json!({}), "ATOMIX_TLS_CA_KEY"),
+        (json!({"global": secret("ca.key")}), "ATOMIX_TLS_CA_KEY"),
+        (json!({"global": secret("atomix-0.pem")}), "ATOMIX_TLS_CERT"),
+        (json!({"global": secret("atomix-0.pem"), "tls": {"selfIssued": true}}), "ATOMIX_TLS_CA_KEY"),
+        (json!({"tls": {"selfIssued": false}}), "ATOMIX_TLS_CERT"),
+        (json!({"tls": {"cert": "tls.crt", "key": "tls.key"}}), "ATOMIX_TLS_CERT"),
+        // The values of an earlier chart have no `caKey`.
+        (json!({"tls": {"caKey": null}}), "ATOMIX_TLS_CERT"),
+        (json!({"tls": {"caKey": null, "selfIssued": true}}), "ATOMIX_TLS_CA_KEY"),
+        (json!({"tls": {"enabled": false}}), "ATOMIX_INSECURE"),
+    ] {
+        let objects = render(&values);
+        let mut set = vec!["ATOMIX_TLS_CA_KEY", "ATOMIX_TLS_CERT", "ATOMIX_INSECURE"];
+        set.retain(|name| !variable(server_pod(&objects), name).is_empty());
+        assert_eq!(set, [expected], "{values}");
+    }
+    let objects = render(&json!({"settings": {"http-host": ["a.example", "b.example"]}}));
+    let hosts = variable(server_pod(&objects), "ATOMIX_HTTP_HOST")[0].as_str().unwrap();
+    assert!(hosts.contains(",atomix.$(NS).svc,") && hosts.ends_with(",a.example,b.example"), "{hosts}");
+}
+
+#[test]
+#[ignore = "needs helm"]
 fn values_that_would_break_the_servers_are_rejected() {
     for (values, message) in [
         (json!({"memory": "512m"}), "too small"),

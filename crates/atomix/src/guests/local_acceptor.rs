@@ -149,6 +149,10 @@ mod listening {
             self.inner.is_exposed()
         }
 
+        fn set_addresses(&mut self, own: &[String], shared: &[String]) -> Result<(), TransportError> {
+            self.inner.set_addresses(own, shared)
+        }
+
         fn authenticated_name(&self) -> Option<String> {
             self.inner.authenticated_name()
         }

@@ -177,6 +177,22 @@ impl Reception {
         self.routes.tls.as_ref()
     }
 
+    /// Fails if a gateway at `address` would open a cluster without TLS to other machines.
+    #[doc(hidden)]
+    pub fn check_exposure(&self, address: std::net::SocketAddr) -> std::io::Result<()> {
+        #[cfg(feature = "tls")]
+        if self.tls().is_some() {
+            return Ok(());
+        }
+        if address.ip().to_canonical().is_loopback() {
+            return Ok(());
+        }
+        Err(std::io::Error::other(format!(
+            "this gateway's cluster has no TLS, so any process that can reach {address} could read, \
+             change and delete all data: set up TLS, listen on loopback, or call `.insecure()` on the builder"
+        )))
+    }
+
     /// Returns a transport whose connections have the permissions of `guest`.
     ///
     /// If the guest presented a certificate, its connections go to the embedded server in this process, which

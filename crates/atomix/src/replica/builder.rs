@@ -24,7 +24,7 @@ use crate::{AccessToken, Credentials, Error, IntoAddresses, Limit};
 /// | Section | Main settings |
 /// |---|---|
 /// | [Common settings](#common-settings) | [`advertise`](Self::advertise), [`registry`](Self::registry), [`limit`](Self::limit) |
-/// | [Security](#security) | `tls`, [`require_auth`](Self::require_auth) |
+/// | [Security](#security) | `tls`, [`insecure`](Self::insecure) |
 /// | [Voters and standbys](#voters-and-standbys) | [`voters`](Self::voters), [`zone`](Self::zone), [`ephemeral_disk`](Self::ephemeral_disk) |
 /// | [The replica's own client](#the-replicas-own-client) | [`session_timeout`](Self::session_timeout), [`label`](Self::label) |
 /// | [Timing](#timing) | [`heartbeat`](Self::heartbeat), [`election_timeout`](Self::election_timeout), [`lease_reads`](Self::lease_reads) |
@@ -95,8 +95,8 @@ impl ReplicaBuilder {
     /// # async fn example() -> Result<(), atomix::Error> {
     /// use atomix::Replica;
     ///
-    /// let builder = Replica::builder("10.0.0.7:8701").cluster_name("shop-production");
-    /// let replica = builder.data_dir("data").start("shop.internal:8701").await?;
+    /// let builder = Replica::builder("127.0.0.1:8701").cluster_name("shop-dev").data_dir("data");
+    /// let replica = builder.start("127.0.0.1:8701,127.0.0.1:8702,127.0.0.1:8703").await?;
     /// replica.ready().await?;
     /// # Ok(())
     /// # }
@@ -176,7 +176,10 @@ impl ReplicaBuilder {
 
 /// # Security
 impl ReplicaBuilder {
-    /// Enables TLS for all connections. `files` must contain a server certificate.
+    /// Enables TLS for all connections. `files` must contain either the CA's key, with which the server
+    /// issues its own certificate, or a server certificate.
+    ///
+    /// A server needs TLS to listen on a non-loopback address, unless it is [`insecure`](Self::insecure).
     ///
     /// The replica's own client has all permissions for as long as the server is a cluster member.
     #[cfg(feature = "tls")]
@@ -188,17 +191,28 @@ impl ReplicaBuilder {
     /// Sets the access token that the server uses to join the cluster, and that the replica's own client uses
     /// to connect.
     ///
-    /// A token is required if the cluster has ACL rules but doesn't use TLS. With TLS, a server needs a token
-    /// only to join at the address of a member that was removed.
+    /// A token is required if the cluster has ACL rules but doesn't use TLS. A server with its own
+    /// certificate file needs a token only to join at the address of a member that was removed.
     pub fn token(mut self, token: AccessToken) -> Self {
         self.credentials = self.credentials.token(token);
         self
     }
 
-    /// Makes the server refuse to start if it would listen on a non-loopback address without TLS.
+    /// Allows the server to listen on a non-loopback address without TLS. By default, it refuses to start.
     ///
-    /// By default, the server only logs a warning in that case. A custom transport must implement
-    /// `Listener::is_exposed` to pass this check.
+    /// **Any process that can reach the server can then read, change and delete all data.** You should use
+    /// this only if something else protects the network, such as a service mesh.
+    ///
+    /// ```
+    /// let builder = atomix::Replica::builder("10.0.0.7:8701").insecure();
+    /// ```
+    pub fn insecure(mut self) -> Self {
+        self.server.insecure = true;
+        self
+    }
+
+    /// Makes the server refuse to start if it is also configured as [`insecure`](Self::insecure), or if its
+    /// custom transport doesn't implement `Listener::is_exposed`.
     pub fn require_auth(mut self) -> Self {
         self.server.require_auth = true;
         self

@@ -8,8 +8,9 @@ use atomix_client::{ExpectedName, OwnServer, read_addresses};
 use atomix_protocol::Address;
 use atomix_protocol::nameplate::parse_name;
 use atomix_resource::StateMachine;
-use atomix_server::Server;
+use atomix_server::{ConfiguredBy, Server};
 use atomix_storage::Storage;
+use atomix_transport::Transport;
 
 use super::lazy_client;
 use super::{OwnClient, Replica, ReplicaBuilder};
@@ -18,13 +19,30 @@ use crate::atomix::check_command_bytes;
 use crate::guests::GuestRoutes;
 
 impl ReplicaBuilder {
-    pub(super) async fn launch(mut self) -> Result<Replica, Error> {
+    /// Makes errors refer to the settings of `atomix serve` instead of the methods of this builder.
+    #[doc(hidden)]
+    pub fn configured_by(mut self, way: ConfiguredBy) -> Self {
+        self.server.configured_by = way;
+        self
+    }
+
+    /// Runs the validation that starting with these lists of servers would run, without opening the storage
+    /// or listening.
+    #[doc(hidden)]
+    pub fn check(mut self, seeds: &[String], bootstrap: &[String], join: &[String]) -> Result<(), Error> {
+        let listed =
+            |list: &[String]| Vec::from_iter(list.iter().map(|address| Address::new(address.as_str())));
+        (self.server.seeds, self.server.bootstrap, self.server.join) =
+            (listed(seeds), listed(bootstrap), listed(join));
+        let transport = self.credentials.clone().transport()?;
+        self.prepare(&*transport)?;
+        self.server.check(&*transport).map_err(|error| Error::starting(None, error))
+    }
+
+    /// Brings the addresses into the transport's form, and validates what the server doesn't validate itself.
+    fn prepare(&mut self, transport: &dyn Transport) -> Result<(), Error> {
         check_command_bytes(self.server.command_bytes)?;
-        let name =
-            self.server.cluster_name.as_deref().map(parse_name).transpose().map_err(Error::Settings)?;
-        let name = name.map(|name| ExpectedName { name, accepts_unnamed: true });
-        let (transport, renewal) = self.credentials.renewable()?;
-        let read = |written: &[Address]| read_addresses(&*transport, written);
+        let read = |written: &[Address]| read_addresses(transport, written);
         self.server.bootstrap = read(&self.server.bootstrap)?;
         let joins = !self.server.join.is_empty();
         self.server.join = read(&self.server.join)?;
@@ -45,6 +63,16 @@ impl ReplicaBuilder {
                 _ => return Err(Error::Settings(format!("`{address}` is not a single address"))),
             }
         }
+        Ok(())
+    }
+
+    pub(super) async fn launch(mut self) -> Result<Replica, Error> {
+        let name =
+            self.server.cluster_name.as_deref().map(parse_name).transpose().map_err(Error::Settings)?;
+        let name = name.map(|name| ExpectedName { name, accepts_unnamed: true });
+        let (transport, renewal) = self.credentials.clone().renewable()?;
+        self.prepare(&*transport)?;
+        let has_seeds = !self.server.seeds.is_empty();
         self.server.data_dir = self.data_dir.clone().or(self.server.data_dir);
         let storage = match (self.storage, &self.data_dir) {
             (Some(storage), None) => storage,

@@ -26,6 +26,10 @@ pub(crate) struct Identity {
     /// Private key for --tls-cert [env: ATOMIX_TLS_KEY]
     #[arg(long, value_name = "FILE", help_heading = "Credentials")]
     pub(crate) tls_key: Option<PathBuf>,
+    /// Without a certificate or an access token, connect with all permissions by using the CA's private key,
+    /// as servers do. --tls-ca then defaults to ca.pem in the same directory [env: ATOMIX_TLS_CA_KEY]
+    #[arg(long, value_name = "FILE", help_heading = "Credentials")]
+    pub(crate) tls_ca_key: Option<PathBuf>,
     /// File that contains this client's access token. Alternatively, put the token itself in ATOMIX_TOKEN
     /// [env: ATOMIX_TOKEN_FILE]
     #[arg(long, value_name = "FILE", help_heading = "Credentials")]
@@ -143,15 +147,15 @@ pub(crate) struct LockoutGuard {
 #[command(after_help = "\
 Examples:
   atomix cert init prod --dir tls
-  atomix cert server 10.0.0.1:8701 --dir tls --out tls/server-1
   atomix cert client operator --dir tls
+  atomix cert server 10.0.0.1:8701 --dir tls --out tls/server-1
 
 Each command prints the paths of the certificate and private key that it wrote. To renew a
 certificate, run the same command again. The files keep their owner, group and mode, and running
 servers pick them up without a restart.
 
-Don't copy ca.key to servers or clients. Anyone who has it can create a certificate for any
-identity.")]
+Servers that run with --tls-ca-key issue their own certificates, and don't need `atomix cert server`.
+Never copy ca.key to clients, because anyone who has it can create a certificate for any identity.")]
 pub(crate) enum Cert {
     /// Creates the cluster's certificate authority (CA) as ca.pem and ca.key. Never overwrites an existing CA
     Init {

@@ -15,6 +15,9 @@ Example for the first of three servers (the others differ only in --listen and -
 
 A server needs --listen, --data-dir and --seeds.
 
+To listen on an address other than loopback, a server needs TLS. Run `atomix cert init NAME --dir ca`
+once, copy that directory to every server, and add --tls-ca-key ca/ca.key.
+
 You can also put any setting in the --config file, as in data-dir = \"data/1\", or in an environment
 variable, such as ATOMIX_DATA_DIR. Flags override environment variables, which override the file.
 
@@ -67,9 +70,9 @@ pub(crate) enum Config {
 Example:
   atomix config check /etc/atomix/atomix.toml
 
-Checks the settings file, environment variables and flags. The command reads the certificates, but
-it doesn't read the data directory or open any ports. It warns about environment variables that look
-like settings but have no effect.
+Checks the settings file, environment variables and flags. The command reads the certificates and
+resolves the host names to listen on, but it doesn't open the data directory or any ports. It warns
+about environment variables that look like settings but have no effect.
 
 Columns:
   setting  The name of the setting.

@@ -4,10 +4,12 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use atomix::host::files::{SECRET_AS_PATH, looks_like_secret};
 use atomix::tls::TlsFiles;
 use atomix::{AccessToken, Credentials, Transport};
-use atomix_service::internal::sources::{from_environment, token};
+use atomix_service::internal::sources::{from_environment, token, variable};
 use atomix_service::internal::variables::Reader;
+use atomix_service::internal::{ca_beside, set};
 
 use crate::args::Identity;
 use crate::exit::{Result, bail, failure};
@@ -19,7 +21,7 @@ impl Identity {
         if self.reads_environment {
             warn_of_variables(Reader::Client);
         }
-        let file = self.path(self.token_file.as_ref(), "token-file");
+        let file = self.path(self.token_file.as_ref(), "token-file")?;
         self.transport_with(if self.reads_environment { token(file.as_deref())? } else { None })
     }
 
@@ -27,7 +29,7 @@ impl Identity {
     pub(crate) fn transport_with(&self, token: Option<AccessToken>) -> Result<Arc<dyn Transport>> {
         let credentials =
             self.expected_name().into_iter().fold(Credentials::new(), Credentials::cluster_name);
-        let credentials = self.tls()?.into_iter().fold(credentials, Credentials::tls);
+        let credentials = self.tls(token.is_some())?.into_iter().fold(credentials, Credentials::tls);
         let credentials = token.into_iter().fold(credentials, Credentials::token);
         credentials.transport().map_err(|error| failure!(Usage, "{error}"))
     }
@@ -38,11 +40,22 @@ impl Identity {
         self.cluster_name.clone().or_else(|| Some(variable?.to_string_lossy().into_owned()))
     }
 
-    pub(crate) fn tls(&self) -> Result<Option<TlsFiles>> {
-        let flags = [(&self.tls_ca, "tls-ca"), (&self.tls_cert, "tls-cert"), (&self.tls_key, "tls-key")];
-        match flags.map(|(flag, name)| self.path(flag.as_ref(), name)) {
+    /// Returns the TLS configuration, or `None` if this client doesn't use TLS.
+    ///
+    /// The CA's key is used only if there is no other credential, so that a client with a token or
+    /// certificate always has that client's permissions, even in a server's environment.
+    pub(crate) fn tls(&self, has_token: bool) -> Result<Option<TlsFiles>> {
+        let ca_key = self.path(self.tls_ca_key.as_ref(), "tls-ca-key")?;
+        let ca = self.path(self.tls_ca.as_ref(), "tls-ca")?.or_else(|| ca_key.as_deref().map(ca_beside));
+        match [
+            ca,
+            self.path(self.tls_cert.as_ref(), "tls-cert")?,
+            self.path(self.tls_key.as_ref(), "tls-key")?,
+        ] {
             [None, None, None] => Ok(None),
-            [Some(ca), None, None] => Ok(Some(TlsFiles::new(ca))),
+            [Some(ca), None, None] => {
+                Ok(Some(set(TlsFiles::new(ca), ca_key.filter(|_| !has_token), TlsFiles::ca_key)))
+            }
             [Some(ca), Some(certificate), Some(key)] => {
                 Ok(Some(TlsFiles::new(ca).identity(certificate, key)))
             }
@@ -60,8 +73,16 @@ impl Identity {
         }
     }
 
-    fn path(&self, flag: Option<&PathBuf>, name: &str) -> Option<PathBuf> {
-        flag.cloned().or_else(|| from_environment(name).filter(|_| self.reads_environment).map(Into::into))
+    fn path(&self, flag: Option<&PathBuf>, name: &str) -> Result<Option<PathBuf>> {
+        let (source, path) = match (flag, from_environment(name).filter(|_| self.reads_environment)) {
+            (Some(path), _) => (format!("--{name}"), path.clone()),
+            (None, Some(path)) => (variable(name), path.into()),
+            (None, None) => return Ok(None),
+        };
+        if looks_like_secret(&path) {
+            bail!(Usage, "{source} {SECRET_AS_PATH}");
+        }
+        Ok(Some(path))
     }
 }
 

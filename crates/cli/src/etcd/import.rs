@@ -46,13 +46,14 @@ pub(crate) async fn run(Etcd::Import(args): Etcd) -> Result {
 fn configure(args: &EtcdImport) -> Result<Import> {
     let mut import = set(Import::from_etcd(&args.source), args.quota, Import::quota);
     if let Some(ca) = &args.source_ca {
-        import = import.ca(read(ca)?.as_bytes());
+        import = import.ca(read("--source-ca", ca)?.as_bytes());
     }
     if let Some((certificate, key)) = args.source_cert.as_ref().zip(args.source_key.as_ref()) {
-        import = import.identity(read(certificate)?.as_bytes(), read(key)?.as_bytes());
+        let certificate = read("--source-cert", certificate)?;
+        import = import.identity(certificate.as_bytes(), read("--source-key", key)?.as_bytes());
     }
     if let Some((user, password)) = args.source_user.as_ref().zip(args.source_password_file.as_ref()) {
-        import = import.user(user, read(password)?.trim_end_matches(['\r', '\n']));
+        import = import.user(user, read("--source-password-file", password)?.trim_end_matches(['\r', '\n']));
     }
     if args.despite_open_cluster {
         import = import.despite_open_cluster();
@@ -61,13 +62,10 @@ fn configure(args: &EtcdImport) -> Result<Import> {
 }
 
 /// Reads a text file and strips its byte order mark, if any.
-fn read(file: &Path) -> Result<String> {
+fn read(flag: &str, file: &Path) -> Result<String> {
     let text = std::fs::read_to_string(file).map_err(|error| {
-        failure!(
-            Usage,
-            "can't read {}: {error}; the file must be readable and contain UTF-8 text",
-            file.display()
-        )
+        // Name the flag instead of the path, because the user may have passed the key or password itself.
+        failure!(Usage, "can't read the file in {flag}: {error}; pass the path of a readable UTF-8 text file")
     })?;
     Ok(text.trim_start_matches('\u{feff}').to_owned())
 }

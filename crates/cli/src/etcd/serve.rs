@@ -23,7 +23,7 @@ impl Listener {
         let Some(address) = &args.etcd_listen else { return Ok(None) };
         let listener = bind_flag("--etcd-listen", address)?;
         if !has_tls {
-            check_exposure(&listener, "etcd's API", args.require_auth)?;
+            check_exposure(&listener, "etcd's API", args)?;
         }
         Ok(Some(Listener(listener)))
     }
@@ -36,6 +36,9 @@ impl Listener {
         let https = args.etcd_https(Reception::from(&replica.atomix()).tls());
         let mut builder =
             set(builder, https.map_err(|error| failure!(Usage, "{error}"))?, GatewayBuilder::https);
+        if args.insecure {
+            builder = builder.insecure();
+        }
         if args.http.is_some() {
             // Use only half of the open file limit, because the HTTP API also needs file descriptors for its
             // connections and its callers' sessions.

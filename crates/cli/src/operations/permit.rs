@@ -118,12 +118,14 @@ impl LockoutGuard {
         let was_locked = locked_out(&listing).is_some();
         change(&mut listing);
         match locked_out(&listing) {
-            Some(manager) if !was_locked && !self.force && self.cluster.identity.tls()?.is_none() => bail!(
-                "nobody would be able to change the rules afterward, because no client with the `manage` \
+            Some(manager) if !was_locked && !self.force && self.cluster.identity.tls(false)?.is_none() => {
+                bail!(
+                    "nobody would be able to change the rules afterward, because no client with the `manage` \
                  permission would have a token. Check the client's name, and run `atomix permit token \
                  add {manager}` first. Use --force only if that client can log in with a TLS \
                  certificate; nothing was changed"
-            ),
+                )
+            }
             _ => Ok(()),
         }
     }

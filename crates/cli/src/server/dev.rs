@@ -9,7 +9,7 @@ use atomix::{Address, Cluster, Error};
 use atomix_http::{Controls, Gateway, GatewayBuilder};
 use atomix_service::internal::sources::from_environment;
 use atomix_service::internal::variables::Reader;
-use atomix_service::internal::{Admin, Health, Http, bind, check_exposure, set};
+use atomix_service::internal::{Admin, Health, Http, bind, set, warn_of_exposure};
 
 use crate::args::Dev;
 use crate::exit::{Result, failure, note, say};
@@ -99,7 +99,7 @@ fn serve_http(
         Some(listener) => listener,
         None => TcpListener::bind(HTTP).or_else(|_| TcpListener::bind("127.0.0.1:0"))?,
     };
-    check_exposure(&listener, "the HTTP API", false)?;
+    warn_of_exposure(&listener, "the HTTP API")?;
     let hosts = args.http.iter().chain(&args.http_host).map(String::as_str);
     let gateway = hosts.fold(gateway, GatewayBuilder::host).build();
     let http = Http::start(listener, None, health)?;

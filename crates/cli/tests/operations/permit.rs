@@ -205,7 +205,7 @@ async fn servers_enter_a_cluster_with_rules() {
 }
 
 #[tokio::test]
-async fn an_open_server_warns_or_refuses() {
+async fn an_open_server_refuses_unless_it_is_insecure() {
     // The socket reserves its port on all addresses, and lets the server listen beside it.
     let socket = tokio::net::TcpSocket::new_v4().expect("a socket");
     socket.set_reuseaddr(true).and_then(|()| socket.bind(([0; 4], 0).into())).expect("bound");
@@ -215,10 +215,12 @@ async fn an_open_server_warns_or_refuses() {
         "serve --listen 0.0.0.0:{port} --advertise 127.0.0.1:{port} --bootstrap 127.0.0.1:{port} --data-dir d"
     );
     shell.run(&format!("{serve} --require-auth")).await.check(2, &["authentication is required", "tls-ca"]);
-    let mut server = shell.start(&serve);
+    shell.run(&serve).await.check(2, &["--listen", "To secure a new cluster"]);
+    let mut server = shell.start(&format!("{serve} --insecure"));
     server.says("without TLS").await;
     shell.export("ATOMIX_CLUSTER", &format!("127.0.0.1:{port}"));
     shell.out("map put /m k v").await;
     assert!(shell.out("status").await.contains("warning: neither TLS nor access rules"));
     assert_eq!(shell.json("status --json").await["servers"][0]["ready"], true);
+    shell.run(&serve).await.check(2, &["To keep this cluster running", "ATOMIX_INSECURE=true"]);
 }

@@ -70,6 +70,9 @@ async fn a_mistake_has_file_line_and_remedy() {
         ("[tls]", "section"),
         ("tls-ca = 'ca.pem'", "`tls-cert` is missing"),
         ("tls-ca = 'x'\ntls-cert = 'y'\ntls-key = 'z'", "Check the path"),
+        ("tls-ca-key = 'x'", "Check the path"),
+        ("tls-cert = 'y'\ntls-ca-key = 'x'", "issues its own certificate"),
+        ("insecure = true\nrequire-auth = true", "remove one"),
         ("token-file = '/dev/null'", "is empty"),
     ] {
         shell.write("a.toml", format!("{FILE}{line}"));
@@ -79,6 +82,24 @@ async fn a_mistake_has_file_line_and_remedy() {
     shell.write("a.toml", FILE);
     shell.run("config check a.toml --advertise 127.0.0.1:3").await.check(2, &["a.toml:2", "add 127.0.0.1:3"]);
     shell.run("config check b.toml").await.check(2, &["b.toml", "can't read"]);
+}
+
+#[tokio::test]
+async fn the_check_rejects_what_only_the_server_validates() {
+    let shell = Shell::new();
+    let many = Vec::from_iter((1..=300).map(|port| format!("127.0.0.1:{port}"))).join(",");
+    for (flags, words) in [
+        (format!("--seeds 127.0.0.1:1 --zone {}", "z".repeat(129)), "zone name is 129 bytes"),
+        (format!("--seeds {many}"), "300 seeds"),
+    ] {
+        for command in ["config check", "serve"] {
+            shell
+                .run(&format!("{command} --listen 127.0.0.1:1 --data-dir d {flags}"))
+                .await
+                .check(2, &[words]);
+        }
+    }
+    assert!(!shell.path("d").exists());
 }
 
 #[tokio::test]
@@ -139,14 +160,9 @@ async fn the_backup_commands_of_the_examples_run() {
 
 #[tokio::test]
 async fn the_examples_of_deployments_pass_the_check() {
-    for (file, address, certificate) in [
-        ("atomix.toml", "10.0.0.1:8701", "server"),
-        ("compose.yaml", "atomix-2:8701", "server"),
-        ("kubernetes.yaml", "atomix-1.atomix.default.svc:8701", "atomix-1"),
-    ] {
+    for file in ["atomix.toml", "compose.yaml", "kubernetes.yaml"] {
         let mut shell = Shell::new();
         shell.out("cert init prod --dir tls").await;
-        shell.out(&format!("cert server {address} --dir tls --out tls/{certificate}")).await;
         let text = shell.read(&format!("{EXAMPLES}/{file}"));
         // The backup of Compose is a client, and the zone of a pod comes from its node.
         let text = text

@@ -24,11 +24,13 @@ async fn wrong_settings_name_their_remedy() {
         ("--http 127.0.0.1:2 --http-host *.example", "list each name"),
         ("--http 127.0.0.1:2 --http-cert empty.pem", "`http-key` is missing"),
         ("--http 127.0.0.1:2 --http-cert empty.pem --http-key empty.pem", "BEGIN CERTIFICATE"),
+        #[cfg(target_os = "linux")]
+        ("--http 0.0.0.0:1 --insecure", "use a different port for `http`"),
         ("--http 0.0.0.0:2 --require-auth", "0.0.0.0:2 has no TLS"),
     ] {
         shell.run(&format!("config check {SERVER} {settings}")).await.check(2, &[words]);
     }
-    shell.run(&format!("config check {SERVER} --http 0.0.0.0:2")).await.check(0, &["without TLS"]);
+    shell.run(&format!("config check {SERVER} --http 0.0.0.0:2 --insecure")).await.check(0, &["without TLS"]);
     shell.export("ATOMIX_URL", "http://127.0.0.1:8700");
     let warnings = shell.run(&format!("config check {SERVER}")).await.err;
     // Many systems keep temporary directories in memory.

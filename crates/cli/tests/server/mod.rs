@@ -13,5 +13,6 @@ mod large_values;
 mod owners;
 mod rollback;
 mod routine_events;
+mod secure_defaults;
 mod setup_mistakes;
 mod systemd;

@@ -7,6 +7,9 @@ use atomix_protocol::{Address, ClusterId, ServerId};
 
 /// The prefix of every server name. Client names can't contain a slash, so they never have this prefix.
 pub(crate) const SERVER: &str = "server/";
+/// The server name in a certificate whose holder issued it with the CA's key. Such a holder could issue a
+/// certificate for any other name too, so this name matches every server (A3).
+const ANY_SERVER: &str = "*";
 
 /// Identifies the other end of a connection.
 #[derive(Clone, Debug, Default)]
@@ -103,6 +106,11 @@ impl Origin {
         names.iter().filter_map(|name| name.strip_prefix(SERVER))
     }
 
+    /// Returns whether this is a server certificate that is valid for every server.
+    pub(crate) fn is_any_server(&self) -> bool {
+        self.server_names().any(|name| name == ANY_SERVER)
+    }
+
     /// Returns whether the other end's certificate is valid for the server with this ID and address (A3).
     /// Pass `None` for an ID or address that isn't known yet, to accept any ID or any address.
     pub(crate) fn fits(&self, server: Option<ServerId>, address: Option<&Address>) -> bool {
@@ -110,9 +118,10 @@ impl Origin {
             // The transport verified nothing that could contradict the claim.
             return true;
         }
-        self.server_names().any(|name| match name.parse() {
-            Ok(id) => server.is_none_or(|server| server == ServerId(id)),
-            Err(_) => address.is_none_or(|address| address.as_str().eq_ignore_ascii_case(name)),
-        })
+        self.is_any_server()
+            || self.server_names().any(|name| match name.parse() {
+                Ok(id) => server.is_none_or(|server| server == ServerId(id)),
+                Err(_) => address.is_none_or(|address| address.as_str().eq_ignore_ascii_case(name)),
+            })
     }
 }

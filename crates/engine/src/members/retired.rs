@@ -67,11 +67,14 @@ pub(super) fn before_move(node: &mut Node, server: ServerId, to: &Address) -> Re
     record(node, to, false)
 }
 
-/// Returns whether servers authenticate with certificates. Without them, any process can claim any address,
-/// so retiring one would protect nothing.
+/// Returns whether certificates tie servers to addresses. Without certificates, or with those that servers
+/// issue themselves, a server can claim any address, so retiring one would protect nothing.
 fn uses_certificates(node: &Node) -> bool {
-    let has_role = |id| node.links.link(id).is_some_and(|link| link.origin.has_role());
-    node.options.certificate.has_role() || node.links.ids().into_iter().any(has_role)
+    let mut origins = node.links.ids().into_iter().filter_map(|id| Some(&node.links.link(id)?.origin));
+    if node.options.certificate.is_any_server() {
+        return origins.any(|origin| origin.server_names().next().is_some() && !origin.is_any_server());
+    }
+    node.options.certificate.has_role() || origins.any(|origin| origin.has_role())
 }
 
 /// Logs that `address` is retired or is allowed again, unless the applied state already says so.

@@ -81,6 +81,15 @@ fn a6_only_the_certificate_of_a_member_has_rights_as_a_client() {
 }
 
 #[test]
+fn a6_a_server_that_has_the_key_of_the_ca_returns_at_a_retired_address() {
+    let (mut world, _, follower) = secured();
+    remove(&mut world, follower);
+    let self_issued = format!("{} {}", world.certificates[&follower], of_server("*"));
+    world.certificates.insert(follower, self_issued);
+    assert!(rejoins(&mut world, follower));
+}
+
+#[test]
 fn a6_a_server_accepts_its_own_certificate_although_that_names_no_member() {
     let mut rig = SingleServer::with(on_disk(3), vec![address(1)], |options| {
         options.certificate = Origin::new(Some(&of_server("own")), "");

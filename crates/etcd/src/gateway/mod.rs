@@ -108,6 +108,7 @@ impl Gateway {
             reply_bytes: 512 << 20,
             limits: default_limits(),
             https: None,
+            is_insecure: false,
             gauges: Gauges(Arc::new(replica.gauge_setter())),
         }
     }
@@ -175,6 +176,7 @@ pub struct GatewayBuilder {
     reply_bytes: usize,
     limits: ConnectionLimits,
     https: Option<Https>,
+    is_insecure: bool,
     gauges: Gauges,
 }
 
@@ -220,6 +222,15 @@ impl GatewayBuilder {
         self
     }
 
+    /// Allows the gateway to listen on a non-loopback address even though the replica doesn't use TLS. By
+    /// default, it refuses to start.
+    ///
+    /// **Any process that can reach the listener can then do everything that an anonymous client can.**
+    pub fn insecure(mut self) -> Self {
+        self.is_insecure = true;
+        self
+    }
+
     /// Sets the connection limits. By default, the gateway accepts up to 65,536 connections, and uses at most
     /// three quarters of the process's open file limit.
     pub fn limits(mut self, limits: ConnectionLimits) -> Self {
@@ -230,11 +241,15 @@ impl GatewayBuilder {
     /// Starts serving on the current runtime. Calls wait until the replica has caught up with the cluster.
     ///
     /// # Errors
-    /// Returns an error if the listener or the replica's certificate can't be used.
+    /// Returns an error if the listener or the replica's certificate can't be used, or if the gateway would
+    /// be [insecure](Self::insecure) without your consent.
     ///
     /// # Panics
     /// Panics if it is called outside of a tokio runtime that has I/O and timers enabled.
     pub fn start(mut self, listener: TcpListener) -> io::Result<Gateway> {
+        if !self.is_insecure {
+            self.reception.check_exposure(listener.local_addr()?)?;
+        }
         let https = match self.https.take() {
             Some(https) => Some(https),
             None => self.reception.tls().map(Https::new).transpose().map_err(io::Error::other)?,

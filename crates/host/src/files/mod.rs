@@ -6,6 +6,7 @@ mod in_memory;
 mod obstacle;
 #[cfg(unix)]
 mod replacing;
+mod secrets;
 #[cfg(test)]
 #[cfg(unix)]
 mod tests;
@@ -18,6 +19,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 pub use in_memory::memory_file_system;
+pub use secrets::{SECRET_AS_PATH, looks_like_secret};
 
 /// The maximum number of symbolic links to follow, which is the same as on Linux.
 const LINKS: usize = 40;

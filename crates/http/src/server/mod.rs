@@ -106,6 +106,7 @@ impl Server {
             https: None,
             has_http2: false,
             gateway: None,
+            is_insecure: false,
             limits: ConnectionLimits::default(),
             probes: Vec::new(),
             refusal: None,
@@ -144,6 +145,7 @@ pub struct ServerBuilder {
     https: Option<Https>,
     has_http2: bool,
     gateway: Option<Gateway>,
+    is_insecure: bool,
     limits: ConnectionLimits,
     probes: Vec<String>,
     refusal: Option<Refusal>,
@@ -191,6 +193,15 @@ impl ServerBuilder {
         self
     }
 
+    /// Allows the server to serve the [gateway](Self::gateway) of a cluster without TLS on a non-loopback
+    /// address. By default, it refuses to start.
+    ///
+    /// **Any process that can reach the listener can then do everything that an anonymous client can.**
+    pub fn insecure(mut self) -> Self {
+        self.is_insecure = true;
+        self
+    }
+
     /// Sets the server's connection limits.
     pub fn limits(mut self, limits: ConnectionLimits) -> Self {
         self.limits = limits;
@@ -221,13 +232,16 @@ impl ServerBuilder {
     /// Starts serving `router` on the current tokio runtime.
     ///
     /// # Errors
-    /// Returns an error if the listener can't be used, or if the gateway requires HTTPS but no server
-    /// certificate is available.
+    /// Returns an error if the listener can't be used, if the gateway requires HTTPS but no server
+    /// certificate is available, or if the server would be [insecure](Self::insecure) without your consent.
     ///
     /// # Panics
     /// Panics if called outside a tokio runtime that has I/O and timers enabled.
     pub fn start(self, router: Router) -> io::Result<Server> {
-        let ServerBuilder { listener, https, has_http2, gateway, limits, probes, refusal, name } = self;
+        if let Some(gateway) = self.gateway.as_ref().filter(|_| !self.is_insecure) {
+            gateway.shared.reception.check_exposure(self.listener.local_addr()?)?;
+        }
+        let ServerBuilder { listener, https, has_http2, gateway, limits, probes, refusal, name, .. } = self;
         let https = match (https, gateway.as_ref().and_then(|gateway| gateway.shared.reception.tls())) {
             (None, Some(tls)) => Some(Https::new(tls).map_err(io::Error::other)?),
             (https, _) => https,

@@ -1,17 +1,18 @@
-//! Checks for missing and conflicting settings, without using the network or opening the storage.
+//! Checks for missing and conflicting settings, without listening or opening the storage.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use atomix::tls::{Https, TlsError, TlsFiles, TlsTransport};
-use atomix::{AccessToken, parse_addresses};
+use atomix::{AccessToken, Replica, parse_addresses};
 
 use super::data_dir::DataDirectory;
 use super::flags::Flags;
 use super::layers::{Layers, Origin, Setting, Values};
 use super::sources::{self, variable};
 use crate::ServiceError;
+use crate::builder::configure;
 use crate::error::Result;
 use crate::http::{Identity, plain_transport};
 
@@ -28,8 +29,6 @@ pub(super) const FOR_SEEDS: [&str; 8] = [
     "ephemeral-disk",
     "mixed-disks",
 ];
-/// The names of the settings that configure the cluster's TLS.
-pub const TLS: [&str; 3] = ["tls-ca", "tls-cert", "tls-key"];
 /// The names of the settings that configure a separate certificate for the `http` address.
 pub const HTTPS: [&str; 2] = ["http-cert", "http-key"];
 /// The TLS settings of the etcd gateway. The first two configure its certificate, and the last two configure
@@ -79,32 +78,29 @@ impl Layers {
             self.check_seeds(&settings)?;
         }
         self.check_times(&settings)?;
-        let tls = self.tls(&settings, own)?;
-        // Look for an address that other machines can reach without TLS. Only IP addresses can be checked
-        // here. The server checks a host name when it starts listening.
-        let is_exposed = |address: SocketAddr| !address.ip().to_canonical().is_loopback();
-        let open =
-            [("listen", &settings.listen), ("http", &settings.http), ("etcd-listen", &settings.etcd_listen)]
-                .into_iter()
-                .filter_map(|(name, address)| Some((name, address.as_ref()?)))
-                .find(|(_, address)| tls.is_none() && address.parse().is_ok_and(is_exposed));
-        if let Some((name, address)) = open.filter(|_| settings.require_auth) {
-            let advice = format!("set {}, or listen on loopback", TLS.join(", "));
-            let problem = format!("authentication is required, but {address} has no TLS: {advice}");
-            return Err(self.refuse(&["require-auth", name], &problem));
-        }
-        let is_open = open.is_some();
         let https = self.http(&settings)?;
-        self.check_etcd(&settings)?;
-        if settings.admin == settings.listen && !listen.ends_with(":0") {
+        let tls = self.tls(&settings, own)?;
+        let is_open = tls.is_none() && self.check_open_addresses(&settings)?;
+        self.check_etcd(&settings, tls.as_ref())?;
+        if is_same_socket(&listen, settings.admin.as_deref()) {
             let problem = "the addresses are the same: use a different port for `admin`";
             return Err(self.refuse(&["admin", "listen"], problem));
         }
         let token = sources::token(settings.token_file.as_deref())
             .map_err(|failure| self.refuse(&["token-file"], &failure.to_string()))?;
+        // The checks above name the source of each mistake. This one is the server's own, so it misses
+        // nothing.
+        let replica = configure(Replica::builder(&listen), &settings);
+        replica
+            .check(&settings.seeds, &settings.bootstrap, &settings.join)
+            .map_err(|error| self.refuse(&[], &error.to_string()))?;
         let values = self.given.iter().map(|(name, given)| (*name, given.texts.clone())).collect();
         let mut warnings = Vec::from_iter(self.check_data_dir(&data_dir, &settings)?);
         warnings.extend(Setting::all().filter_map(|setting| self.missing_unit_warning(setting)));
+        if let Some((source, _)) = self.find("insecure").filter(|_| settings.insecure && tls.is_some()) {
+            warnings
+                .push(format!("{source}: `insecure` has no effect, because this server uses TLS: remove it"));
+        }
         Ok(ValidSettings {
             is_open,
             listen,
@@ -140,7 +136,7 @@ impl Layers {
         ))
     }
 
-    fn missing(&self, name: &str, needed_by: &[&str]) -> ServiceError {
+    pub(super) fn missing(&self, name: &str, needed_by: &[&str]) -> ServiceError {
         let advice = match self.origin.line {
             Some(_) => {
                 format!("pass --{name}, set {}, or add the setting to the --config file", variable(name))
@@ -155,19 +151,20 @@ impl Layers {
     /// Checks the settings of the `http` address, and returns its certificate and key files if it has
     /// separate ones.
     fn http(&self, settings: &Flags) -> Result<Option<Identity>> {
+        if settings.http_host.iter().any(|name| name.contains('*')) {
+            return Err(self.refuse(&["http-host"], "host names can't contain wildcards: list each name"));
+        }
         let Some(address) = &settings.http else {
-            let dependent = ["http-host", HTTPS[0], HTTPS[1]];
+            // A server that issues its own certificate also uses `http-host` for that certificate.
+            let dependent = &["http-host", HTTPS[0], HTTPS[1]][usize::from(settings.tls_ca_key.is_some())..];
             let is_needed = dependent.iter().any(|name| self.given.contains_key(name));
-            return if is_needed { Err(self.missing("http", &dependent)) } else { Ok(None) };
+            return if is_needed { Err(self.missing("http", dependent)) } else { Ok(None) };
         };
         for (name, other) in [("listen", &settings.listen), ("admin", &settings.admin)] {
-            if other.as_ref() == Some(address) && !address.ends_with(":0") {
+            if is_same_socket(address, other.as_deref()) {
                 let problem = "the addresses are the same: use a different port for `http`";
                 return Err(self.refuse(&["http", name], problem));
             }
-        }
-        if settings.http_host.iter().any(|name| name.contains('*')) {
-            return Err(self.refuse(&["http-host"], "host names can't contain wildcards: list each name"));
         }
         match (&settings.http_cert, &settings.http_key) {
             (None, None) => Ok(None),
@@ -180,12 +177,12 @@ impl Layers {
         }
     }
 
-    fn check_etcd_tls(&self, settings: &Flags) -> Result {
+    fn check_etcd_tls(&self, settings: &Flags, files: Option<&TlsFiles>) -> Result {
         let (pair, of_clients) = ETCD_TLS.split_at(2);
         if settings.etcd_cert.is_some() != settings.etcd_key.is_some() {
             return Err(self.missing(pair[usize::from(settings.etcd_cert.is_some())], pair));
         }
-        if settings.tls_ca.is_none() && of_clients.iter().any(|name| self.given.contains_key(name)) {
+        if files.is_none() && of_clients.iter().any(|name| self.given.contains_key(name)) {
             return Err(self.missing("tls-ca", of_clients));
         }
         if settings.require_auth && settings.etcd_default_client.is_some() {
@@ -193,18 +190,13 @@ impl Layers {
                 the two settings";
             return Err(self.refuse(&["etcd-default-client", "require-auth"], problem));
         }
-        // Ignore problems with the cluster's TLS files here, because `Layers::tls` reports them.
-        let files = settings.tls_ca.as_ref().zip(settings.tls_cert.as_ref().zip(settings.tls_key.as_ref()));
-        let files = files.map(|(ca, (certificate, key))| TlsFiles::new(ca).identity(certificate, key));
         let transport = plain_transport()?;
-        let tls = files
-            .and_then(|files| TlsTransport::new(transport, files).ok())
-            .filter(|tls| !tls.server_names().is_empty());
+        let tls = files.and_then(|files| TlsTransport::new(transport, files.clone()).ok());
         let given = Vec::from_iter(ETCD_TLS.into_iter().filter(|name| self.given.contains_key(name)));
         settings.etcd_https(tls.as_ref()).map(drop).map_err(|error| self.refuse(&given, &error.to_string()))
     }
 
-    fn check_etcd(&self, settings: &Flags) -> Result {
+    fn check_etcd(&self, settings: &Flags, tls: Option<&TlsFiles>) -> Result {
         let Some(address) = &settings.etcd_listen else {
             let dependent = ["etcd-advertise", "etcd-quota", "etcd-retention"];
             let dependent = [&dependent[..], &ETCD_TLS].concat();
@@ -217,12 +209,12 @@ impl Layers {
         for (name, other) in
             [("listen", &settings.listen), ("admin", &settings.admin), ("http", &settings.http)]
         {
-            if other.as_ref() == Some(address) && !address.ends_with(":0") {
+            if is_same_socket(address, other.as_deref()) {
                 let problem = "the addresses are the same: use a different port for `etcd-listen`";
                 return Err(self.refuse(&["etcd-listen", name], problem));
             }
         }
-        self.check_etcd_tls(settings)?;
+        self.check_etcd_tls(settings, tls)?;
         // In etcd, zero has a special meaning for both settings, so reject it instead of taking it literally.
         let zeros = [
             ("etcd-quota", settings.etcd_quota == Some(0)),
@@ -326,30 +318,21 @@ impl Layers {
         let problem = format!("the {name} must be {rule} the minimum election timeout: {advice}");
         Err(self.refuse(&[name, "election-timeout"], &problem))
     }
+}
 
-    fn tls(&self, settings: &Flags, own: &str) -> Result<Option<TlsFiles>> {
-        let paths = [&settings.tls_ca, &settings.tls_cert, &settings.tls_key];
-        let files = match paths {
-            [Some(ca), Some(certificate), Some(key)] => TlsFiles::new(ca).identity(certificate, key),
-            [None, None, None] => return Ok(None),
-            _ => return Err(self.missing(TLS[paths.iter().take_while(|path| path.is_some()).count()], &TLS)),
+/// Returns whether a server can't listen on both addresses, because they are the same or, on Linux, because
+/// one is a wildcard address that includes the other.
+fn is_same_socket(address: &str, other: Option<&str>) -> bool {
+    let Some(other) = other.filter(|_| !address.ends_with(":0")) else { return false };
+    let includes =
+        |wildcard: &str, other: &str| match (wildcard.parse::<SocketAddr>(), other.parse::<SocketAddr>()) {
+            (Ok(wildcard), Ok(other)) => {
+                wildcard.ip().is_unspecified()
+                    && (wildcard.is_ipv4(), wildcard.port()) == (other.is_ipv4(), other.port())
+            }
+            _ => false,
         };
-        let tls = TlsTransport::new(plain_transport()?, files.clone()).map_err(|error| {
-            let is_meant = |path: &PathBuf| !matches!(&error, TlsError::File { file, .. } if !file.ends_with(&*path.to_string_lossy()));
-            let meant = TLS.into_iter().zip(paths).filter(|(_, path)| path.as_ref().is_some_and(is_meant));
-            self.refuse(&Vec::from_iter(meant.map(|(name, _)| name)), &error.to_string())
-        })?;
-        let names = tls.server_names();
-        if names.iter().any(|name| name.eq_ignore_ascii_case(own) || name.parse::<u64>().is_ok()) {
-            return Ok(Some(files));
-        }
-        let problem = match &*names.join(", ") {
-            "" => "for a client, not for a server".into(),
-            names => format!("valid for {names}, but doesn't include the advertised address or a server ID"),
-        };
-        let advice = format!("issue one with `atomix cert server {own}`");
-        Err(self.refuse(&["tls-cert"], &format!("the certificate is {problem}: {advice}")))
-    }
+    address == other || (cfg!(target_os = "linux") && (includes(address, other) || includes(other, address)))
 }
 
 impl Flags {

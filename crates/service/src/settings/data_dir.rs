@@ -101,7 +101,7 @@ fn shell_syntax(path: &str) -> Option<(&'static str, &'static str)> {
 
 /// Returns `false` only if `path` is known to hold no data. A custom storage can use any layout, including a
 /// single file, and the user who runs `atomix config check` may not be allowed to read the directory.
-fn may_hold_data(path: &Path) -> bool {
+pub(super) fn may_hold_data(path: &Path) -> bool {
     let is_clutter = |entry: fs::DirEntry| {
         let name = entry.file_name();
         name == "lost+found" || name.as_encoded_bytes().starts_with(b".")

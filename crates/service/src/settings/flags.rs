@@ -139,7 +139,8 @@ pub struct Flags {
     #[arg(long, value_name = "HOST:PORT", value_parser = http_address)]
     pub http: Option<String>,
     /// Additional host names that callers can use to reach --http without HTTPS. IP addresses, localhost and
-    /// the hosts in --http, --listen and --advertise are always allowed
+    /// the hosts in --http, --listen and --advertise are always allowed. With --tls-ca-key, the server adds
+    /// these names or IP addresses to its certificate, even without --http
     #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
     pub http_host: Vec<String>,
     /// Log level (error, warn, info, debug or trace), or a list of filters such as info,atomix_server=debug
@@ -164,7 +165,7 @@ pub struct Flags {
     #[arg(long, value_name = "DURATION", value_parser = duration, help_heading = "etcd's API")]
     pub etcd_retention: Option<Duration>,
     /// TLS certificate for --etcd-listen, such as the one that your previous etcd server used. Changes to the
-    /// file take effect without a restart [default: that of --tls-cert]
+    /// file take effect without a restart [default: the server's certificate]
     #[arg(long, value_name = "FILE", help_heading = "etcd's API")]
     pub etcd_cert: Option<PathBuf>,
     /// Private key for --etcd-cert
@@ -178,29 +179,39 @@ pub struct Flags {
     /// name
     #[arg(long, value_name = "NAME", help_heading = "etcd's API")]
     pub etcd_default_client: Option<String>,
-    /// Use TLS for all connections, and trust the CA certificates in this file
+    /// Use TLS for all connections, and issue this server's certificate with this private key from
+    /// `atomix cert init`. Anyone who has the key can act as any server or client, so give it only to servers
+    #[arg(long, value_name = "FILE", help_heading = "Security")]
+    pub tls_ca_key: Option<PathBuf>,
+    /// Use TLS for all connections, and trust the CA certificates in this file [default: ca.pem in the
+    /// directory of --tls-ca-key]
     #[arg(long, value_name = "FILE", help_heading = "Security")]
     pub tls_ca: Option<PathBuf>,
-    /// This server's certificate, which must contain its advertised address or its ID. Changes to the file
-    /// take effect without a restart
+    /// This server's certificate, as an alternative to --tls-ca-key. It must contain the server's advertised
+    /// address or its ID. Changes to the file take effect without a restart
     #[arg(long, value_name = "FILE", help_heading = "Security")]
     pub tls_cert: Option<PathBuf>,
     /// Private key for --tls-cert
     #[arg(long, value_name = "FILE", help_heading = "Security")]
     pub tls_key: Option<PathBuf>,
     /// HTTPS certificate for --http, such as one from a public CA. Changes to the file take effect without a
-    /// restart [default: that of --tls-cert]
+    /// restart [default: the server's certificate]
     #[arg(long, value_name = "FILE", help_heading = "Security")]
     pub http_cert: Option<PathBuf>,
     /// Private key for --http-cert
     #[arg(long, value_name = "FILE", help_heading = "Security")]
     pub http_key: Option<PathBuf>,
     /// File with a token that has the `manage` right. A server needs it to join a cluster that has access
-    /// rules but no TLS, or to join at the address of a removed member. You can set ATOMIX_TOKEN instead
+    /// rules but no TLS, or to join with --tls-cert at the address of a removed member. You can set
+    /// ATOMIX_TOKEN instead
     #[arg(long, value_name = "FILE", help_heading = "Security")]
     pub token_file: Option<PathBuf>,
-    /// Refuse to listen on addresses other than loopback without TLS. By default, the server only logs a
-    /// warning
+    /// Allow --listen, --http and --etcd-listen to use addresses other than loopback without TLS. Any process
+    /// that can reach the server can then read, change and delete all data
+    #[arg(long, value_name = "BOOL", help_heading = "Security", value_parser = BoolishValueParser::new(), action = ArgAction::Set)]
+    #[arg(num_args = 0..=1, default_value = "false", default_missing_value = "true")]
+    pub insecure: bool,
+    /// Refuse to start with --insecure or --etcd-default-client, which admit clients without credentials
     #[arg(long, value_name = "BOOL", help_heading = "Security", value_parser = BoolishValueParser::new(), action = ArgAction::Set)]
     #[arg(num_args = 0..=1, default_value = "false", default_missing_value = "true")]
     pub require_auth: bool,

@@ -12,6 +12,7 @@ use std::path::PathBuf;
 use std::sync::LazyLock;
 
 use atomix::Limit;
+use atomix::host::files::{SECRET_AS_PATH, looks_like_secret};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 
@@ -80,6 +81,9 @@ impl LayerValue {
     }
 
     fn check(&self) -> Result {
+        if self.setting.unit() == "FILE" && self.texts.iter().any(|text| looks_like_secret(text.as_ref())) {
+            return Err(invalid!("{}: `{}` {SECRET_AS_PATH}", self.source, self.setting.name()));
+        }
         let Err(error) = FLAGS.clone().try_get_matches_from(self.as_flags()) else { return Ok(()) };
         let choices = self.setting.0.get_possible_values();
         let shown = choices.iter().filter(|choice| !choice.is_hide_set());
@@ -125,6 +129,9 @@ impl Layers {
     /// Reads the configuration file, the environment and the flags, and validates each value individually.
     pub fn read(mut origin: Origin) -> Result<Self> {
         origin.file = origin.file.or_else(|| from_environment("config").map(PathBuf::from));
+        if origin.file.as_deref().is_some_and(looks_like_secret) {
+            return Err(invalid!("`config` {SECRET_AS_PATH}"));
+        }
         let in_file = origin.file.as_deref().map(file::read).transpose()?.unwrap_or_default();
         let line = origin.line.clone();
         // The server's flags are in the matches of the innermost subcommand.
@@ -160,7 +167,7 @@ impl Layers {
     /// Adds a layer that overrides the previous ones.
     ///
     /// `seeds`, `bootstrap` and `join` are alternatives, so setting one of them also discards the conflicting
-    /// settings of the previous layers.
+    /// settings of the previous layers. The same goes for `tls-ca-key` and `tls-cert`.
     fn add(&mut self, layer: Vec<LayerValue>) -> Result {
         for given in &layer {
             given.check()?;
@@ -168,6 +175,8 @@ impl Layers {
                 "join" => self.forget(&[&["bootstrap", "seeds"], &check::FOR_SEEDS]),
                 "bootstrap" => self.forget(&[&check::FOR_JOINING, &["seeds"], &check::FOR_SEEDS]),
                 "seeds" => self.forget(&[&["bootstrap", "join", "as"]]),
+                "tls-ca-key" => self.forget(&[&["tls-cert", "tls-key"]]),
+                "tls-cert" => self.forget(&[&["tls-ca-key"]]),
                 _ => {}
             }
         }

@@ -99,7 +99,7 @@ pub fn limit(text: &str, is_size: bool) -> Result<u64, String> {
 pub fn etcd_address(text: &str) -> Result<String, String> {
     if text.contains("://") {
         return Err(
-            "a URL isn't allowed here: specify an address such as 127.0.0.1:2379 (HTTPS is enabled by --tls-cert)"
+            "a URL isn't allowed here: specify an address such as 127.0.0.1:2379 (with TLS, it serves HTTPS)"
                 .into(),
         );
     }

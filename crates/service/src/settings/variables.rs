@@ -17,8 +17,17 @@ const MAX_SHOWN: usize = 100;
 const WARNINGS: usize = 20;
 
 /// The variables that clients read, without the `ATOMIX_` prefix.
-const CLIENT_VARIABLES: [&str; 8] =
-    ["CLUSTER", "CLUSTER_NAME", "LABEL", "TLS_CA", "TLS_CERT", "TLS_KEY", "TOKEN", "TOKEN_FILE"];
+const CLIENT_VARIABLES: [&str; 9] = [
+    "CLUSTER",
+    "CLUSTER_NAME",
+    "LABEL",
+    "TLS_CA",
+    "TLS_CA_KEY",
+    "TLS_CERT",
+    "TLS_KEY",
+    "TOKEN",
+    "TOKEN_FILE",
+];
 /// The variables that `atomix` commands set for their child processes, plus `URL` for HTTP callers. We don't
 /// warn about these, because a child process that inherits them may itself start a server or a client.
 const OTHERS: [&str; 21] = [

@@ -14,8 +14,12 @@ fn showing(transport: TlsTransport, certificate: &Issued, key: &Issued) -> TlsTr
     let key = current.verifier.provider.key_provider.load_private_key(pem(key).1.key().unwrap()).unwrap();
     let pair = CertifiedKey::new(pem(certificate).0.certificates().unwrap(), key);
     let own = Some((current.holder().unwrap().clone(), Arc::new(pair.into())));
-    *transport.store.current.lock() =
-        Arc::new(Credentials { verifier: current.verifier.clone(), own, chain_expiry: None });
+    *transport.store.current.lock() = Arc::new(Credentials {
+        verifier: current.verifier.clone(),
+        own,
+        chain_expiry: None,
+        issued_at: None,
+    });
     transport
 }
 

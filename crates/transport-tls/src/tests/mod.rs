@@ -4,6 +4,7 @@ mod certificates;
 mod connections;
 mod expiry;
 mod providers;
+mod self_issued;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

@@ -41,8 +41,13 @@ tls:
   enabled: true
   # Defaults to NAME-tls.
   secret: ""
+  # Whether the servers issue their own certificates with `caKey`, instead of using `cert` and `key`. If unset,
+  # they do, unless you changed `cert` or the secret contains the first pod's certificate. `helm template` can't
+  # see the secret, so if you use it with your own certificates, set this to false.
+  selfIssued: null
   # File names in the secret. The pods may share one certificate that lists all their addresses.
   ca: ca.pem
+  caKey: ca.key
   cert: $(POD).pem
   key: $(POD).key
 
@@ -114,7 +119,7 @@ allowUnsafeRollout: false
 # How long the cluster's DNS may return a pod's previous address. A new pod waits this long, plus 5 seconds,
 # before it becomes ready, so this also sets the pause between two servers in a rollout.
 dnsCacheSeconds: 30
-# The cluster's DNS domain. Without TLS, the HTTP API uses it to recognize its full host name.
+# The cluster's DNS domain. The servers need it for the full host names of their services.
 clusterDomain: cluster.local
 # Listen on IPv6 as well as IPv4. Turn this off if the nodes' kernel doesn't support IPv6.
 ipv6: true

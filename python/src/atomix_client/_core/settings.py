@@ -12,6 +12,13 @@ from .loop import log
 
 File: TypeAlias = str | os.PathLike[str]
 
+_FILE_ARGUMENTS = (
+    "`token_file` (ATOMIX_TOKEN_FILE)",
+    "`ca` (ATOMIX_TLS_CA)",
+    "`cert` (ATOMIX_TLS_CERT)",
+    "`key` (ATOMIX_TLS_KEY)",
+)
+
 
 def full_path(path: str) -> str:
     if not isinstance(path, str):
@@ -54,6 +61,22 @@ def parse_urls(given: str | Iterable[str], has_tls: bool) -> list[str]:
     return list(dict.fromkeys(urls))
 
 
+def _existing_file(argument: str, file: File) -> Path:
+    """Returns the absolute path of a credential's file.
+
+    An error names the argument instead of the path, because the value may be the secret itself.
+    """
+    try:
+        path = Path(file).expanduser().absolute()
+        path.stat()
+    except OSError as error:
+        number, reason = error.errno, error.strerror
+    else:
+        return path
+    # Raise outside of the handler, so that the original error and its path don't become the context.
+    raise OSError(number, f"{reason}: {argument} must be the path of a readable file, not its contents")
+
+
 @dataclass(frozen=True)
 class Identity:
     """The access token and TLS context that were loaded at one point in time."""
@@ -69,7 +92,8 @@ class Credentials:
         self, token: str | None, token_file: File | None, tls: tuple[File | None, ...] | None
     ) -> None:
         self._token = token
-        self._files = [Path(it).expanduser().absolute() if it else None for it in (token_file, *(tls or ()))]
+        files = zip(_FILE_ARGUMENTS, (token_file, *(tls or ())), strict=False)
+        self._files = [_existing_file(argument, file) if file else None for argument, file in files]
         self._stamps = self._stamp()
         self._identity = self._load()
 

@@ -1,6 +1,5 @@
 {{/* The pod template of the servers. */}}
 {{- define "atomix.serverPod" -}}
-{{- $name := include "atomix.name" . -}}
 metadata:
   {{- include "atomix.podMetadata" (list . "") | nindent 2 }}
 spec:
@@ -56,7 +55,7 @@ spec:
     - { name: tmp, emptyDir: {} }
     {{- if .Values.tls.enabled }}
     - name: tls
-      secret: { secretName: {{ .Values.tls.secret | default (print $name "-tls") | quote }}, defaultMode: 0440 }
+      secret: { secretName: {{ include "atomix.tlsSecret" . | quote }}, defaultMode: 0440 }
     {{- end }}
     {{- if (.Values.token).secret }}{{ include "atomix.tokenVolume" .Values.token | nindent 4 }}{{ end }}
     {{- with .Values.extraVolumes }}{{ toYaml . | nindent 4 }}{{ end }}

@@ -17,20 +17,33 @@ max-state-memory: {{ include "atomix.quota" . }}
 {{- if (.Values.token).secret }}
 token-file: /etc/atomix/token/token
 {{- end }}
+{{- $selfIssued := include "atomix.selfIssued" . }}
 {{- if .Values.tls.enabled }}
 require-auth: true
 tls-ca: /etc/atomix/tls/{{ .Values.tls.ca }}
+{{- if $selfIssued }}
+tls-ca-key: /etc/atomix/tls/{{ .Values.tls.caKey | default "ca.key" }}
+{{- else }}
 tls-cert: /etc/atomix/tls/{{ .Values.tls.cert }}
 tls-key: /etc/atomix/tls/{{ .Values.tls.key }}
 {{- end }}
+{{- else if not (get (.Values.settings | default dict) "require-auth") }}
+insecure: true
+{{- end }}
 {{- if .Values.http.enabled }}
 http: "{{ $host }}:8700"
-{{- if not .Values.tls.enabled }}
-http-host:
-  {{- range list "" ".$(NS)" ".$(NS).svc" (print ".$(NS).svc." (.Values.clusterDomain | default "cluster.local" | trimSuffix ".")) }}
-  - {{ $name }}-http{{ . }}
-  {{- end }}
 {{- end }}
+{{- /* A self-issued certificate must list the names of the services. Plain HTTP accepts only listed names. */}}
+{{- $services := list }}
+{{- if $selfIssued }}{{ $services = list $name (print $name "-http") }}{{ end }}
+{{- if and .Values.http.enabled (not .Values.tls.enabled) }}{{ $services = list (print $name "-http") }}{{ end }}
+{{- if $services }}
+http-host:
+  {{- range $service := $services }}
+  {{- range list "" ".$(NS)" ".$(NS).svc" (print ".$(NS).svc." ($.Values.clusterDomain | default "cluster.local" | trimSuffix ".")) }}
+  - {{ print $service . | quote }}
+  {{- end }}
+  {{- end }}
 {{- end }}
 {{- end -}}
 
@@ -42,6 +55,10 @@ http-host:
 {{- $isSize := regexMatch "-(bytes|memory|quota)" $setting -}}
 {{- if and $isSize (regexMatch "^[0-9]*\\.[0-9]+([KMGT]iB?|[kMGT]B)$" (toString $value)) -}}
 {{- $value = include "atomix.number" (trimSuffix "B" $value) | float64 | int64 -}}
+{{- end -}}
+{{- /* Without the names of the services in their certificates, clients couldn't reach the servers. */ -}}
+{{- if and (eq $setting "http-host") (include "atomix.selfIssued" $) -}}
+{{- $value = append (get $settings $setting) (include "atomix.text" $value) -}}
 {{- end -}}
 {{- $_ := set $settings $setting $value -}}
 {{- end -}}

@@ -187,6 +187,23 @@ async fn missing_and_mistyped_settings_name_their_variables() {
 }
 
 #[tokio::test]
+async fn a_network_address_without_tls_is_refused_with_the_names_of_the_variables() {
+    for variable in ["ATOMIX_LISTEN", "ATOMIX_HTTP"] {
+        let folder = tempfile::tempdir().unwrap();
+        let mut command = command();
+        command.envs([
+            ("ATOMIX_LISTEN", "127.0.0.1:0"),
+            ("ATOMIX_SEEDS", "127.0.0.1:1"),
+            (variable, "0.0.0.0:0"),
+        ]);
+        let output = command.env("ATOMIX_DATA_DIR", folder.path()).output().await.unwrap();
+        let said = String::from_utf8(output.stderr).unwrap();
+        assert!(!output.status.success());
+        assert!(said.contains("ATOMIX_TLS_CA_KEY") && said.contains("ATOMIX_INSECURE"), "{said}");
+    }
+}
+
+#[tokio::test]
 async fn a_variable_without_effect_gets_one_warning_with_or_without_a_log() {
     let variables = [
         ("ATOMIX_LOG", "debug"),
