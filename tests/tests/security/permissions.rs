@@ -10,10 +10,10 @@ use atomix::{
 use atomix_tests::ClusterExt as _;
 use serde::{Deserialize, Serialize};
 
-type Test<T = ()> = Result<T, Box<dyn std::error::Error>>;
+pub(super) type Test<T = ()> = Result<T, Box<dyn std::error::Error>>;
 
 /// The address of the first server in virtual time.
-const SERVER: &str = "127.0.0.1:8701";
+pub(super) const SERVER: &str = "127.0.0.1:8701";
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Seat;
@@ -27,13 +27,13 @@ impl Seat {
 }
 
 /// One server. Each right has a client of its name, with that right below `/a`.
-struct TlsServer {
-    cluster: Cluster,
-    authority: Authority,
+pub(super) struct TlsServer {
+    pub(super) cluster: Cluster,
+    pub(super) authority: Authority,
 }
 
 impl TlsServer {
-    async fn start(log_rate: u64) -> Test<Self> {
+    pub(super) async fn start(log_rate: u64) -> Test<Self> {
         let authority = Authority::new("test", Validity::days(1))?;
         let files = authority.server(&[SERVER], Validity::days(1))?.files();
         let builder = Cluster::dev(1).registry(Registry::with::<Seat>);
@@ -49,21 +49,21 @@ impl TlsServer {
     }
 
     /// Returns the server's own client, which has all rights.
-    fn superuser(&self) -> Atomix {
+    pub(super) fn superuser(&self) -> Atomix {
         self.cluster.running(0).atomix()
     }
 
-    fn builder(&self, files: TlsFiles) -> AtomixBuilder {
+    pub(super) fn builder(&self, files: TlsFiles) -> AtomixBuilder {
         self.cluster.client_builder().tls(files).recover()
     }
 
-    async fn client(&self, name: &str) -> Test<Atomix> {
+    pub(super) async fn client(&self, name: &str) -> Test<Atomix> {
         Ok(self.builder(self.authority.client(name, Validity::days(1))?.files()).connect([SERVER]).await?)
     }
 }
 
 #[track_caller]
-fn forbidden<T, E: std::fmt::Display>(result: Result<T, E>) {
+pub(super) fn forbidden<T, E: std::fmt::Display>(result: Result<T, E>) {
     let message = result.err().map(|error| error.to_string());
     assert_eq!(message, Some(ResourceError::NotDone(NotDone::Forbidden).to_string()));
 }

@@ -8,7 +8,8 @@ use thiserror::Error;
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum BusError {
-    /// You haven't [opened](super::DistributedMessageBus::open) the bus yet, or the client has stopped.
+    /// You haven't [opened](super::DistributedMessageBus::open) the bus yet, or the client has stopped or
+    /// lost its `write` permission.
     #[error("not done: the bus is not open")]
     NotOpen,
     /// The bus was already opened through this handle or one of its clones. The string is the bus's address.

@@ -39,6 +39,13 @@
 //! working, and requests aren't affected. If the client doesn't recover, it closes the bus when its session
 //! ends.
 //!
+//! # Security
+//!
+//! A bus uses TLS if its client does. Both ends of a connection then need a certificate of the cluster.
+//!
+//! If the cluster has ACL rules, a client needs the `write` permission to open the bus. A client that loses this
+//! permission also loses its session, and its bus closes even if the client recovers.
+//!
 //! # Cancellation
 //!
 //! What happens to a request when you stop waiting for it depends on whether you polled the future that

@@ -40,7 +40,7 @@ pub struct Place {
     /// The address at which other clients can reach this client.
     pub address: String,
     /// A random number that distinguishes this client from any process that later listens on the same
-    /// address.
+    /// address. A caller must present it, so only clients that may write to the bus can learn it.
     pub identity: u64,
     /// The names for which this client has consumers.
     pub names: BTreeSet<String>,

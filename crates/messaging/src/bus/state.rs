@@ -1,13 +1,17 @@
 //! The replicated state of a bus, which is a directory of clients. Each client's registration, called a
 //! *place*, contains its address and the names that it serves. Requests and responses never go through this
 //! state.
+//!
+//! A client accepts a connection only if the caller knows the random identity in its place. The servers show
+//! the places only to clients that have `write` permission, and disconnect a client that loses this permission
+//! while it has a place (A9).
 
 use std::ops::Bound;
 
 use atomix_resource::parts::Watchers;
 use atomix_resource::{
-    Answer, Apply, BadConfiguration, Caller, CommandContext, Content, Context, Deletion, Fact, InstanceId,
-    Participants, QueryContext, Resource, SessionId, Slice,
+    Answer, Apply, BadConfiguration, Caller, CommandContext, Content, Context, Deletion, Fact, Hooks,
+    InstanceId, Participants, QueryContext, Resource, SessionId, Slice,
 };
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
@@ -41,12 +45,22 @@ impl Bus {
         }
         before.is_some()
     }
+
+    fn places_of(&self, session: SessionId) -> impl Iterator<Item = PlaceId> {
+        let from_session = self.places.range((session, InstanceId(0))..).map(|(client, _)| *client);
+        from_session.take_while(move |client| client.0 == session)
+    }
+
+    fn takes_part(&self, session: SessionId) -> bool {
+        self.places_of(session).next().is_some()
+    }
 }
 
 impl Resource for Bus {
     const KIND: &'static str = "std/bus";
     const IS_REMOVED_UNUSED: bool = true;
     const CONFIRMS_DELIVERY: bool = true;
+    const HOOKS: Hooks<Self> = Hooks { takes_part: Some(Self::takes_part), ..Hooks::NONE };
     type Operations = BusOperations;
     type Configuration = ();
     type Event = BusEvent;
@@ -56,9 +70,7 @@ impl Resource for Bus {
     }
 
     fn session_ended(&mut self, cx: &mut Context<'_>, session: SessionId) -> Slice {
-        let of_session = self.places.range((session, InstanceId(0))..).map(|(client, _)| *client);
-        let gone: Vec<PlaceId> =
-            of_session.take_while(|client| client.0 == session).take(PER_ENTRY).collect();
+        let gone: Vec<PlaceId> = self.places_of(session).take(PER_ENTRY).collect();
         for client in &gone {
             self.set(cx, *client, None);
         }

@@ -102,6 +102,12 @@ pub struct Hooks<R: Resource> {
     /// A resource type that sets `holdable` needs this hook if its requests wait in
     /// [`Grants`](crate::grant::Grants).
     pub presence_changed: Option<fn(&mut R, &mut Context<'_>)>,
+    /// Returns whether a session takes part in a resource whose clients act without sending commands, as on a
+    /// message bus. The session may continue only while its client has [`Resource::RIGHT`].
+    ///
+    /// The state of such a resource tells a client how to take part, so read permission allows only the
+    /// commands that [free](Resource::COMMANDS_THAT_FREE) something.
+    pub takes_part: Option<fn(&R, SessionId) -> bool>,
     /// Decodes the state from a stream, in place of [`Resource::restore`]. Set this to [`Hooks::IN_PIECES`]
     /// if the state can be large.
     pub read_in_pieces: Option<ReadInPieces<R>>,
@@ -133,6 +139,7 @@ impl<R: Resource> Hooks<R> {
         queue_gauges: |_, _| None,
         holdable: None,
         presence_changed: None,
+        takes_part: None,
         read_in_pieces: None,
     };
 

@@ -42,6 +42,8 @@ pub(super) enum Instruction {
     Answer(Asker, End),
     /// Tell a caller that none of its requests for this name are still queued.
     Ready(u64, Arc<str>),
+    /// Close the bus, because the cluster no longer lets this client register.
+    Close,
 }
 
 /// An unfinished request that the application sent.
@@ -71,6 +73,7 @@ pub(super) struct Driver {
     pub(super) answers: BTreeMap<u64, PendingRequest>,
     /// The time when we wake all consumers if some requests still haven't been picked up.
     pub(super) pickup_deadline: Option<Duration>,
+    pub(super) is_closing: bool,
 }
 
 enum Event {
@@ -79,12 +82,13 @@ enum Event {
 }
 
 impl Driver {
-    /// Runs until the application drops the bus, the client stops, or the bus is deleted.
+    /// Runs until the application drops the bus, the client stops or loses its permission, or the bus is
+    /// deleted.
     pub(super) async fn run(mut self, mut instructions: mpsc::UnboundedReceiver<Instruction>) {
         let mut change = pin!(next(self.view.clone(), self.view.changes()));
         let mut alarm = pin!(sleep_until(self.begin));
         let mut events = Vec::new();
-        loop {
+        while !self.is_closing {
             let limit = self.core.next_limit().into_iter().chain(self.pickup_deadline).min();
             let limit = limit.map(|at| self.begin + at);
             // Most deadlines are canceled before they are due, so never postpone a pending timer. An
@@ -186,6 +190,7 @@ impl Driver {
             }
             Event::Instruction(Instruction::Ready(caller, name)) => self.core.ready(caller, &name),
             Event::Instruction(Instruction::Answer(asker, end)) => self.core.answer(now, asker, end),
+            Event::Instruction(Instruction::Close) => self.is_closing = true,
         }
     }
 

@@ -4,7 +4,7 @@
 use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Weak};
 
-use atomix_resource::{Handle, Renewal, Renewing, ResourceError, Session, View, keep_trying};
+use atomix_resource::{Handle, NotDone, Renewal, Renewing, ResourceError, Session, View, keep_trying};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
@@ -90,10 +90,19 @@ impl Renewal for BusInner {
             if !opened.handle.recovered().await {
                 return false;
             }
+            if !opened.is_open() {
+                return true;
+            }
             // Don't use `show`, which waits for all other clients. An unresponsive one would delay this
             // client's recovery.
             let shown = opened.with_place(|show| opened.handle.reserved().command(show)).await;
-            shown.err().is_none_or(|error| error == ResourceError::Deleted || error.is_denied())
+            match shown {
+                Err(ResourceError::NotDone(NotDone::Forbidden)) => {
+                    _ = opened.instructions.send(Instruction::Close);
+                    true
+                }
+                shown => shown.err().is_none_or(|error| error == ResourceError::Deleted || error.is_denied()),
+            }
         })
     }
 }

@@ -221,6 +221,7 @@ impl DistributedMessageBus {
             places: OrdMap::new(),
             answers: BTreeMap::new(),
             pickup_deadline: None,
+            is_closing: false,
         };
         tokio::spawn(driver.run(received));
         let address = attachment.address.clone();

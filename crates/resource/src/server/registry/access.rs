@@ -103,13 +103,21 @@ impl Registry {
         counted.and_then(|prefix| self.state.below.get(prefix)).copied().unwrap_or(0)
     }
 
+    /// Returns the permission that a session's client needs to keep using a resource that it has open (A2).
+    fn right_to_stay(&self, session: SessionId, slot: &Slot) -> Right {
+        let kind = slot.machine.takes_part(session).then(|| self.kinds.get(slot.kind)).flatten();
+        kind.map_or(Right::Read, |kind| kind.right)
+    }
+
     /// Returns whether an action is allowed. `may` reports whether the client has a permission at a path.
     fn allows_action(&self, may: impl Fn(Right, &str) -> bool, action: Action<'_>) -> bool {
         match action {
             Action::Connect => true,
             Action::Command(session, body) => self.allows_body(may, session, body, false),
             Action::Query(session, body) => self.allows_body(may, session, body, true),
-            Action::Events(session) => self.opened_by(session).all(|slot| may(Right::Read, &slot.path)),
+            Action::Events(session) => {
+                self.opened_by(session).all(|slot| may(self.right_to_stay(session, slot), &slot.path))
+            }
             // This covers `Manage` and any action that is added in the future.
             _ => may(Right::Manage, "/"),
         }
@@ -129,8 +137,7 @@ impl Registry {
         // An operation on a deleted resource is harmless, because its response only reports the deletion.
         let Some(slot) = self.state.resources.get(&resource) else { return true };
         let Some(kind) = self.kinds.get(slot.kind) else { return false };
-        let reads = is_query || kind.is_for_readers(operation.number);
-        may(if reads { Right::Read } else { kind.right }, &slot.path)
+        may(kind.right_for(operation.number, is_query), &slot.path)
     }
 
     /// Returns whether an encoded command or query is allowed. `may` reports whether the client has a

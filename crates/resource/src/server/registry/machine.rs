@@ -76,6 +76,7 @@ pub(crate) trait Machine: Any + Send + Sync {
     fn cluster_restored(&mut self, first: Index, skipped: u64);
     fn is_idle(&self) -> bool;
     fn participants(&self, list: &mut Participants);
+    fn takes_part(&self, session: SessionId) -> bool;
     fn has_written(&self, command: u16) -> bool;
     fn held_tokens(&self) -> Option<Vec<Index>>;
     fn judge_token(&self, token: Index) -> Option<Result<(), FenceRefusal>>;
@@ -139,6 +140,10 @@ impl<R: Resource> Machine for R {
 
     fn participants(&self, list: &mut Participants) {
         run::<R, _>(|| Resource::participants(self, list));
+    }
+
+    fn takes_part(&self, session: SessionId) -> bool {
+        R::HOOKS.takes_part.is_some_and(|takes_part| takes_part(self, session))
     }
 
     fn has_written(&self, command: u16) -> bool {
@@ -265,6 +270,8 @@ pub(crate) struct Kind {
     pub(crate) close: Option<u16>,
     pub(crate) right: Right,
     for_readers: &'static [u16],
+    /// The only operations that read permission allows, if the type hides its state from readers.
+    only_for_readers: Option<&'static [u16]>,
     in_transactions: &'static [u16],
     pub(crate) checks_first: &'static [u16],
     /// The numbers and names of the type's commands and queries.
@@ -317,6 +324,15 @@ impl Kind {
         self.close == Some(number) || self.for_readers.contains(&number)
     }
 
+    /// Returns the permission that a client needs for a command or query.
+    pub(crate) fn right_for(&self, number: u16, is_query: bool) -> Right {
+        let reads = match self.only_for_readers {
+            Some(allowed) => self.close == Some(number) || allowed.contains(&number),
+            None => is_query || self.is_for_readers(number),
+        };
+        if reads { Right::Read } else { self.right }
+    }
+
     /// Returns whether this operation is allowed in a transaction.
     pub(crate) fn is_for_transactions(&self, number: u16) -> bool {
         if is_user_defined(self.name) {
@@ -349,6 +365,7 @@ impl Kind {
             close,
             right,
             for_readers,
+            only_for_readers: R::HOOKS.takes_part.map(|_| R::COMMANDS_THAT_FREE),
             in_transactions: R::Operations::FLAGGED.in_transactions,
             checks_first: R::Operations::FLAGGED.checks_first,
             names: R::Operations::NAMES,
