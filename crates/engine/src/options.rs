@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use atomix_protocol::access::Limit;
 use atomix_protocol::upgrade::Hold;
-use atomix_protocol::{Address, BootNonce, ClusterId, Incarnation, MemberKind, limits};
+use atomix_protocol::{Address, BootNonce, ClusterId, Incarnation, Index, LocalTime, MemberKind, limits};
 
 use crate::admission::origin::Origin;
 use crate::autopilot::AutopilotOptions;
@@ -104,6 +104,9 @@ pub struct Options {
     pub fresh_incarnation: Incarnation,
     /// The cluster ID to use if this server forms a new cluster. The driver chooses it randomly.
     pub fresh_cluster: ClusterId,
+    /// The number that the wall clock stood for at a local time. It grows by one per millisecond, and a new
+    /// cluster's IDs and fencing tokens start from it. If this is `None`, they start from the log index.
+    pub clock_number: Option<(Index, LocalTime)>,
     /// Identifies this process. The driver chooses it randomly on every start.
     pub boot_nonce: BootNonce,
     /// The seed for all random delays. The driver chooses it randomly.
@@ -153,6 +156,7 @@ impl Options {
             program: 0,
             fresh_incarnation: Incarnation(0),
             fresh_cluster: ClusterId(0),
+            clock_number: None,
             boot_nonce: BootNonce(0),
             seed: 0,
         }

@@ -167,6 +167,8 @@ features! {
     EvenShares: "(0.1.6 even shares)", V0_1_6, Registry;
     /// The leader may enable the default memory quota, which it does as soon as the state is below that quota.
     DefaultQuota: "(0.2.0 default quota)", V0_2_0, Registry;
+    /// The leader can make the numbers of log entries [skip](crate::skip) ahead of their log indexes.
+    Skips: "(0.2.0 skips)", V0_2_0, Registry;
 }
 
 /// Returns the oldest release that supports every feature for which `is_on` returns `true`, or `None` if
@@ -203,6 +205,8 @@ pub enum Record {
     Quota,
     /// The last day on which the cluster had a member with an ephemeral disk (U9).
     Ephemeral,
+    /// A [skip](crate::skip) in the numbers of log entries (L33).
+    Skip,
 }
 
 impl Record {
@@ -216,6 +220,7 @@ impl Record {
             Record::Wait => "(wait) ",
             Record::Quota => "(quota) ",
             Record::Ephemeral => "(ephemeral) ",
+            Record::Skip => "(skip) ",
         }
     }
 

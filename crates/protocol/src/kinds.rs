@@ -75,3 +75,4 @@ pub(crate) const SPARE_INVITATION: u8 = 80;
 pub(crate) const SPARE: u8 = 81;
 pub(crate) const LEADER_ANNOUNCEMENT: u8 = 82;
 pub(crate) const ADDRESS_REPORT: u8 = 83;
+pub(crate) const SKIP: u8 = 84;

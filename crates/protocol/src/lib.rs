@@ -99,6 +99,8 @@ pub mod session;
 pub mod setup;
 pub mod sizes;
 #[doc(hidden)]
+pub mod skip;
+#[doc(hidden)]
 pub mod slow_call;
 #[doc(hidden)]
 pub mod spares;

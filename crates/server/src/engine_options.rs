@@ -1,17 +1,22 @@
 //! Validates a server's options, and converts them into options for the engine.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use atomix_engine::{AutopilotOptions, Options};
 use atomix_protocol::access::Limit;
 use atomix_protocol::autopilot::{SEEDS, ZONE_BYTES};
 use atomix_protocol::nameplate::parse_name;
-use atomix_protocol::{BootNonce, ClusterId, Incarnation, MemberKind, limits, oversize};
+use atomix_protocol::{BootNonce, ClusterId, Incarnation, Index, MemberKind, limits, oversize};
 use atomix_transport::Transport;
 
 use crate::server::{descriptors_for_links, random_u64, random_u128};
 use crate::{ServerError, ServerOptions};
+
+/// The start of 2026, in Unix time.
+const EPOCH: Duration = Duration::from_secs(1_767_225_600);
+/// The number for a date after 2060. A clock that is far ahead must leave room for IDs below 2^53.
+const LATEST: u64 = 1 << 40;
 
 /// Checks that the options specify exactly one way to find a cluster: seeds, a bootstrap list or a join list.
 ///
@@ -185,6 +190,7 @@ pub(crate) fn engine_options(
         memory.map(|bytes| bytes / limits::MEMORY_PER_STATE).filter(|bytes| *bytes > 0);
     engine.fresh_incarnation = Incarnation(random_u128(host)?);
     engine.fresh_cluster = ClusterId(random_u128(host)?);
+    engine.clock_number = host.wall_clock().and_then(clock_number).map(|number| (number, host.now()));
     engine.boot_nonce = BootNonce(random_u64(host)?);
     engine.seed = match options.seed {
         Some(seed) => seed,
@@ -192,6 +198,13 @@ pub(crate) fn engine_options(
     };
     engine.raft.validate().map_err(|error| ServerError::Settings(error.to_string()))?;
     Ok(engine)
+}
+
+/// Returns the number from which a new cluster starts at `time`, which is the milliseconds since [`EPOCH`].
+/// An earlier cluster hasn't reached that number unless it averaged 1,000 entries per second (L33).
+fn clock_number(time: SystemTime) -> Option<Index> {
+    let millis = time.duration_since(UNIX_EPOCH + EPOCH).ok()?.as_millis();
+    Some(Index(u64::try_from(millis).map_or(LATEST, |millis| millis.min(LATEST))))
 }
 
 /// Validates the configured limits, and caps the connection limit at what `links` and the process's file
@@ -210,4 +223,18 @@ pub(crate) fn engine_limits(
     let max = limits.entry(Limit::AllConnections).or_insert(Limit::AllConnections.default_value());
     *max = (*max).min(links.min(descriptors_for_links()) as u64);
     Ok(limits)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn l33_no_clock_pushes_ids_past_53_bits() {
+        let at = |seconds| clock_number(UNIX_EPOCH + Duration::from_secs(seconds));
+        assert_eq!([at(0), at(EPOCH.as_secs() + 2)], [None, Some(Index(2_000))]);
+        for year in [2061, 2100, 9999, 300_000_000] {
+            assert_eq!(at((year - 1970) * 31_557_600), Some(Index(1 << 40)), "{year}");
+        }
+    }
 }

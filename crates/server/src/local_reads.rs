@@ -20,8 +20,8 @@ const SWEEP_AT_LEAST: usize = 64;
 pub struct MachineReader(mpsc::Sender<Request>);
 
 impl MachineReader {
-    /// Waits until the server has applied the log entry at index `from`, and then calls `read` with the index
-    /// of the last applied entry and the state machine.
+    /// Waits until the server has applied the log entry with the number `from`, and then calls `read` with
+    /// the number of the last applied entry and the state machine.
     ///
     /// Returns the result of `read`. Returns `None` if the server has stopped, if the leader hasn't given the
     /// server a copy of the state, or if `read` panicked.
@@ -75,7 +75,7 @@ impl<T: Send, F: FnOnce(Index, &dyn StateMachine) -> T + Send> Read for Pending<
 /// The local reads that the event loop has yet to run.
 pub(crate) struct LocalReads {
     pub(crate) requests: mpsc::Receiver<Request>,
-    /// The waiting reads, ordered by the log index that they need and then by arrival.
+    /// The waiting reads, ordered by the position that they need and then by arrival.
     waiting: BTreeMap<(Index, u64), Box<dyn Read>>,
     arrived: u64,
     /// Abandoned reads are removed when `waiting` reaches this size. The threshold is at least twice the size
@@ -112,9 +112,12 @@ impl LocalReads {
         if engine.lacks_copy() {
             return self.waiting.clear();
         }
-        let (applied, _) = engine.table().applied();
-        while let Some(first) = self.waiting.first_entry().filter(|first| first.key().0 <= applied) {
-            first.remove().run(applied, engine.machine());
+        let table = engine.table();
+        let (applied, number) = (table.applied().0, table.applied_number());
+        let reached =
+            self.waiting.extract_if(..=(number, u64::MAX), |(from, _), _| table.index_for(*from) <= applied);
+        for (_, read) in reached {
+            read.run(number, engine.machine());
         }
     }
 }

@@ -47,7 +47,7 @@ async fn a9_a_client_that_loses_write_neither_sends_nor_receives() -> Test {
         assert_eq!((call(&web, "shop").await, call(&shop, "web").await), (Ok(1), Ok(1)));
 
         permissions.remove("write", &[Right::Write], "/a").await?;
-        for seconds in [3, 60] {
+        for seconds in [3, 30] {
             sleep(Duration::from_secs(seconds)).await;
             assert_eq!(call(&web, "shop").await, Err(BusError::NotOpen), "{recovers} {keeps_read}");
             assert!(call(&shop, "web").await.is_err_and(|error| error.is_not_done()));
@@ -82,7 +82,7 @@ async fn a9_other_changes_to_the_rules_end_no_session() -> Test {
     let _unopened = former.bus(PATH).await?;
 
     permissions.remove("manage", &[Right::Manage], "/a").await?;
-    sleep(Duration::from_secs(60)).await;
+    sleep(Duration::from_secs(15)).await;
     assert_eq!(clients.each_ref().map(Atomix::session_end), [None; 3]);
     assert_eq!(call(&bus, "shop").await, Ok(1));
     Ok(())

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, BufReader, Seek};
 use std::os::unix::fs::FileExt;
 
-use atomix_protocol::{ClusterTime, ResourceId};
+use atomix_protocol::{ClusterTime, Index, ResourceId};
 use atomix_resource::{RestoreError, Stored, StoredResource, stored_resources_with_ids};
 use atomix_session::table::Restored;
 
@@ -18,6 +18,8 @@ pub struct Contents {
     /// The cluster time of the backup's last log entry. Compare the deadlines in the resources with this
     /// time.
     pub now: ClusterTime,
+    /// The number of the backup's last log entry, from which IDs and fencing tokens are derived.
+    pub number: Index,
     /// The resources, sorted by path.
     pub resources: Vec<StoredResource>,
 }
@@ -46,10 +48,10 @@ impl Contents {
         let header = Header::read_checked(&mut input)?;
         let start = input.stream_position()? - header.meta.size;
         input.seek(io::SeekFrom::Start(start))?;
-        let part = Restored::find_machine(&mut input, header.meta.size).map_err(unreadable)?;
+        let (part, number) = Restored::find_machine(&mut input, header.meta.size).map_err(unreadable)?;
         let registry = Stored::new(move |offset, buffer| file.read_exact_at(buffer, start + offset), part);
         let (ids, resources) =
             stored_resources_with_ids(registry, under).map_err(unreadable)?.into_iter().unzip();
-        Ok((Contents { now: header.meta.time, header, resources }, ids))
+        Ok((Contents { now: header.meta.time, number, header, resources }, ids))
     }
 }

@@ -116,6 +116,10 @@ impl Host for ServerSide {
         if state.condition == Condition::Frozen { state.since } else { self.host.now() }
     }
 
+    fn wall_clock(&self) -> Option<std::time::SystemTime> {
+        self.host.wall_clock()
+    }
+
     fn jumps(&self) -> Jumps {
         self.host.jumps()
     }

@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::Arc;
 use std::task::{Wake, Waker};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use atomix_host::{Blocking, Host, Jumps, LocalTime, Step, System};
 use tokio::runtime::Handle;
@@ -32,6 +32,11 @@ impl Host for PausedHost {
         // Enter the runtime to read its clock, because the application may check a guard from any thread.
         let _runtime = self.runtime.enter();
         LocalTime::ZERO + self.boot.elapsed()
+    }
+
+    /// The real date would give every run of a test different IDs and fencing tokens.
+    fn wall_clock(&self) -> Option<SystemTime> {
+        None
     }
 
     fn jumps(&self) -> Jumps {

@@ -14,7 +14,7 @@ use crate::{Error, Index};
 ///
 /// The local copy reflects only committed commands, but it may be stale. After a restart, it starts from the
 /// server's latest snapshot, so it can be older than what you read before. To make sure that you see one of
-/// your own writes, pass that write's log index to [`read_from`](LocalReader::read_from).
+/// your own writes, pass that write's index to [`read_from`](LocalReader::read_from).
 ///
 /// ```
 /// # #[cfg(feature = "tcp")]
@@ -51,6 +51,8 @@ impl LocalReader {
 
     /// Waits until the replica has applied the log entry at `index`, and then returns its copy of the
     /// resource at `path`.
+    ///
+    /// `index` is the entry's number, as in a write's version or [`LocalState::index`].
     ///
     /// You should wrap this call in a timeout, because a replica that is cut off from the cluster never
     /// receives the entry.
@@ -90,7 +92,7 @@ pub struct LocalState<R> {
 }
 
 impl<R: Resource> LocalState<R> {
-    /// Returns the index of the last log entry that the replica had applied when this copy was taken.
+    /// Returns the number of the last log entry that the replica had applied when this copy was taken.
     #[must_use]
     pub fn index(&self) -> Index {
         self.index

@@ -52,8 +52,8 @@ Columns of the report, which counts the file's lines for each resource:
   new          Lines whose data wasn't in the cluster yet.
   same         Lines whose data was already in the cluster.
   overwritten  Lines that replaced different data, because of --overwrite.
-  skipped      Lines that were left out, because of --skip-existing or because a task's key
-               was already in use.
+  skipped      Lines that were left out, because of --skip-existing, because their TTL has passed
+               since the export, or because a task's key was already in use.
   conflicts    Lines that conflict with the data in the cluster.
 
 Exits with 2 if the file is invalid, and with 1 if it conflicts with data in the cluster. In both
@@ -82,6 +82,10 @@ pub(crate) struct Import {
     /// Add the file's tasks even to queues that already have tasks
     #[arg(long)]
     pub(crate) append: bool,
+    /// Give entries the TTLs that they had in the export, instead of subtracting the export's age. This
+    /// brings back entries that have expired since
+    #[arg(long)]
+    pub(crate) keep_ttls: bool,
     /// Don't advance this cluster's fencing tokens and IDs past those of the exported cluster
     #[arg(long)]
     pub(crate) allow_lower_tokens: bool,

@@ -43,7 +43,7 @@ pub(crate) async fn run(args: &Export) -> Result {
         Some(backup) => (seekable(backup)?, backup.as_path()),
         None => (download(&args.cluster).await?, Path::new("the state of the cluster")),
     };
-    let (Contents { header, now, resources }, ids) =
+    let (Contents { header, now, number, resources }, ids) =
         Contents::read_with_ids(file, &args.path).map_err(|error| backup::refused(source, error))?;
     if resources.is_empty() {
         let place = if args.from.is_some() {
@@ -60,7 +60,7 @@ pub(crate) async fn run(args: &Export) -> Result {
         format: FORMAT,
         path: args.path.clone(),
         cluster: header.cluster().to_string(),
-        index: header.index().0,
+        index: number.0,
         time: header
             .time()
             .and_then(|time| jiff::Timestamp::try_from(time).ok())

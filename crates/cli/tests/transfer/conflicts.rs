@@ -123,6 +123,7 @@ async fn a_later_export_with_equal_items_is_another_import() {
 async fn an_export_names_what_it_leaves_out_and_an_import_keeps_ids_rising() {
     let ((source, first), (_target, second)) = tokio::join!(served(), served());
     let atomix = client(&source).await;
+    assert!(atomix.skip_past(atomix::Index(1 << 40)).await.expect("a response"));
     let number = atomix.long("/team/count").await.expect("a number");
     for _ in 0..100 {
         number.add_and_get(1).await.expect("a sum");
@@ -133,13 +134,13 @@ async fn an_export_names_what_it_leaves_out_and_an_import_keeps_ids_rising() {
     let export = first.run("export team/").await;
     export.check(0, &["/team/lock (lock)"]);
     // The index of a cluster that was restored.
-    second.write("far", export.out.replace(r#""index":"#, r#""index":220000000000"#));
+    second.write("far", export.out.replace(r#""index":"#, r#""index":22"#));
     second
         .run("import far")
         .await
         .check(1, &["/team/lock", "--allow-lower-tokens", "is safe only if", "atomix restore"]);
     second.run("import far --to /other --allow-lower-tokens").await.check(0, &[]);
-    second.run("import plain --to /other").await.check(0, &["empty entries"]);
+    second.run("import plain --to /other").await.check(0, &["raise this cluster's IDs"]);
     assert_eq!(second.out("list").await, "/other/count\tlong\n");
     let next: u64 = second.out("ids next /other/ids").await.trim().parse().expect("an id");
     assert!(next > last, "{next} after {last}");

@@ -1,5 +1,6 @@
 //! Tests importing files that have different encodings or line endings, contain errors, or are out of date.
 
+use super::import;
 use crate::support::servers::served;
 
 const HEADER: &str = r#"{"type":"export","format":1,"path":"/","cluster":"c","index":1}"#;
@@ -62,12 +63,46 @@ async fn a_fault_in_the_last_line_imports_nothing() {
 }
 
 #[tokio::test]
-async fn an_old_export_warns_of_entries_that_would_have_expired() {
+async fn a_ttl_counts_from_the_export() {
+    const MINUTE: u64 = 60_000;
     let (_cluster, shell) = served().await;
-    let header = HEADER.replace('}', r#","time":"2020-01-01T00:00:00Z"}"#);
-    let expiring = r#"{"type":"value","path":"/v","value":1,"ttl_ms":60000}"#;
-    shell.write("input", [&header, GOOD, expiring, r#"{"type":"end"}"#].join("\n"));
-    shell.run("import input --dry-run").await.check(0, &["1 of the entries would have expired"]);
+    let export = |time: Option<jiff::Timestamp>| {
+        let dated = |time| HEADER.replace('}', &format!(r#","time":"{time}"}}"#));
+        let mut lines = vec![time.map_or(HEADER.into(), dated)];
+        for (name, ttl_ms) in [("short", 5 * MINUTE), ("long", 60 * MINUTE)] {
+            let rest = format!(r#""value":"{name}","ttl_ms":{ttl_ms}"#);
+            lines.push(format!(r#"{{"type":"map","path":"/map","key":"{name}",{rest}}}"#));
+            lines.push(format!(r#"{{"type":"multimap","path":"/multimap","key":"{name}",{rest}}}"#));
+            lines.push(format!(r#"{{"type":"set","path":"/set",{rest}}}"#));
+            lines.push(format!(r#"{{"type":"value","path":"/{name}",{rest}}}"#));
+        }
+        [&lines.join("\n"), GOOD, r#"{"type":"end"}"#].join("\n")
+    };
+    let minutes_left = async |path: &str| {
+        let lines = shell.out(&format!("export {path}")).await;
+        let ttl = |line| serde_json::from_str::<serde_json::Value>(line).expect("JSON")["ttl_ms"].as_u64();
+        let mut minutes = Vec::from_iter(lines.lines().filter_map(ttl).map(|ms| (ms + MINUTE / 2) / MINUTE));
+        minutes.sort_unstable();
+        minutes
+    };
+    let ten_minutes = jiff::SignedDuration::from_mins(10);
+    let old = export(Some(jiff::Timestamp::now() - ten_minutes));
+    assert_eq!(import(&shell, &old, "--to /aged --dry-run", 0).await, [5, 0, 0, 4, 0]);
+    // An expired entry neither conflicts with a newer one nor replaces it.
+    shell.out("map put /aged/map short newer").await;
+    shell.run("import input --to /aged").await.check(0, &["4 of the entries expired", "--keep-ttls"]);
+    assert_eq!(import(&shell, &old, "--to /aged --overwrite", 0).await, [0, 5, 0, 4, 0]);
+    assert_eq!(shell.out("map get /aged/map short").await, "newer\n");
+    assert_eq!(minutes_left("/aged").await, [50; 4]);
+
+    // Old releases didn't record the time of an export, and a time in the future comes from a wrong clock.
+    let future = export(Some(jiff::Timestamp::now() + ten_minutes));
+    for (lines, to, flag) in
+        [(old, "/kept", "--keep-ttls"), (export(None), "/undated", ""), (future, "/future", "")]
+    {
+        assert_eq!(import(&shell, &lines, &format!("--to {to} {flag}"), 0).await, [9, 0, 0, 0, 0], "{to}");
+        assert_eq!(minutes_left(to).await, [5, 5, 5, 5, 60, 60, 60, 60], "{to}");
+    }
 }
 
 #[tokio::test]

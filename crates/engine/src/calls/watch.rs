@@ -25,7 +25,7 @@ const MAX_KEPT: usize = 16;
 /// Identifies where a call came from.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Caller {
-    /// The index of the entry that the call applies or, for a query, of the last applied entry.
+    /// The number of the entry that the call applies or, for a query, of the last applied entry.
     pub(crate) index: Index,
     pub(crate) session: Option<SessionId>,
     pub(crate) link: Option<LinkId>,

@@ -44,22 +44,23 @@ pub(super) struct Calls {
 }
 
 enum Running {
-    Entry(Entry),
+    /// An entry and its number.
+    Entry(Entry, Index),
     Query(Caller),
 }
 
 impl Running {
     fn caller(&self, leader: Option<&Leader>) -> Caller {
-        let entry = match self {
+        let (entry, number) = match self {
             Running::Query(caller) => return *caller,
-            Running::Entry(entry) => entry,
+            Running::Entry(entry, number) => (entry, *number),
         };
         let session = match SessionEntry::decode(&entry.payload) {
             Ok(SessionEntry::Command(header, _)) if entry.kind == EntryKind::Session => Some(header.session),
             _ => None,
         };
         let link = leader.zip(session).and_then(|(leader, session)| leader.link_of(session));
-        Caller { index: entry.id.index, session, link }
+        Caller { index: number, session, link }
     }
 }
 
@@ -102,7 +103,7 @@ impl Engine {
             return;
         }
         match (running, outcome) {
-            (Running::Entry(entry), Outcome::Applied(effects)) => {
+            (Running::Entry(entry, _), Outcome::Applied(effects)) => {
                 self.on_applied(entry.id.index, effects, took, clock)
             }
             (Running::Query(_), Outcome::Answered(body)) if let Some(query) = self.calls.query.take() => {
@@ -156,7 +157,7 @@ impl Engine {
         if self.node.stop_if_unsupported(&entry) {
             return None;
         }
-        self.calls.running = Some(Running::Entry(entry.clone()));
+        self.calls.running = Some(Running::Entry(entry.clone(), self.node.table.number_of(entry.id.index)));
         Some(Work::Apply(entry, core::mem::take(&mut self.calls.effects)))
     }
 
@@ -173,7 +174,7 @@ impl Engine {
             return None;
         };
         let (session, body) = (query.read.session, query.read.query.clone());
-        let caller = Caller { index: self.node.applied().0, session: Some(session), link: Some(link) };
+        let caller = Caller { index: self.node.applied_number(), session: Some(session), link: Some(link) };
         self.calls.running = Some(Running::Query(caller));
         self.calls.query = Some(query);
         Some(Work::Answer(session, body))

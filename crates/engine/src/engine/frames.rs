@@ -12,7 +12,7 @@ use atomix_protocol::read_index::{ReadIndexReply, ReadIndexRequest};
 use atomix_protocol::relay::RelayFrame;
 use atomix_protocol::setup::Setup;
 use atomix_protocol::upgrade::UpgradeAction;
-use atomix_protocol::{LinkId, backup_report};
+use atomix_protocol::{LinkId, backup_report, skip};
 use atomix_raft::Role;
 use atomix_session::Action;
 use bytes::Bytes;
@@ -28,6 +28,7 @@ use crate::connections::{
 use crate::copies::digests::DIGEST_INTERVAL;
 use crate::forming::{bootstrap, joining};
 use crate::input::Input;
+use crate::leader::Leader;
 use crate::members::fitness;
 use crate::node::Node;
 use crate::node::links::{LinkStage, PROBE_EVERY};
@@ -150,13 +151,9 @@ impl Engine {
         } else if is_client && Setup::is_request(bytes) {
             setup::on_request(node, &self.members.presences, id);
         } else if is_client && let Some(action) = UpgradeAction::decode(bytes) {
-            match (access::authorize(node, id, Action::Manage), &mut self.leader) {
-                (Err(denial), _) => access::deny(node, id, denial),
-                (Ok(()), Some(leader)) if node.is_established() => {
-                    leader.on_upgrade_request(node, id, action)
-                }
-                (Ok(()), _) => node.respond(id, node.not_leader()),
-            }
+            self.as_administrator(id, |leader, node| leader.on_upgrade_request(node, id, action));
+        } else if is_client && let Some(past) = skip::decode(bytes) {
+            self.as_administrator(id, |leader, node| leader.on_skip_request(node, id, past));
         } else if is_client && atomix_protocol::spares::is_mark(bytes) {
             spares::on_mark(node, self.leader.as_mut(), id);
         } else if is_client && backup_report::is_frame(bytes) {
@@ -189,6 +186,16 @@ impl Engine {
             return crate::reports::elections::on_frame(node, id, bytes);
         }
         true
+    }
+
+    /// Passes a request that needs the `manage` permission at `/` to the leader, or redirects its client.
+    fn as_administrator(&mut self, id: LinkId, request: impl FnOnce(&mut Leader, &mut Node)) {
+        let node = &mut self.node;
+        match (access::authorize(node, id, Action::Manage), &mut self.leader) {
+            (Err(denial), _) => access::deny(node, id, denial),
+            (Ok(()), Some(leader)) if node.is_established() => request(leader, node),
+            (Ok(()), _) => node.respond(id, node.not_leader()),
+        }
     }
 
     /// Handles a message from a server that was started from seeds. Returns `false` if the message isn't

@@ -117,6 +117,7 @@ pub(super) fn waits_for_state(node: &Node, id: LinkId, bytes: &Bytes) -> bool {
             node.lacks_rules()
                 || UpgradeAction::decode(bytes).is_some()
                 || atomix_protocol::backup_report::is_frame(bytes)
+                || atomix_protocol::skip::decode(bytes).is_some()
         }
         Err(_) => ChecksumRequest::decode(bytes).is_some() || ChecksumReport::decode(bytes).is_some(),
     }

@@ -110,9 +110,8 @@ impl Leader {
     /// Attaches a connection to an existing session, and resumes the delivery of the session's events.
     pub(crate) fn attach(&mut self, node: &mut Node, id: LinkId, attach: &Attach) {
         let session = attach.session;
-        // A session's ID is the index of the entry that opened it.
-        let (applied, _) = node.table.applied();
-        if applied < Index(session.0) {
+        // A session's ID is the number of the entry that opened it.
+        if node.table.applied_number() < Index(session.0) {
             // A newer leader, which this server hasn't heard of yet, opened the session. Redirect the client
             // rather than wrongly report that its session ended.
             return node.respond(id, ClientResponse::NotLeader { leader: None, term: self.term });

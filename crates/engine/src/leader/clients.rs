@@ -36,9 +36,11 @@ fn may_log(node: &Node) -> bool {
 impl Leader {
     /// Proposes a session's description right after its `Open` entry, so that the two share one disk write.
     pub(super) fn describe_opening(&mut self, node: &mut Node, id: LinkId, opening: Index) {
-        let session = SessionId(opening.0);
-        // If the proposal fails, `describe_clients` tries again later.
+        let session = SessionId(node.table.number_of(opening).0);
+        // An unapplied skip will give the session another ID. In that case, or if the proposal fails,
+        // `describe_clients` tries again later.
         if may_log(node)
+            && !self.is_skipping(node)
             && let Some(description) = description(node, id, session)
             && let Ok(index) = node.propose(description.encode(), None)
         {

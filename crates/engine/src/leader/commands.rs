@@ -170,8 +170,9 @@ impl Leader {
         }
     }
 
-    /// Updates the statistics for a retry that gets the stored response of the entry at `index`.
-    fn count_retry(&self, node: &mut Node, index: Index) {
+    /// Updates the statistics for a retry that gets the stored response of the entry with this number.
+    fn count_retry(&self, node: &mut Node, number: Index) {
+        let index = node.table.index_of(number);
         let stats = &mut node.stats;
         stats.answered_from_table += 1;
         stats.retries_after_failover += u64::from(index < self.since);

@@ -202,7 +202,7 @@ impl Leader {
             return self.withhold(node, session);
         };
         let first = self.deliveries.first_atomic(&node.table, session);
-        self.liveness.await_events(node.now, session, first, node.table.applied().0);
+        self.liveness.await_events(node.now, session, first, node.table.applied_number());
         if let Some(attachment) = self.attachments.get_mut(&session) {
             attachment.owed = first.map(|_| info.event_index);
         }

@@ -106,7 +106,9 @@ fn shared_by(node: &Node, others: &BTreeSet<ServerId>) -> Vec<KindLevel> {
     }
     // The leader may fail after logging only some of the levels, so the order matters. `Feature::Mark`, which
     // locks out versions older than 0.1.3, must come first (M13). A release's code revisions must precede its
-    // new operations (M10).
-    shared.sort_by_key(|level| (level.kind != Feature::Mark.name(), !node.levels.is_revision(&level.kind)));
+    // new operations (M10). A new cluster must be able to skip before it enables a resource type (L33).
+    shared.sort_by_key(|KindLevel { kind, .. }| {
+        (kind != Feature::Mark.name(), kind != Feature::Skips.name(), !node.levels.is_revision(kind))
+    });
     shared
 }

@@ -25,6 +25,7 @@ mod payloads;
 mod queueing;
 mod readers;
 mod remedies;
+mod skips;
 mod upgrades;
 
 use core::time::Duration;
@@ -111,6 +112,8 @@ struct Housekeeping {
     fold: Option<Index>,
     /// The index of the last unapplied `Time` entry. The leader proposes no more until it is applied.
     time_entry: Option<Index>,
+    /// The log index of the last skip that this leader proposed.
+    last_skip: Index,
     pace: pace::Pace,
     readers: logged_time::Readers,
     /// When an entry was last applied.

@@ -139,7 +139,7 @@ impl Leader {
 
     /// Starts the reader timeout for the confirmed events of the entry that was just applied.
     pub(super) fn await_readers(&mut self, node: &Node) {
-        let (index, _) = node.table.applied();
+        let index = node.table.applied_number();
         // This is called for each session that gets the entry's events, but the entry is recorded only once.
         let is_noted = self.awaited.0.back().is_some_and(|(_, last)| *last == index);
         if !is_noted && let Some(now) = self.liveness.read_clock(node.now) {

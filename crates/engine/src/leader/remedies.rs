@@ -43,6 +43,7 @@ impl Leader {
     /// can roll back in time.
     fn compare_releases(&mut self, node: &mut Node, digests: &OwnDigests) {
         let Some(applied) = node.raft.as_ref().map(Raft::applied_index) else { return };
+        let applied = node.table.number_of(applied);
         for (follower, key) in self.divergence.compare_releases(&digests.own, node.options.program, applied) {
             let path =
                 node.machine.traced().and_then(|traced| traced.path_of(key.resource)).unwrap_or_default();
@@ -59,7 +60,7 @@ impl Leader {
         }
         let (Some(raft), Some(traced)) = (&node.raft, node.machine.traced()) else { return Vec::new() };
         let voters: Vec<ServerId> = raft.configuration().voters().collect();
-        let applied = raft.applied_index();
+        let applied = node.table.number_of(raft.applied_index());
         let view =
             LeaderView { server: raft.server(), program, applied, hashes: &digests.own, voters: &voters };
         self.divergence.judge(node.now, &view, &|key| traced.has_run_since(key.resource, key.index))

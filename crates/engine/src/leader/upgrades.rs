@@ -7,13 +7,13 @@
 use core::time::Duration;
 use std::collections::VecDeque;
 
-use atomix_protocol::feature::is_record;
+use atomix_protocol::feature::{is_feature, is_record};
 use atomix_protocol::upgrade::{UpgradeAction, UpgradeStatus};
 use atomix_protocol::{ClusterTime, Index, LinkId};
 use atomix_raft::Refused;
 
-use super::Leader;
 use super::levels::{Comparison, compare};
+use super::{Leader, skips};
 use crate::node::Node;
 use crate::node::holds::{self, BEGUN, ENDED, LoggedHold};
 use crate::output::{Notice, Output};
@@ -228,7 +228,11 @@ impl Leader {
     }
 
     fn raise(&mut self, node: &mut Node, comparison: &Comparison) -> Result<(), Refused> {
+        let mut first_number = skips::first_number(node, &comparison.common);
         for level in &comparison.common {
+            if let Some(number) = first_number.take_if(|_| !is_feature(&level.kind)) {
+                self.skip_past(node, number)?;
+            }
             self.log_level(node, level.kind.clone(), level.level)?;
         }
         if has_levels(node) && !comparison.common.is_empty() {

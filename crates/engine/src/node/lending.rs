@@ -52,6 +52,7 @@ pub(crate) struct LentState {
 #[derive(Default)]
 pub(crate) struct Outline {
     applied: (Index, ClusterTime),
+    applied_number: Index,
     sessions: usize,
     state_bytes: Option<u64>,
     state_memory: Option<u64>,
@@ -73,6 +74,7 @@ impl Node {
         let machine = self.machine.0.take().expect(LENT);
         let outline = &mut self.outline;
         outline.applied = table.applied();
+        outline.applied_number = table.applied_number();
         outline.sessions = table.len();
         outline.state_bytes = machine.sizes().map(Sizes::state_bytes);
         outline.state_memory = machine.sizes().map(|sizes| sizes.state_memory(outline.applied.1));
@@ -94,6 +96,11 @@ impl Node {
     /// Returns the index and cluster time of the last applied entry.
     pub(crate) fn applied(&self) -> (Index, ClusterTime) {
         if self.is_lent() { self.outline.applied } else { self.table.applied() }
+    }
+
+    /// See [`Table::applied_number`].
+    pub(crate) fn applied_number(&self) -> Index {
+        if self.is_lent() { self.outline.applied_number } else { self.table.applied_number() }
     }
 
     pub(crate) fn open_sessions(&self) -> usize {

@@ -64,7 +64,7 @@ impl Reads {
             return None;
         }
         let (waiting, body) = self.prepare(node, leader, waiting)?;
-        let (index, _) = node.table.applied();
+        let index = node.table.applied_number();
         let header = AnswerHeader { ticket: asked.ticket, index, event_index: info.needed_event };
         let lease = not_after.map(|until| (node.leads_in, until));
         let query = Query { read: self.end(node, waiting), header, lease };

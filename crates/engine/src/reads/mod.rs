@@ -127,11 +127,10 @@ impl Reads {
         self.waiting.open.push(read);
     }
 
-    /// Makes a read wait until this server has applied both `index` and the highest index that the client has
-    /// seen.
+    /// Makes a read wait until this server has applied both the log index `index` and the entry with the
+    /// highest number that the client has seen.
     fn await_index(&mut self, node: &mut Node, waiting: WaitingRead, index: Index) {
-        let index = index.max(waiting.read.header.after_index);
-        if index <= node.applied().0 {
+        if index <= node.applied().0 && waiting.read.header.after_index <= node.applied_number() {
             self.waiting.make_ready(waiting);
         } else {
             node.stats.reads_waited += 1;
@@ -172,7 +171,7 @@ impl Reads {
         }
         self.tell_readers(node);
         let waiting = &mut self.waiting;
-        waiting.take_reached(node.table.applied().0);
+        waiting.take_reached(node.table.applied().0, node.table.applied_number());
         let has_command = |WaitingRead { read, .. }: &mut WaitingRead| {
             node.table
                 .session(read.session)

@@ -90,14 +90,14 @@ impl Reads {
 /// Attaches a read-only connection to a session. Any server that knows the session can do this.
 ///
 /// The request waits until this server has applied the entries that the client has seen, and the one that
-/// opened the session, whose index is the session's ID.
+/// opened the session, whose number is the session's ID.
 pub(crate) fn attach_to_read(node: &mut Node, id: LinkId, attach: Attach) {
     if node.failed().is_some() {
         return node.respond(id, node.not_leader());
     }
     let session = attach.session;
     let seen = node.links.client(id).and_then(|client| client.seen).unwrap_or_default();
-    if node.is_lent() || node.table.applied().0 < seen.index.max(Index(session.0)) {
+    if node.is_lent() || node.table.applied_number() < seen.index.max(Index(session.0)) {
         // A parked request is retried here repeatedly, and must keep its original deadline.
         if node.links.link(id).is_some_and(|link| !link.has_deadline()) {
             node.links.set_deadline(id, Some(node.now + ATTACH_WAIT));

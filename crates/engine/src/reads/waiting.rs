@@ -72,6 +72,9 @@ pub(super) struct WaitingReads {
     pub(super) rounds: BTreeMap<u64, Round>,
     /// Reads that are waiting for a log index to be applied.
     pub(super) by_index: BTreeMap<Index, Vec<WaitingRead>>,
+    /// Reads that have reached their log index, and are waiting for the entry with the highest number that
+    /// their client has seen.
+    by_number: BTreeMap<Index, Vec<WaitingRead>>,
     /// Reads that are waiting for one of their session's commands to be applied.
     pub(super) by_sequence: Vec<WaitingRead>,
     /// Reads that are waiting for a time entry (Q5).
@@ -107,10 +110,15 @@ impl WaitingReads {
         }
     }
 
-    /// Marks the reads whose index has been applied as ready. If a client made up an index that is never
-    /// reached, its read simply times out.
-    pub(super) fn take_reached(&mut self, applied: Index) {
+    /// Marks reads as ready, given the log index and the number of the last applied entry. If a client made
+    /// up a number that is never reached, its read simply times out.
+    pub(super) fn take_reached(&mut self, applied: Index, number: Index) {
         while let Some(first) = self.by_index.first_entry().filter(|first| *first.key() <= applied) {
+            for waiting in first.remove() {
+                self.by_number.entry(waiting.read.header.after_index).or_default().push(waiting);
+            }
+        }
+        while let Some(first) = self.by_number.first_entry().filter(|first| *first.key() <= number) {
             for read in first.remove() {
                 self.make_ready(read);
             }
@@ -152,6 +160,7 @@ impl WaitingReads {
         let lists = [&self.open, &self.by_sequence, &self.by_time].into_iter().chain(rounds);
         lists
             .chain(self.by_index.values())
+            .chain(self.by_number.values())
             .flatten()
             .chain(self.held.values())
             .chain(self.ready.values().flatten())
@@ -162,7 +171,7 @@ impl WaitingReads {
         let mut taken = Vec::new();
         let rounds = self.rounds.values_mut().map(|round| &mut round.reads);
         let lists = [&mut self.open, &mut self.by_sequence, &mut self.by_time].into_iter().chain(rounds);
-        for list in lists.chain(self.by_index.values_mut()) {
+        for list in lists.chain(self.by_index.values_mut()).chain(self.by_number.values_mut()) {
             taken.extend(list.extract_if(.., |read| is_wanted(read)));
         }
         taken.extend(self.held.extract_if(.., |_, read| is_wanted(read)).map(|(_, read)| read));
@@ -173,6 +182,7 @@ impl WaitingReads {
         }
         self.rounds.retain(|_, round| !round.reads.is_empty() || !round.followers.is_empty());
         self.by_index.retain(|_, reads| !reads.is_empty());
+        self.by_number.retain(|_, reads| !reads.is_empty());
         self.ready.retain(|_, queue| !queue.is_empty());
         taken.sort_unstable_by_key(|read| read.number);
         taken
@@ -209,10 +219,11 @@ mod tests {
 
     #[test]
     fn a_read_expires_in_each_stage_and_leaves_nothing_behind() {
-        let stages: [fn(&mut WaitingReads, WaitingRead); 7] = [
+        let stages: [fn(&mut WaitingReads, WaitingRead); 8] = [
             |reads, read| reads.open.push(read),
             |reads, read| reads.rounds.entry(9).or_default().reads.push(read),
             |reads, read| reads.by_index.entry(Index(u64::MAX)).or_default().push(read),
+            |reads, read| reads.by_number.entry(Index(u64::MAX)).or_default().push(read),
             |reads, read| reads.by_sequence.push(read),
             |reads, read| reads.by_time.push(read),
             |reads, read| _ = reads.held.insert(read.number, read),
@@ -232,6 +243,7 @@ mod tests {
                 reads.end(&expired.read);
             }
             assert!(reads.rounds.is_empty() && reads.by_index.is_empty() && reads.ready.is_empty());
+            assert!(reads.by_number.is_empty());
             assert_eq!((reads.bytes, reads.next_deadline()), (0, None));
         }
     }

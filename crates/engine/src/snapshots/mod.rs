@@ -265,7 +265,7 @@ impl Snapshots {
             return;
         }
         let (applied, _) = node.table.applied();
-        if let Some(theirs) = self.received.leadership_at(applied)
+        if let Some(theirs) = self.received.leadership_at(node.table.applied_number())
             && node.table.leadership() != Some(theirs)
             && let Some(raft) = &mut node.raft
         {
@@ -371,10 +371,16 @@ impl Snapshots {
     }
 }
 
+/// Returns the log index of the last entry that made a resource panic, or zero if there is none.
+fn last_panic(node: &mut Node) -> Index {
+    let number = node.machine.traced().map(|traced| traced.last_panic()).unwrap_or_default();
+    node.table.index_of(number)
+}
+
 /// Returns whether a resource panicked at an entry that no snapshot covers yet. If the server restarted with
 /// fixed code, it would replay that entry without the panic, and its state would diverge (M5).
 fn has_panic_in_log(node: &mut Node) -> bool {
-    let panicked = node.machine.traced().map(|traced| traced.last_panic()).unwrap_or_default();
+    let panicked = last_panic(node);
     node.raft
         .as_ref()
         .is_some_and(|raft| raft.snapshot_index() < panicked && panicked <= raft.applied_index())
@@ -387,7 +393,7 @@ fn has_panic_in_log(node: &mut Node) -> bool {
 /// Discarding the entry ensures that the follower gets the snapshot instead. Servers that already have the
 /// entry keep their own state.
 fn release_panic(node: &mut Node) {
-    let panicked = node.machine.traced().map(|traced| traced.last_panic()).unwrap_or_default();
+    let panicked = last_panic(node);
     if panicked > Index::ZERO
         && let Some(raft) = &mut node.raft
     {

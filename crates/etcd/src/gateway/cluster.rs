@@ -90,15 +90,17 @@ impl Cluster {
     /// Tracks changes to the server's status until the server stops.
     pub(super) async fn follow(&self, local: &Local) {
         let mut statuses = self.statuses.clone();
+        let mut first_commit = None;
         loop {
-            self.observe(&statuses.borrow_and_update(), local);
+            self.observe(&statuses.borrow_and_update(), &mut first_commit, local);
             if statuses.changed().await.is_err() {
                 return;
             }
         }
     }
 
-    fn observe(&self, status: &Status, local: &Local) {
+    /// `first_commit` is the commit index at the time when this server first learned it from a leader.
+    fn observe(&self, status: &Status, first_commit: &mut Option<atomix::Index>, local: &Local) {
         let follows = status.leader.is_some() && !is_stuck(status);
         local.has_leader.store(follows, Ordering::Relaxed);
         if follows == self.leaderless.borrow().is_some() {
@@ -107,7 +109,10 @@ impl Cluster {
         // A new leader learns the true commit index only when it commits an entry from its own term.
         let knows_commits = status.role != "leader" || status.commit_index == status.last_index;
         if follows && knows_commits && (status.is_serving() || status.full) {
-            local.note_caught_up(status.commit_index);
+            first_commit.get_or_insert(status.commit_index);
+        }
+        if first_commit.is_some_and(|commit| commit <= status.applied_index) {
+            local.note_caught_up();
         }
     }
 }

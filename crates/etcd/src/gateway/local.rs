@@ -54,10 +54,8 @@ impl Deref for View {
 #[derive(Clone)]
 pub(super) struct Local {
     reader: LocalReader,
-    /// The log index that the local copy should reach before it serves a serializable read.
-    ///
-    /// This is the index of the newest command that this gateway acknowledged, or the commit index when the
-    /// server first caught up with the leader, whichever is higher.
+    /// The number of the newest command that this gateway acknowledged, which the local copy should reach
+    /// before it serves a serializable read.
     shown: Arc<AtomicU64>,
     /// Whether the server has caught up with the leader since it started. Until then, its copy may be as old
     /// as its last snapshot.
@@ -80,9 +78,8 @@ impl Local {
         self.shown.fetch_max(index.0, Ordering::Relaxed);
     }
 
-    pub(super) fn note_caught_up(&self, index: Index) {
+    pub(super) fn note_caught_up(&self) {
         if !*self.has_caught_up.borrow() {
-            self.note_shown(index);
             self.has_caught_up.send_replace(true);
         }
     }

@@ -43,8 +43,8 @@
 //!
 //! A bus uses TLS if its client does. Both ends of a connection then need a certificate of the cluster.
 //!
-//! If the cluster has ACL rules, a client needs the `write` permission to open the bus. A client that loses this
-//! permission also loses its session, and its bus closes even if the client recovers.
+//! If the cluster has ACL rules, a client needs the `write` permission to open the bus. A client that loses
+//! this permission also loses its session, and its bus closes even if the client recovers.
 //!
 //! # Cancellation
 //!

@@ -164,7 +164,10 @@ pub struct Context<'a> {
 }
 
 impl Context<'_> {
-    /// Returns the index of the log entry that is being applied.
+    /// Returns the number of the log entry that is being applied.
+    ///
+    /// Numbers only increase, but they don't start at one and can skip ahead. They are therefore usually
+    /// higher than the log indexes in a server's status.
     #[must_use]
     pub fn index(&self) -> Index {
         self.entry.index()

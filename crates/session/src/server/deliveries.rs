@@ -128,7 +128,7 @@ impl Deliveries {
         // Don't trust a client that claims to have an event that was never published. Send it everything that
         // it hasn't acknowledged instead.
         let sent = if last_event <= info.event_index { last_event } else { delivery.acknowledged };
-        delivery.link = Some(LinkCursor { sent, since: table.applied().0 });
+        delivery.link = Some(LinkCursor { sent, since: table.applied_number() });
         acknowledges_more
     }
 

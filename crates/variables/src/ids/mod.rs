@@ -1,7 +1,8 @@
 //! A generator of IDs that are unique across the cluster.
 //!
 //! No two calls ever return the same ID, even if they come from different clients or different generators in
-//! the cluster. This remains true after the cluster restarts or is restored from a backup.
+//! the cluster. This remains true after the cluster restarts or is restored from a backup. A new cluster
+//! starts its IDs from the clock, so it normally doesn't repeat those of a cluster that it replaces.
 //!
 //! The IDs that one client gets from one generator always increase, even if the client uses several handles.
 //! They aren't consecutive, so you should expect gaps.

@@ -40,7 +40,7 @@ pub(super) struct Input {
 /// Information about the input as a whole, collected while parsing it.
 #[derive(Default)]
 pub(super) struct Facts {
-    /// The highest log index in any export header.
+    /// The highest `index` in any export header.
     pub(super) index: u64,
     pub(super) signs: Signs,
     /// The path to which the input's last export will be imported, or `None` if the input has no export
@@ -51,8 +51,6 @@ pub(super) struct Facts {
     times: BTreeMap<u64, Option<Timestamp>>,
     /// The number of delays and TTLs that come from an export with an unknown timestamp.
     pub(super) undated: u64,
-    /// The number of records whose TTL is shorter than the age of their export.
-    pub(super) expired: u64,
     /// The number of records that have a TTL of zero and aren't part of an export. Records within an export
     /// aren't counted, because a zero TTL there just means that the record had expired.
     pub(super) zero_ttls: u64,
@@ -246,12 +244,7 @@ impl<'a> Parser<'a> {
             _ => return,
         };
         self.facts.zero_ttls += u64::from(ttl_ms == Some(0) && self.open.is_none());
-        match self.facts.age_ms(self.number) {
-            Some(age) => {
-                self.facts.expired += u64::from(ttl_ms.is_some_and(|left| left < age + TIME_PRECISION_MS))
-            }
-            None => self.facts.undated += u64::from(self.open.is_some()),
-        }
+        self.facts.undated += u64::from(self.open.is_some() && self.facts.age_ms(self.number).is_none());
     }
 
     fn target_of(&self, path: &str) -> Result<String, String> {

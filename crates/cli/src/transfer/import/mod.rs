@@ -11,6 +11,8 @@ mod queues;
 mod singles;
 mod sizes;
 mod tables;
+#[cfg(test)]
+mod tests;
 
 use std::fs::File;
 use std::io::{self, IsTerminal};
@@ -38,7 +40,8 @@ pub(crate) async fn run(args: &Import) -> Result {
 /// Compares the input with the cluster, and then writes it unless there are conflicts or this is a dry run.
 async fn import(atomix: &Atomix, args: &Import, input: &Input) -> Result {
     let session = atomix.session().await?;
-    let goal = if args.allow_lower_tokens { None } else { Some(numbers::goal(&session, input)?) };
+    let goal =
+        if args.allow_lower_tokens { None } else { Some(numbers::goal(atomix, &session, input).await?) };
     warn_of_times(input);
     let compared = Pass::run(atomix, input, args, false).await;
     let compared = compared.map_err(|failure| with_effect(&failure, failure.exit, "nothing was imported"))?;
@@ -57,10 +60,9 @@ async fn import(atomix: &Atomix, args: &Import, input: &Input) -> Result {
     }
     if !args.dry_run {
         if let Some(goal) = goal {
-            // Advance the log index before importing anything. IDs are derived from the log index, so an
-            // application could otherwise see the data while new IDs might still collide with the ones in
-            // it.
-            let raised = numbers::raise(&session, input, goal).await;
+            // Raise the numbers before importing anything. An application could otherwise see the data while
+            // new IDs might still collide with the ones in it.
+            let raised = numbers::raise(atomix, &session, input, goal).await;
             raised.map_err(|failure| with_effect(&failure, failure.exit, "nothing was imported"))?;
         }
         let effect = "some of the data may have been imported: run the same command again to import the \
@@ -111,12 +113,6 @@ fn warn_of_times(input: &Input) {
              out `ttl_ms`"
         ));
     }
-    if let expired @ 1.. = input.facts.expired {
-        note(&format!(
-            "warning: {expired} of the entries would have expired since the export; each one will be \
-             imported with the TTL that remained at the time of the export"
-        ));
-    }
     if let undated @ 1.. = input.facts.undated {
         note(&format!(
             "warning: the export's timestamp is missing or in the future, so {undated} of its delays and \
@@ -129,12 +125,12 @@ fn report(input: &Input, tallies: &[Tally], is_json: bool) {
     let mut table = Table::new(["path", "kind", "new", "same", "overwritten", "skipped", "conflicts"]);
     let mut rows = Vec::new();
     for ((path, resource), tally) in input.resources.iter().zip(tallies) {
-        let Tally { new, same, overwritten, skipped, conflicts, .. } = tally;
+        let Tally { new, same, overwritten, skipped, expired, conflicts, .. } = tally;
         let kind = resource.kind.name();
         if is_json {
             rows.push(json!({
                 "path": path, "kind": kind, "new": new, "same": same, "overwritten": overwritten,
-                "skipped": skipped, "conflicts": conflicts,
+                "skipped": skipped, "expired": expired, "conflicts": conflicts,
             }));
         } else {
             table.mixed_row(&[path, &kind, new, same, overwritten, skipped, conflicts]);
@@ -154,4 +150,11 @@ fn report(input: &Input, tallies: &[Tally], is_json: bool) {
         ]);
     }
     print_report(is_json, rows.into(), table.to_string());
+    if let expired @ 1.. = tallies.iter().map(|tally| tally.expired).sum::<u64>() {
+        note(&format!(
+            "{expired} of the entries expired after the export was made, so the import skips them. If a \
+             clock is wrong or you want them back, add --keep-ttls to give every entry the TTL that it \
+             had in the export"
+        ));
+    }
 }

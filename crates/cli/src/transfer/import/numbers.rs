@@ -1,17 +1,17 @@
 //! Ensures that IDs, fencing tokens and versions keep increasing when data is imported from another cluster.
 //!
-//! In every release, these numbers are derived from the log index. An export can't show whether a folder ever
-//! used them, because a lock or ID generator exists only while a client has it open. Unless
-//! `--allow-lower-tokens` is set, an import therefore appends no-ops until this cluster's log index reaches
-//! the exported one. If that would take too long, the [`Signs`] found in the input determine whether the
-//! import can continue.
+//! In every release, they are derived from the numbers of log entries. An export can't show whether a folder
+//! ever used them, because a lock or ID generator exists only while a client has it open. Unless
+//! `--allow-lower-tokens` is set, an import therefore raises this cluster's numbers above the exported one.
+//! It asks the leader to skip ahead, or else appends no-ops. If neither works, the [`Signs`] found in the
+//! input determine whether the import can continue.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use atomix::resource::encoding::Any;
 use atomix::resource::management::no_op;
-use atomix::{NotDone, ResourceError, Session};
+use atomix::{Atomix, Index, NotDone, ResourceError, Session};
 
 use super::input::Input;
 use crate::exit::{Result, bail, note};
@@ -21,11 +21,15 @@ use crate::transfer::progress;
 /// The maximum number of no-ops that an import appends. This many take a few minutes.
 const MAX_NO_OPS: u64 = 20_000_000;
 const NO_OPS_PER_BATCH: u64 = 1_000;
+/// The cluster stores every skip permanently, so an import closes a gap of up to this size with no-ops.
+const SMALL_GAP: u64 = 10_000;
+/// How often to ask for a skip. A leader that fails can lose one.
+const SKIP_ATTEMPTS: usize = 5;
 /// How long to pause when the client exceeds its rate limit.
 const PAUSE: Duration = Duration::from_millis(100);
 /// The resource types whose main purpose is to issue fencing tokens or IDs.
 const NUMBERING_KINDS: [&str; 5] = ["lock", "std/lock", "std/election", "std/shards", "std/ids"];
-/// A generated ID consists of a log index followed by this many bits.
+/// A generated ID consists of a log entry's number followed by this many bits.
 const ID_BITS: u32 = 12;
 /// A restored cluster's log index is at least this high, provided that the machine's clock was correct.
 const RESTORED_INDEX: u64 = 1 << 47;
@@ -98,50 +102,89 @@ impl Signs {
     }
 }
 
-/// Returns how many entries the log was short of `goal` when the session opened. This relies on a session's
-/// ID being the index of the log entry that opened it.
+/// Returns how far the cluster was short of `goal` when the session opened. This relies on a session's ID
+/// being the number of the log entry that opened it.
 fn gap(session: &Arc<dyn Session>, goal: u64) -> u64 {
     goal.saturating_sub(session.id().0)
 }
 
-/// Returns the log index that this cluster must reach before the import, and tells the user if no-ops have to
-/// be appended to get there. Fails if the input requires more than `MAX_NO_OPS` of them.
-pub(super) fn goal(session: &Arc<dyn Session>, input: &Input) -> Result<u64> {
+/// The number that this cluster must reach before the import, and how it gets there.
+#[derive(Clone, Copy)]
+pub(super) enum Goal {
+    BySkip(u64),
+    ByNoOps(u64),
+}
+
+/// Chooses the goal, and tells the user if the cluster's numbers have to be raised. Fails if the input
+/// requires numbers that the cluster can't reach.
+pub(super) async fn goal(atomix: &Atomix, session: &Arc<dyn Session>, input: &Input) -> Result<Goal> {
     let mut goal = input.facts.index;
-    if gap(session, goal) > MAX_NO_OPS {
-        let Signs { resource, id } = &input.facts.signs;
-        let danger = "the exported cluster has a much longer log, so this cluster may generate the same IDs again \
-             and issue lower fencing tokens";
-        let remedy = format!(
-            "you can accept this risk with --allow-lower-tokens, which {WHEN_SAFE}. Otherwise, restore \
-             this cluster to raise its IDs and tokens. To do that, stop all clients (any later writes \
-             would be lost), take a new backup, and replace this cluster by running `atomix restore` on \
-             that backup; nothing was imported"
-        );
-        if let Some(path) = resource {
-            bail!("{danger}, and {path} uses them; {remedy}");
-        }
-        goal = *id >> ID_BITS;
-        if gap(session, goal) > MAX_NO_OPS {
-            bail!("{danger}, and {id} in the data may be such an ID; {remedy}");
-        }
+    let optional = format!("You can leave out this step with --allow-lower-tokens, which {WHEN_SAFE}");
+    if gap(session, goal) > SMALL_GAP && atomix.can_skip_past(Index(goal)).await? {
         note(&format!(
-            "warning: {danger}; this matters only if you have stored IDs or tokens from the exported \
-             cluster somewhere"
+            "the import will first raise this cluster's IDs and fencing tokens above the exported \
+             cluster's. {optional}"
         ));
+        return Ok(Goal::BySkip(goal));
+    }
+    if gap(session, goal) > MAX_NO_OPS {
+        goal = lower_goal(session, input)?;
     }
     if let entries @ 1.. = gap(session, goal) {
         note(&format!(
             "the import will first write up to {entries} empty entries to the log, so that this \
-             cluster's IDs and fencing tokens are higher than the exported cluster's. You can skip this \
-             step with --allow-lower-tokens, which {WHEN_SAFE}"
+             cluster's IDs and fencing tokens are higher than the exported cluster's. {optional}"
         ));
     }
+    Ok(Goal::ByNoOps(goal))
+}
+
+/// Returns the number that is enough for the IDs in the input, if the exported cluster's number is out of
+/// reach.
+fn lower_goal(session: &Arc<dyn Session>, input: &Input) -> Result<u64> {
+    let Signs { resource, id } = &input.facts.signs;
+    let danger = "the exported cluster has much higher IDs and fencing tokens, so this cluster may generate \
+         the same IDs again and issue lower tokens";
+    let raising = if input.facts.index <= Atomix::HIGHEST_SKIP.0 {
+        "finish upgrading all of this cluster's servers to version 0.2.0 or later, and run the import with \
+         the `manage` permission at /"
+    } else {
+        "restore this cluster to raise its IDs and tokens. To do that, stop all clients (any later writes \
+         would be lost), take a new backup, and replace this cluster by running `atomix restore` on that \
+         backup"
+    };
+    let remedy = format!(
+        "you can accept this risk with --allow-lower-tokens, which {WHEN_SAFE}. Otherwise, {raising}"
+    );
+    if let Some(path) = resource {
+        bail!("{danger}, and {path} uses them; {remedy}; nothing was imported");
+    }
+    let goal = *id >> ID_BITS;
+    if gap(session, goal) > MAX_NO_OPS {
+        bail!("{danger}, and {id} in the data may be such an ID; {remedy}; nothing was imported");
+    }
+    note(&format!(
+        "warning: {danger}; this matters only if you have stored IDs or tokens from the exported cluster \
+         somewhere"
+    ));
     Ok(goal)
 }
 
-/// Appends no-ops until the log index reaches `goal`.
-pub(super) async fn raise(session: &Arc<dyn Session>, input: &Input, goal: u64) -> Result {
+/// Raises the cluster's numbers to the goal.
+pub(super) async fn raise(atomix: &Atomix, session: &Arc<dyn Session>, input: &Input, goal: Goal) -> Result {
+    let goal = match goal {
+        Goal::BySkip(goal) => Index(goal),
+        Goal::ByNoOps(goal) => return append_no_ops(session, input, goal).await,
+    };
+    for _ in 0..SKIP_ATTEMPTS {
+        if atomix.skip_past(goal).await? && no_op(session, input.any_path()).await? > goal {
+            return Ok(());
+        }
+    }
+    bail!("the cluster didn't raise its IDs and fencing tokens: run the same command again")
+}
+
+async fn append_no_ops(session: &Arc<dyn Session>, input: &Input, goal: u64) -> Result {
     let total = gap(session, goal);
     let bar = progress::step("raising IDs and tokens", Some(total));
     let mut left = total;

@@ -31,6 +31,8 @@ pub(super) struct Tally {
     pub(super) same: u64,
     pub(super) overwritten: u64,
     pub(super) skipped: u64,
+    /// How many of the skipped lines have expired since the export.
+    pub(super) expired: u64,
     pub(super) conflicts: u64,
     pub(super) first_conflict: Option<String>,
 }
@@ -102,8 +104,12 @@ impl<'a> Pass<'a> {
             Kind::Queue => queues::import(&mut self).await?,
             // Opening the resource would create it, which the comparison pass must not do.
             _ if !self.exists && !self.is_writing => {
-                self.tally.new = self.resource.records;
-                self.bar.inc(self.resource.records);
+                for record in self.records() {
+                    let (line, record) = record?;
+                    if self.unexpired(line, record).is_some() {
+                        self.decide(line, Found::Nothing);
+                    }
+                }
             }
             Kind::Map => tables::import::<Table<Maps>>(&mut self).await?,
             Kind::Set => tables::import::<Table<Sets>>(&mut self).await?,
@@ -144,6 +150,25 @@ impl<'a> Pass<'a> {
             }
             (!batch.is_empty()).then(|| batch.into_iter().collect())
         })
+    }
+
+    /// Subtracts the age of the export from a record's TTL. If no time is left, counts the line as expired
+    /// and returns `None`.
+    pub(super) fn unexpired(&mut self, line: u64, mut record: Record) -> Option<Record> {
+        if let Record::Entry { ttl_ms: Some(left), .. } | Record::Value { ttl_ms: Some(left), .. } =
+            &mut record
+            && !self.args.keep_ttls
+            && let Some(age) = self.input.facts.age_ms(line)
+        {
+            *left = left.saturating_sub(age);
+            if *left == 0 {
+                self.bar.inc(1);
+                self.tally.skipped += 1;
+                self.tally.expired += 1;
+                return None;
+            }
+        }
+        Some(record)
     }
 
     /// Adds a line to the tally, and returns `true` if this pass should write it.

@@ -15,6 +15,7 @@ use crate::transfer::record::Record;
 
 pub(super) async fn import(pass: &mut Pass<'_>) -> Result {
     let Some((line, record)) = pass.records().next().transpose()? else { return Ok(()) };
+    let Some(record) = pass.unexpired(line, record) else { return Ok(()) };
     match record {
         Record::Value { value, ttl_ms } => set_value(pass, line, value, ttl_ms).await,
         Record::Long(number) => set_long(pass, line, number).await,

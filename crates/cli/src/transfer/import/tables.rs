@@ -69,7 +69,7 @@ async fn import_entries(
     for batch in pass.batches() {
         let mut sent = Vec::new();
         for (line, record) in batch? {
-            let Record::Entry { key, value, ttl_ms } = record else { continue };
+            let Some(Record::Entry { key, value, ttl_ms }) = pass.unexpired(line, record) else { continue };
             sent.push((send(first, key.clone(), value.clone(), ttl_ms), line, key, value, ttl_ms));
         }
         let mut overwrites = Vec::new();

@@ -33,13 +33,14 @@ impl Table {
     pub fn apply_into(&mut self, entry: &Entry, machine: &mut dyn StateMachine, effects: &mut Vec<Effect>) {
         assert_eq!(
             entry.id.index,
-            self.state.index.next(),
+            self.state.log_index.next(),
             "entries must be applied exactly once and in order, but the entry at term {} index {} is out \
              of sequence",
             entry.id.term,
             entry.id.index,
         );
-        self.state.index = entry.id.index;
+        self.state.log_index = entry.id.index;
+        self.state.index = self.number_of(entry.id.index);
         self.state.time = self.state.time.max(entry.time);
         self.interventions.clear();
         if entry.kind == EntryKind::NoOp {
@@ -48,7 +49,7 @@ impl Table {
         self.fire_timers(machine);
         self.continue_clean_up(machine);
         if entry.kind == EntryKind::NoOp && self.state.levels.of(LEADERSHIPS) > 0 {
-            self.state.leaderships.note(entry);
+            self.state.leaderships.note(self.state.index, entry);
         }
         self.state.note_for_operators(entry);
         if entry.kind == EntryKind::Session
@@ -112,7 +113,7 @@ impl Table {
             SessionEntry::Overflow(overflow) => self.apply_overflow(term, overflow, effects),
             SessionEntry::RaiseLevel(raise) => {
                 if raise.decided_in == term {
-                    self.state.levels.raise(raise.kind, raise.level);
+                    self.state.raise_level(raise);
                 }
             }
             SessionEntry::Stop(stop) => {

@@ -14,10 +14,11 @@ pub(super) const MAX_KEPT: usize = 1_024;
 pub(super) struct Leaderships(OrdMap<Index, u64>);
 
 impl Leaderships {
-    /// Records a new leadership if `entry` is a no-op that contains a leader's random number.
-    pub(super) fn note(&mut self, entry: &Entry) {
+    /// Records a new leadership if `entry` is a no-op that contains a leader's random number. `since` is the
+    /// entry's number.
+    pub(super) fn note(&mut self, since: Index, entry: &Entry) {
         if let (EntryKind::NoOp, Ok(nonce)) = (entry.kind, <[u8; 8]>::try_from(&entry.payload[..])) {
-            self.insert(Leadership { since: entry.id.index, nonce: u64::from_le_bytes(nonce) });
+            self.insert(Leadership { since, nonce: u64::from_le_bytes(nonce) });
         }
     }
 

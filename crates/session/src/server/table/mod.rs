@@ -14,6 +14,7 @@ mod outbox;
 mod parts;
 mod record;
 mod replies;
+mod skips;
 mod snapshot;
 mod stored_event;
 mod timeline;
@@ -63,8 +64,12 @@ pub struct Table {
 /// requires a cheap clone.
 #[derive(Clone, Debug, Default)]
 struct State {
-    /// The index of the last applied entry.
+    /// The number of the last applied entry. Apart from `log_index`, every index in the table is a number.
     index: Index,
+    /// The log index of the last applied entry. Derived from `index` and `skips`.
+    log_index: Index,
+    /// How far the numbers of entries are ahead of their log indexes. Derived from `levels`.
+    skips: skips::Skips,
     /// The cluster time of the last applied entry, which never decreases.
     time: ClusterTime,
     /// The open sessions.
@@ -232,11 +237,13 @@ impl Table {
         self
     }
 
-    /// Advances the table to `index`, as if all entries up to that index had been applied.
+    /// Advances the table to the entry with this [number](Table::applied_number), as if all entries up to it
+    /// had been applied.
     ///
     /// Use this when the state becomes the starting point of a new log.
-    pub fn skip_to(&mut self, index: Index) {
-        self.state.index = self.state.index.max(index);
+    pub fn skip_to(&mut self, number: Index) {
+        self.state.log_index = self.state.log_index.max(self.index_of(number));
+        self.state.index = self.number_of(self.state.log_index);
     }
 
     /// Checks whether a command was already applied, before the command is added to the log.
@@ -327,10 +334,10 @@ impl Table {
         seen.index <= self.state.index && self.state.leaderships.contain(seen)
     }
 
-    /// Returns the index and cluster time of the last applied log entry.
+    /// Returns the log index and cluster time of the last applied log entry.
     #[must_use]
     pub fn applied(&self) -> (Index, ClusterTime) {
-        (self.state.index, self.state.time)
+        (self.state.log_index, self.state.time)
     }
 
     /// Returns the deadline of the next timer, if any.

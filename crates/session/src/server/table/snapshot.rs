@@ -35,6 +35,7 @@ use super::parts::{
 };
 use super::record::Record;
 use super::replies::KeptReply;
+use super::skips::Skips;
 use super::stored_event::{Content, Draft, StoredEvent, largest_size};
 use super::{State, Table};
 use crate::server::levels::KindLevel;
@@ -144,15 +145,18 @@ impl Restored {
     }
 
     /// Reads a snapshot of `size` bytes up to the state machine's part, and returns the byte range of that
-    /// part.
+    /// part along with the number of the snapshot's last entry.
     ///
     /// # Errors
     /// Returns an error if the bytes aren't a valid snapshot.
     #[doc(hidden)]
-    pub fn find_machine(snapshot: &mut dyn Read, size: u64) -> Result<std::ops::Range<u64>, RestoreError> {
+    pub fn find_machine(
+        snapshot: &mut dyn Read,
+        size: u64,
+    ) -> Result<(std::ops::Range<u64>, Index), RestoreError> {
         let mut input = snapshot.take(size);
-        Self::read_sessions(&mut input)?;
-        Ok(size - input.limit()..size.checked_sub(TRAILER_BYTES).ok_or_else(truncated)?)
+        let Restored(state) = Self::read_sessions(&mut input)?;
+        Ok((size - input.limit()..size.checked_sub(TRAILER_BYTES).ok_or_else(truncated)?, state.index))
     }
 
     /// Reads everything that comes before the contents of the state machine's part.
@@ -323,6 +327,8 @@ impl State {
             ));
         }
         state.read_lists(head.levels, head.cleaning)?;
+        state.skips = Skips::read(&state.levels).ok_or_else(|| malformed("the skips are out of order"))?;
+        state.log_index = state.skips.index_of(state.index);
         Ok(state)
     }
 

@@ -38,7 +38,7 @@ impl StateMachineSafety {
     ) -> Result<bool, Failure> {
         // The reference copy is hashed only for the first server.
         let known = self.digests.get(&applied).map(|(digest, _)| *digest);
-        let reference = || known.or_else(|| model.reference.digest_at(applied));
+        let reference = || known.or_else(|| model.reference.digest_at(model.number_of(applied)));
         let (own, expected) = match machine {
             Machine::Core(host) => (host.state, history.ledger.chain_at(applied)),
             Machine::Full(engine) => (digest(engine.table(), engine.machine()), reference()),
@@ -63,6 +63,7 @@ impl StateMachineSafety {
 /// A whole server has exactly the open sessions and the levels of the committed log.
 pub(crate) fn check_table(model: &Model, machine: &Machine, applied: Index) -> Check {
     let Machine::Full(engine) = machine else { return Ok(()) };
+    let applied = model.number_of(applied);
     let found: BTreeSet<_> = engine.table().sessions().map(|(session, _)| session).collect();
     let expected: BTreeSet<_> = model.open_at(applied).collect();
     let invariant =

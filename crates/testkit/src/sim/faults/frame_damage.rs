@@ -127,6 +127,7 @@ pub(crate) fn is_later_frame(frame: &Bytes) -> bool {
         || ReadIndexRequest::decode(frame).is_some()
         || ReadIndexReply::decode(frame).is_some()
         || AddressReport::decode(frame).is_some()
+        || atomix_protocol::skip::decode(frame).is_some()
 }
 
 #[cfg(test)]

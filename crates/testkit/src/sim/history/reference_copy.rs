@@ -71,9 +71,8 @@ impl Reference {
         }
     }
 
-    /// Applies the next committed entry.
-    pub(crate) fn apply(&mut self, entry: &Entry) -> EntryEffects {
-        let index = entry.id.index;
+    /// Applies the next committed entry, whose number is `index`.
+    pub(crate) fn apply(&mut self, entry: &Entry, index: Index) -> EntryEffects {
         let mut done = EntryEffects::default();
         for effect in self.table.apply(entry, &mut self.registry) {
             match effect {
@@ -175,7 +174,7 @@ impl Reference {
 
     /// Returns the holder of a lock and its token. The session must have the lock open.
     pub(crate) fn holder(&self, session: SessionId, instance: InstanceId) -> Option<(SessionId, Index)> {
-        let (index, time) = self.table.applied();
+        let (index, time) = (self.table.applied_number(), self.table.applied().1);
         // Servers of an earlier version may refuse this query.
         let mut levels = Levels::default();
         let (_, kinds) = self.lock_of(instance)?;

@@ -11,6 +11,7 @@ use atomix_protocol::client::EndReason;
 use atomix_protocol::envelope::{Envelope, OperationStatus};
 use atomix_protocol::question::{FindKind, KindState};
 use atomix_protocol::session::{CommandHeader, Open, SessionEntry};
+use atomix_protocol::skip::Skip;
 use atomix_protocol::tags::{READING, TRANSACTION_SUPPORT};
 use atomix_protocol::{ClientId, Entry, EntryKind, Index, InstanceId, ResourceId, Sequence, SessionId, Term};
 use atomix_resource::Operation;
@@ -104,7 +105,12 @@ impl SessionRecord {
 /// All sessions.
 #[derive(Clone)]
 pub(crate) struct Model {
+    /// The log index of the last applied entry. Every other index in the model is an entry's number.
+    pub(crate) log_index: Index,
+    /// The number of the last applied entry.
     pub(crate) applied: Index,
+    /// By how much the numbers exceed the log indexes, after each entry that changed this.
+    ahead: BTreeMap<Index, u64>,
     limits: Limits,
     pub(crate) sessions: BTreeMap<SessionId, SessionRecord>,
     /// The open session of each client.
@@ -131,7 +137,9 @@ impl Model {
         let limits = Limits { sessions: settings.server_sessions, window: settings.server_window };
         let reference = Reference::new(limits, settings.program.as_ref());
         Model {
+            log_index: Index::ZERO,
             applied: Index::ZERO,
+            ahead: BTreeMap::new(),
             limits,
             sessions: BTreeMap::new(),
             open: BTreeMap::new(),
@@ -144,6 +152,16 @@ impl Model {
             reference,
             situations: Vec::new(),
         }
+    }
+
+    /// The number of the entry at a log index.
+    pub(crate) fn number_of(&self, index: Index) -> Index {
+        index.plus(self.ahead.range(..index).next_back().map_or(0, |(_, ahead)| *ahead))
+    }
+
+    /// The number of the entry before the last applied one.
+    fn previous(&self) -> Index {
+        self.number_of(self.log_index.previous())
     }
 
     /// The sessions that were open after an entry.
@@ -175,11 +193,12 @@ impl Model {
 
     /// Applies the next committed entry. Returns the session that it ended.
     pub(crate) fn apply(&mut self, entry: &Entry) -> Result<Option<(SessionId, EndReason)>, Failure> {
-        self.applied = entry.id.index;
-        let term = entry.id.term;
+        self.log_index = entry.id.index;
+        self.applied = self.number_of(entry.id.index);
+        let (term, number) = (entry.id.term, self.applied);
         let decoded = session_entry(entry);
         let mut ended = None;
-        let EntryEffects { reply, events } = self.reference.apply(entry);
+        let EntryEffects { reply, events } = self.reference.apply(entry, self.applied);
         match decoded {
             Some(SessionEntry::Open(open)) => ended = self.open(open),
             Some(SessionEntry::Command(header, body)) if self.take_sequence(&header, reply.clone()) => {
@@ -205,13 +224,17 @@ impl Model {
             }
             Some(SessionEntry::Overflow(overflow)) if overflow.decided_in == term => {
                 if let Some(record) = self.receiver(overflow.session) {
-                    record.given_up = Some(entry.id.index);
+                    record.given_up = Some(number);
                     self.situations.push(Situation::OutboxOverflow);
                 }
             }
             Some(SessionEntry::RaiseLevel(raise)) if raise.decided_in == term => {
-                let before = self.reference.levels_at(self.applied.previous()).of(&raise.kind);
+                let before = self.reference.levels_at(self.previous()).of(&raise.kind);
                 self.note(Situation::LevelRaised, 0 < before && before < raise.level);
+                let is_raised = |skip: &Skip| skip.ahead > self.applied.since(self.log_index);
+                if let Some(skip) = Skip::named(&raise.kind).filter(is_raised) {
+                    self.ahead.insert(self.log_index, skip.ahead);
+                }
             }
             _ => {}
         }
@@ -302,7 +325,7 @@ impl Model {
         let record = self.sessions.get_mut(&session).filter(|record| record.ended.is_none())?;
         record.ended = Some((self.applied, reason));
         self.open.retain(|_, open| open.session != session);
-        let before = self.reference.registry_at(self.applied.previous())?;
+        let before = self.reference.registry_at(self.previous())?;
         let (holders, waiters) = inspection::lock_requests(before);
         let held = holders.iter().any(|request| request.session == session);
         let waited = waiters.iter().any(|request| request.session == session);

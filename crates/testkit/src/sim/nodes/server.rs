@@ -246,7 +246,7 @@ impl Server {
         options.probe_interval = Some(4 * settings.election_timeout.1);
         let election = settings.election_timeout.1;
         options.scrub = Some(ScrubPace { bytes: 256 << 10, interval: election / 16, pause: 6 * election });
-        let Additions { marks, upgrade_hold, compare_interval, event_bytes_per_turn, .. } =
+        let Additions { marks, upgrade_hold, compare_interval, event_bytes_per_turn, clock_number, .. } =
             settings.additions;
         if event_bytes_per_turn > 0 {
             options.event_bytes_per_turn = event_bytes_per_turn;
@@ -264,6 +264,7 @@ impl Server {
         options.snapshot_log_bytes = self.faults.snapshot_bytes(settings.snapshot_log_bytes);
         options.fresh_incarnation = Incarnation(self.boot.token());
         options.fresh_cluster = ClusterId(self.boot.token());
+        options.clock_number = (clock_number > 0).then_some((Index(clock_number), now));
         options.boot_nonce = BootNonce(self.boot.next());
         options.seed = self.boot.next();
         // In every other process, all entries but the last stay on the disk, as those of a long log do.
@@ -283,6 +284,7 @@ impl Server {
         };
         let register = settings.program.as_ref().map(|program| program.register);
         let registry = self.version.registry(register).as_of(Feature::Mark.name(), marks.into());
+        let registry = if clock_number > 0 { registry } else { registry.as_of(Feature::Skips.name(), 0) };
         let loader = StateLoader::new(Box::new(registry));
         let state = match &found.snapshot {
             Some(bytes) => loader.read(&mut &bytes[..], bytes.len() as u64),

@@ -437,7 +437,7 @@ impl World {
 
     /// Applies the newly committed entries to the model.
     fn extend_model(&mut self) -> Check {
-        while let Some(committed) = self.history.ledger.at(self.model.applied.next()) {
+        while let Some(committed) = self.history.ledger.at(self.model.log_index.next()) {
             self.coverage.committed += 1;
             self.coverage.count(Situation::TwoVersions, u64::from(self.is_mixed()));
             let entry = committed.entry.clone();
@@ -445,7 +445,7 @@ impl World {
                 self.configured();
             }
             if self.profile == Profile::Core {
-                self.model.applied = entry.id.index;
+                self.model.log_index = entry.id.index;
             } else if let Some((session, reason)) = self.model.apply(&entry)? {
                 self.trace.change(self.now, || format!("session {session} ended: {reason:?}"));
                 self.coverage.count(Situation::SessionExpired, u64::from(reason == EndReason::Expired));

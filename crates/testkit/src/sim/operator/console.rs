@@ -8,7 +8,9 @@ use atomix_protocol::change::{Change, ChangeRefused, NewMember, TransferRefused}
 use atomix_protocol::client::{ClientRequest, ClientResponse, Manage, ManageAction, ManageOutcome};
 use atomix_protocol::codec::Frame;
 use atomix_protocol::handshake::Hello;
-use atomix_protocol::{BootNonce, Configuration, GroupId, Index, LinkId, Member, MemberKind, ServerId, Term};
+use atomix_protocol::{
+    BootNonce, Configuration, GroupId, Index, LinkId, Member, MemberKind, ServerId, Term, skip,
+};
 use atomix_raft::Raft;
 
 use crate::sim::checks::{Check, Invariant};
@@ -166,6 +168,7 @@ impl World {
                 }
                 // Other messages that servers send to clients.
                 Ok(Frame::Response(response)) if !matches!(response, ClientResponse::Managed(_)) => {}
+                Err(_) if skip::decode(&frame).is_some() => {}
                 _ => drop(self.hang_up()),
             },
             _ => {}
@@ -181,6 +184,11 @@ impl World {
         let action = asking.action.clone();
         asking.term = self.servers[server].raft().map(Raft::term).unwrap_or_default();
         let frame = Frame::Request(ClientRequest::Manage(Manage { ticket: link.0, action: action.clone() }));
+        // An import makes the numbers skip, by a little or by a lot, while clients are working.
+        if self.settings.additions.clock_number > 0 && self.randoms.operator.chance(0.5) {
+            let past = self.model.applied.plus(self.randoms.operator.scale(1, 1 << 30));
+            self.send_frame(self.console_node(), link, skip::frame(past));
+        }
         self.send_frame(self.console_node(), link, frame.encode(GroupId::DEFAULT));
         if let ManageAction::Transfer(Some(target)) = action {
             self.fail_target(server, target)?;

@@ -108,6 +108,9 @@ pub(crate) struct Additions {
     /// How long the task workload waits before it asks for a task's outcome again. Zero if it asks only once.
     #[serde(default)]
     pub(crate) outcome_wait: Time,
+    /// The number from which a new cluster starts by its leader's clock. Zero if the servers can't skip.
+    #[serde(default)]
+    pub(crate) clock_number: u64,
 }
 
 impl Additions {
@@ -122,6 +125,8 @@ impl Additions {
             event_bytes_per_turn: r.pick(&[0, 0, 1, 200]).unwrap_or(0),
             crowd: 0,
             outcome_wait: if r.chance(0.3) { r.range(500, 5_000) * MILLISECOND } else { 0 },
+            // With a small skip, the numbers overlap the log indexes, so mixing them up has other effects.
+            clock_number: r.pick(&[0, 1, 32_000_000_000, 32_000_000_000]).unwrap_or(0),
         }
     }
 }

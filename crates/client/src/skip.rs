@@ -1,0 +1,40 @@
+//! Asks the leader to make the cluster's IDs and fencing tokens [skip ahead](atomix_protocol::skip).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use atomix_protocol::{Address, ClusterId, Index, skip};
+use atomix_transport::Transport;
+
+use crate::ClientError;
+use crate::leader_search::{Answer, Request, search};
+use crate::rpc::{Failure, RpcConnection};
+
+/// Asks the leader to give all later log entries numbers above `past`. Returns `false` if the cluster can't
+/// skip that far. You must first check that the cluster has enabled the feature, because older servers reject
+/// the request.
+///
+/// The leader responds before the skip is committed, so you must check the number of a later command.
+///
+/// # Errors
+/// Fails for the same reasons as [`manage()`](crate::manage()).
+#[doc(hidden)]
+pub async fn skip_past(
+    transport: Arc<dyn Transport>,
+    addresses: &[Address],
+    cluster: Option<ClusterId>,
+    past: Index,
+    timeout: Duration,
+) -> Result<bool, ClientError> {
+    search(transport, addresses, cluster, SkipPast(past), timeout).await
+}
+
+struct SkipPast(Index);
+
+impl Request for SkipPast {
+    type Outcome = bool;
+
+    async fn send(&self, rpc: &mut RpcConnection) -> Result<Answer<bool>, Failure> {
+        rpc.ask_leader(skip::frame(self.0), |frame| skip::decode(frame).map(|past| past > Index::ZERO)).await
+    }
+}

@@ -1,0 +1,122 @@
+//! Converts between the log indexes of entries and their [numbers](atomix_protocol::skip) (L33).
+//!
+//! The table stores only numbers. It keeps each skip among the feature versions, so a snapshot needs no
+//! separate part for them.
+
+use std::sync::Arc;
+
+use atomix_protocol::Index;
+use atomix_protocol::feature::Feature;
+use atomix_protocol::session::RaiseLevel;
+use atomix_protocol::skip::Skip;
+
+use super::{State, Table};
+use crate::server::levels::Levels;
+
+/// The skips that the table has applied. Invariant: both fields of the skips ascend.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Skips(Arc<[Skip]>);
+
+impl Skips {
+    /// Finds the skips among the feature versions. Returns `None` if they are inconsistent.
+    pub(super) fn read(levels: &Levels) -> Option<Self> {
+        let mut skips = Vec::from_iter(levels.iter().filter_map(|(name, _)| Skip::named(name)));
+        skips.sort_unstable();
+        skips.is_sorted_by(|a, b| a.after < b.after && a.ahead < b.ahead).then(|| Skips(skips.into()))
+    }
+
+    pub(super) fn number_of(&self, index: Index) -> Index {
+        let latest = self.0.iter().rfind(|skip| skip.after < index);
+        Index(index.0.saturating_add(latest.map_or(0, |skip| skip.ahead)))
+    }
+
+    pub(super) fn index_of(&self, number: Index) -> Index {
+        self.0.iter().fold(number, |index, skip| {
+            let is_later = index > skip.after;
+            if is_later { Index(number.0.saturating_sub(skip.ahead)).max(skip.after.next()) } else { index }
+        })
+    }
+
+    fn index_for(&self, position: Index) -> Index {
+        let was_skipped = self.0.first().is_some_and(|first| position <= first.after.plus(first.ahead));
+        if was_skipped { position } else { self.index_of(position) }
+    }
+}
+
+impl Table {
+    /// Returns the number of the last applied entry.
+    ///
+    /// Sessions, resources and clients identify an entry by its number, which can be far ahead of its log
+    /// index. You must compare anything that comes from them with this value, and not with
+    /// [`Table::applied`].
+    #[must_use]
+    pub fn applied_number(&self) -> Index {
+        self.state.index
+    }
+
+    /// Returns the number of the entry at a log index. Beyond the next entry to apply, the result may be too
+    /// low, because the table doesn't know about later skips.
+    #[must_use]
+    pub fn number_of(&self, index: Index) -> Index {
+        self.state.skips.number_of(index)
+    }
+
+    /// Returns the log index of the first entry whose number is at least `number`. Beyond the next entry to
+    /// apply, the result may be too high, because the table doesn't know about later skips.
+    #[must_use]
+    pub fn index_of(&self, number: Index) -> Index {
+        self.state.skips.index_of(number)
+    }
+
+    /// Like [`Table::index_of`], for a position that an application wants to wait for. The application may
+    /// have taken it from a server's status, so a number that the cluster's first skip left out is treated as
+    /// a log index.
+    #[must_use]
+    pub fn index_for(&self, position: Index) -> Index {
+        self.state.skips.index_for(position)
+    }
+}
+
+impl State {
+    /// Enables a feature version or stores a record. Ignores a skip that would change the numbers of applied
+    /// entries, or that wouldn't raise those of later ones.
+    pub(super) fn raise_level(&mut self, RaiseLevel { kind, level, .. }: RaiseLevel) {
+        if let Some(skip) = Skip::named(&kind) {
+            let is_enabled = level > 0 && self.levels.of(Feature::Skips.name()) > 0;
+            if !is_enabled || skip.after != self.log_index || skip.ahead <= self.index.since(self.log_index) {
+                return;
+            }
+            self.skips = Skips(self.skips.0.iter().copied().chain([skip]).collect());
+        }
+        self.levels.raise(kind, level);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(skips: &[(u64, u64)]) -> Option<Skips> {
+        let mut levels = Levels::default();
+        for &(after, ahead) in skips {
+            levels.raise(Skip { after: Index(after), ahead }.name(), 1);
+        }
+        Skips::read(&levels)
+    }
+
+    #[test]
+    fn l33_numbers_and_log_indexes_convert_both_ways() {
+        let skips = read(&[(2, 10), (3, 11), (10, 100)]).expect("they ascend");
+        let numbers = Vec::from_iter((0..=12).map(|index| skips.number_of(Index(index)).0));
+        assert_eq!(numbers, [0, 1, 2, 13, 15, 16, 17, 18, 19, 20, 21, 111, 112]);
+        for number in 0..=112 {
+            let first = numbers.partition_point(|other| *other < number);
+            assert_eq!(skips.index_of(Index(number)), Index(first as u64), "{number}");
+        }
+        assert_eq!(
+            [1, 7, 12, 13, 22, 112].map(|position| skips.index_for(Index(position)).0),
+            [1, 7, 12, 3, 11, 12]
+        );
+        assert!(read(&[(2, 10), (3, 9)]).is_none() && read(&[(2, 10), (2, 11)]).is_none());
+    }
+}
