@@ -154,7 +154,7 @@ pub enum Error {
     CannotListen {
         /// The address that the server tried to listen on.
         address: String,
-        /// The operating system's error message.
+        /// The cause, such as the operating system's error message.
         reason: String,
     },
     /// The client couldn't reach any server in time, or none of the servers that it reached knew of a leader.
@@ -391,7 +391,7 @@ impl Error {
             // message.
             StorageError::InUse(_) => "another process has it open".into(),
             StorageError::Corrupt(detail) => detail,
-            other => path.map_or_else(|| other.to_string(), |path| files::explained(&other, path, need)),
+            other => path.map_or_else(|| other.to_string(), |path| with_obstacle(&other, path, need)),
         };
         Error::directory(path, problem, reason)
     }
@@ -434,12 +434,22 @@ impl Error {
                 Some(path) => format!(
                     "data directory {}: {}",
                     path.display(),
-                    files::explained(&error, path, Need::WriteDirectory)
+                    with_obstacle(&error, path, Need::WriteDirectory)
                 ),
                 None => error.to_string(),
             }),
             error => Error::Stopped(error.to_string()),
         }
+    }
+}
+
+/// Returns the message of `error`. If a file's owner or mode may have caused the error, adds how to fix that.
+#[cfg(unix)]
+fn with_obstacle(error: &StorageError, path: &Path, need: Need) -> String {
+    let may_be_denied = matches!(error, StorageError::Failed(_) | StorageError::Unusable(_));
+    match may_be_denied.then(|| files::obstacle(path, need)).flatten() {
+        Some((_, cause)) => format!("{error}: {cause}"),
+        None => error.to_string(),
     }
 }
 

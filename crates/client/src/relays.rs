@@ -218,13 +218,9 @@ impl FrameReceiver for ClusterRecorder {
 }
 
 /// Adds the reason why a relay was rejected to the error of a direct connection attempt.
-///
-/// A "connection refused" error is left alone, because it shows that the member's machine is reachable.
 fn with_refusal(error: TransportError, failure: Failure) -> TransportError {
     match (error, failure) {
-        (TransportError::Unreachable { address, reason }, Failure::Refused(refusal))
-            if !reason.contains("refused") =>
-        {
+        (TransportError::Unreachable { address, reason }, Failure::Refused(refusal)) => {
             TransportError::Unreachable { address, reason: format!("{reason}; {refusal}") }
         }
         (error, _) => error,

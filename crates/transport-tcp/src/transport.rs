@@ -110,7 +110,7 @@ impl Transport for TcpTransport {
     async fn listen(&self, address: &str) -> Result<Box<dyn Listener>, TransportError> {
         let cannot = |error: io::Error| TransportError::CannotListen {
             address: address.into(),
-            reason: error.to_string(),
+            reason: why_not_listening(&error),
         };
         // On Unix, tokio sets `SO_REUSEADDR`, so binding succeeds even while old connections on this address
         // are still closing.
@@ -177,4 +177,31 @@ pub(crate) fn connection(stream: TcpStream, remote: String, options: &TcpOptions
         sender: Box::new(TcpSender { socket: sender, limit }),
         receiver: Box::new(TcpReceiver::new(receiver, limit)),
     })
+}
+
+/// Returns the message of an error from listening, followed by its usual cause.
+fn why_not_listening(error: &io::Error) -> String {
+    let cause = match error.kind() {
+        io::ErrorKind::PermissionDenied => "ports below 1024 require root or CAP_NET_BIND_SERVICE",
+        io::ErrorKind::AddrNotAvailable => "that address doesn't belong to this machine",
+        io::ErrorKind::AddrInUse => "another process may be using that address",
+        _ => return error.to_string(),
+    };
+    format!("{error}; {cause}")
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn each_failure_to_listen_names_its_usual_cause() {
+        use rustix::io::Errno;
+        for (code, cause) in [
+            (Errno::ACCESS, "below 1024"),
+            (Errno::ADDRNOTAVAIL, "this machine"),
+            (Errno::ADDRINUSE, "another process"),
+        ] {
+            let said = super::why_not_listening(&code.into());
+            assert!(said.contains("os error") && said.contains(cause), "{said}");
+        }
+    }
 }

@@ -42,3 +42,5 @@ pub use self::error::BackupError;
 pub use self::format::Header;
 pub use self::own_storage::{restore_between, restore_into};
 pub use self::restoring::{Checked, Summary, check, restore, restore_from, verify};
+#[doc(hidden)]
+pub use self::writing::NotSaved;

@@ -1,6 +1,6 @@
 //! Downloading a snapshot from a server and writing it as a backup.
 
-use std::io::{self, Write};
+use std::io::{self, ErrorKind, Write};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -49,6 +49,16 @@ impl Fault {
     }
 }
 
+/// The error from [`Atomix::save_unreported`].
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct NotSaved {
+    /// The error that [`Atomix::save_backup`] returns.
+    pub error: Error,
+    /// Whether the file didn't fit on its disk or within the user's disk quota.
+    pub is_disk_full: bool,
+}
+
 /// A guard that removes a draft when the future that writes it is dropped.
 ///
 /// Dropping the future's own reference to the draft isn't enough, because a thread that is blocked on the
@@ -79,7 +89,7 @@ impl Atomix {
     /// # Errors
     /// Fails if no server sends its state. Returns [`Error::Settings`] if the file can't be written.
     pub async fn save_backup(&self, file: impl AsRef<Path>) -> Result<Saved, Error> {
-        let (saved, cluster) = self.save_unreported(file.as_ref()).await?;
+        let (saved, cluster) = self.save_unreported(file.as_ref()).await.map_err(|failed| failed.error)?;
         self.report_backup(cluster).await;
         Ok(saved)
     }
@@ -89,12 +99,17 @@ impl Atomix {
     ///
     /// Call [`Atomix::report_backup`] once your checks have passed.
     #[doc(hidden)]
-    pub async fn save_unreported(&self, file: &Path) -> Result<(Saved, ClusterId), Error> {
-        let explained = |fault| match fault {
-            Fault::Output(error) => io::Error::other(files::explained(&error, file, Need::Replace)).into(),
-            fault => fault,
-        };
-        self.save(file).await.map_err(|fault| explained(fault).into_error(file.display()))
+    pub async fn save_unreported(&self, file: &Path) -> Result<(Saved, ClusterId), NotSaved> {
+        self.save(file).await.map_err(|fault| match fault {
+            Fault::Output(error) => {
+                let explained = io::Error::other(files::explained(&error, file, Need::Replace));
+                NotSaved {
+                    error: Fault::Output(explained).into_error(file.display()),
+                    is_disk_full: matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded),
+                }
+            }
+            fault => NotSaved { error: fault.into_error(file.display()), is_disk_full: false },
+        })
     }
 
     /// Writes a backup of the cluster's state to a stream, such as a compressor, and returns the index of the

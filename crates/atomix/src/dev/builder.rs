@@ -168,7 +168,7 @@ impl ClusterBuilder {
             wanted.into_iter().map(reserve).collect::<Result<_, _>>()?
         };
         if let Some(directory) = self.data_dir.as_deref().filter(|_| stored.is_empty()) {
-            store_ports(directory, &ports).map_err(|error| unusable(directory, error))?;
+            store_ports(directory, &ports).map_err(|error| unusable(directory, &error))?;
         }
         let network = match &self.transport {
             Some(own) => own.0.clone(),

@@ -2,7 +2,7 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
-use std::{fmt, fs, io};
+use std::{fs, io};
 
 use atomix_host::files::{self, Need};
 use tokio::net::TcpSocket;
@@ -49,9 +49,10 @@ pub(super) fn reserve(port: u16) -> Result<Port, Error> {
 pub(super) fn stored_ports(directory: &Path) -> Result<Vec<u16>, Error> {
     let text = match fs::read_to_string(directory.join(PORTS)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
-        text => text.map_err(|error| unusable(directory, error))?,
+        text => text.map_err(|error| unusable(directory, &error))?,
     };
-    text.split_whitespace().map(|port| port.parse().map_err(|error| unusable(directory, error))).collect()
+    let invalid = |error: std::num::ParseIntError| unusable(directory, &io::Error::other(error));
+    text.split_whitespace().map(|port| port.parse().map_err(invalid)).collect()
 }
 
 pub(super) fn store_ports(directory: &Path, ports: &[Port]) -> io::Result<()> {
@@ -71,9 +72,9 @@ pub(super) fn store_ports(directory: &Path, ports: &[Port]) -> io::Result<()> {
     fs::File::open(path.with_file_name("."))?.sync_all()
 }
 
-pub(super) fn unusable(directory: &Path, error: impl fmt::Display) -> Error {
-    let cause = files::explain(&error, &directory.join(PORTS), Need::Read)
-        .or_else(|| files::explain(&error, &directory.join(PORTS), Need::Replace));
+pub(super) fn unusable(directory: &Path, error: &io::Error) -> Error {
+    let cause = files::explain(error, &directory.join(PORTS), Need::Read)
+        .or_else(|| files::explain(error, &directory.join(PORTS), Need::Replace));
     let reason =
         format!("its file `{PORTS}`: {error}{}", cause.map_or(String::new(), |cause| format!(": {cause}")));
     Error::DataDirectory { path: directory.into(), problem: DirectoryProblem::Unusable, reason }

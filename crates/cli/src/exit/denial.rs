@@ -50,7 +50,9 @@ pub(crate) fn of_manager(error: Error) -> Failure {
 /// rule. Examples are connecting and reading a server's status.
 pub(crate) fn of_any_client(error: Error) -> Failure {
     match error {
-        Error::Denied(Denial::Forbidden) => failure!("{NO_RULES}: {FIRST_RULE}; {NAME}"),
+        Error::Denied(Denial::Forbidden) => {
+            failure!("{NO_RULES}: {}; {NAME}", needed_rule().as_deref().unwrap_or(FIRST_RULE))
+        }
         error => error.into(),
     }
 }
@@ -66,22 +68,33 @@ pub(crate) fn naming(missing: &MissingRight, failure: Failure) -> Failure {
             "this client didn't send an access token: if you have one, pass it with --token-file. Without a token, ",
         );
     }
-    Failure { message: failure.message.replacen(&Denial::Forbidden.to_string(), &words, 1), ..failure }
+    replace_denial(failure, &words)
+}
+
+/// Replaces the generic denial text in `failure`, if there is one, with `words`.
+///
+/// This has to search the message, because the details become known only after the command has failed, and
+/// the public `Failure` type holds nothing but text. It works however the denial is worded.
+fn replace_denial(failure: Failure, words: &str) -> Failure {
+    Failure { message: failure.message.replacen(&Denial::Forbidden.to_string(), words, 1), ..failure }
 }
 
 /// If an access denial doesn't say which permission the command needs at which path, adds those details.
 ///
 /// Servers don't provide these details to a client that has no rules, and older servers never provide them.
 pub(crate) fn of_command(failure: Failure) -> Failure {
-    let Some((right, Some(path))) = NEEDED.get() else { return failure };
-    let rule = format!(
+    let Some(rule) = needed_rule() else { return failure };
+    replace_denial(failure, &format!("no rule allows this request: {rule}; {NAME}"))
+}
+
+/// Says how to get the permission that the command needs, if the command line tells us the path.
+fn needed_rule() -> Option<String> {
+    let Some((right, Some(path))) = NEEDED.get() else { return None };
+    Some(format!(
         "the command needs the `{right}` permission at {path}, so ask an operator to run \
          `atomix permit add CLIENT {right} {}`",
         shell_word(path)
-    );
-    let unnamed = format!("no rule allows this request: {rule}; {NAME}");
-    let message = failure.message.replacen(FIRST_RULE, &rule, 1);
-    Failure { message: message.replacen(&Denial::Forbidden.to_string(), &unnamed, 1), ..failure }
+    ))
 }
 
 /// Replaces a missing `read` permission with the one that the whole command needs. For example, `queue clear`

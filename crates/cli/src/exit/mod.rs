@@ -9,7 +9,7 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use atomix::advice::REJOIN;
-use atomix::host::files;
+use atomix::host::files::{self, Need};
 use atomix::resource::CallError;
 use atomix::shards::ShardsError;
 use atomix::{
@@ -169,9 +169,7 @@ impl From<Error> for Failure {
         let (exit, advice) = match &error {
             // A denial's message already says what to do.
             Error::Denied(_) => return Failure::new(Refused, error.to_string()),
-            Error::DataDirectory { reason, .. } | Error::DiskFailed(reason)
-                if files::is_explained(reason) =>
-            {
+            _ if has_obstacle(&error, Need::WriteDirectory) => {
                 return Failure::new(DataDirectory, error.to_string());
             }
             Error::Settings(_) => (Usage, "see `atomix --help`"),
@@ -182,25 +180,11 @@ impl From<Error> for Failure {
                  original, or is meant to replace the other process, stop the other process. Otherwise, start this \
                  server with its own empty data directory",
             ),
-            Error::CannotListen { reason, .. } if reason.contains("Permission denied") => (
-                Refused,
-                "ports below 1024 require root or CAP_NET_BIND_SERVICE: use a higher port in --listen",
-            ),
-            Error::CannotListen { reason, .. } if reason.contains("assign requested address") => (
-                Refused,
-                "that address doesn't belong to this machine: set --listen to one of this machine's addresses, and \
-                 --advertise to the address that others use to reach it",
-            ),
-            Error::CannotListen { reason, .. } if reason.contains("lookup address") => {
-                (Refused, "check the host name in --listen")
-            }
             Error::CannotListen { .. } => (
                 Refused,
-                "another process may be using that address: stop it, or use a different --listen address",
+                "set --listen to a free address on this machine. If others reach the server at a different \
+                 address, set --advertise to that one",
             ),
-            Error::Unreachable { reason, .. } if reason.contains("TLS") => {
-                (Unreachable, "check --tls-ca, --tls-cert and --tls-key")
-            }
             Error::Unreachable { .. } => (
                 Unreachable,
                 "check --cluster, and run `atomix status` to see whether a majority of the servers is running",
@@ -227,6 +211,14 @@ impl From<Error> for Failure {
         };
         Failure::new(exit, format!("{error}; {advice}"))
     }
+}
+
+/// Returns whether a file's owner or mode keeps this process from using the data directory that `error` is
+/// about. The error then already says how to fix that, and needs no other advice.
+pub(crate) fn has_obstacle(error: &Error, need: Need) -> bool {
+    use DirectoryProblem::{Failing, Unusable};
+    let Error::DataDirectory { path, problem: Unusable | Failing, .. } = error else { return false };
+    files::obstacle(path, need).is_some()
 }
 
 impl From<ServiceError> for Failure {
@@ -412,19 +404,6 @@ mod tests {
         check(GroupError::Lost { may_have_run: true }.into(), Exit::OutcomeUnknown);
         check(GroupError::NoOutput("r".into()).into(), Exit::OutcomeUnknown);
         check(ResourceError::PartlyDone("r".into()).into(), Exit::OutcomeUnknown);
-    }
-
-    #[test]
-    fn each_cause_of_a_failure_to_listen_has_its_remedy() {
-        for (reason, remedy) in [
-            ("Permission denied (os error 13)", "below 1024"),
-            ("Cannot assign requested address (os error 99)", "--advertise"),
-            ("failed to lookup address information: Name or service not known", "host name"),
-            ("Address already in use (os error 98)", "another process"),
-        ] {
-            let failure = Failure::from(Error::CannotListen { address: "a:1".into(), reason: reason.into() });
-            assert!(failure.message.contains(remedy), "{failure}");
-        }
     }
 
     #[test]

@@ -10,6 +10,9 @@ use futures_util::future::join_all;
 use crate::exit::Exit;
 use crate::operations::status::{Answer, answered};
 
+/// What to do about a server that didn't respond. It is shown with the error, which has the details.
+pub(crate) const CHECK: &str = "start the server if it isn't running, or else check its log and the network";
+
 /// One server, with the responses from all addresses that lead to it.
 #[derive(Debug)]
 pub(crate) struct Server {
@@ -64,54 +67,28 @@ fn newest_members(answers: &[Answer]) -> &[Member] {
 /// Returns advice for an address that didn't respond, or `None` if the server returned a status or rejected
 /// this client.
 pub(crate) fn remedy(answer: &Answer, answers: &[Answer]) -> Option<String> {
-    let failure = answer.status.as_ref().err().filter(|failure| failure.exit != Exit::Refused)?;
+    answer.status.as_ref().err().filter(|failure| failure.exit != Exit::Refused)?;
     let members = newest_members(answers);
     let is_there = |member: &&Member| member.client_address.as_str() == answer.address;
-    let check = check_for(&failure.message);
     let is_led = answered(answers).any(|status| status.leader.is_some());
     Some(match members.iter().find(is_there).map(|member| member.id) {
         Some(id) if is_led => {
             let automatic = "with automatic roles, the leader usually does that for you";
             format!(
-                "{check}; if server {id} is permanently gone, run `atomix member remove {id}` \
+                "{CHECK}; if server {id} is permanently gone, run `atomix member remove {id}` \
                  ({automatic})"
             )
         }
         Some(id) => format!(
-            "{check}; the cluster has no leader, and server {id} can't be removed until a majority of \
+            "{CHECK}; the cluster has no leader, and server {id} can't be removed until a majority of \
              the voters elects a leader"
         ),
-        None if members.is_empty() => check.into(),
+        None if members.is_empty() => CHECK.into(),
         None => format!(
-            "{check}; this address doesn't belong to any member, so correct it or remove it from \
+            "{CHECK}; this address doesn't belong to any member, so correct it or remove it from \
              --cluster"
         ),
     })
-}
-
-/// Suggests what to check first, based on the error message from a server that didn't respond.
-pub(crate) fn check_for(reason: &str) -> &'static str {
-    let has = |words: &[&str]| words.iter().any(|word| reason.contains(word));
-    if has(&["not the Atomix protocol"]) {
-        "use the server's Atomix port, not an HTTP port or a proxy"
-    } else if has(&["TLS"]) {
-        "check --tls-ca, --tls-cert and --tls-key, and the server's certificate"
-    } else if has(&["its cluster is named"]) {
-        "that server belongs to another cluster, so leave it alone"
-    } else if has(&["too old"]) {
-        "upgrade that server, or use the `atomix` command of its version"
-    } else if has(&["it is not connected to server"]) {
-        "the other servers can't reach this server either: start it, or check its network connection"
-    } else if has(&["Connection refused", "no server listens"]) {
-        "nothing is listening at that address: start the server, and check its log if it exits again"
-    } else if has(&["lookup address"]) {
-        "check the host name and this machine's DNS settings"
-    } else if has(&["no answer within", "timed out", "unreachable", "No route"]) {
-        "check that the server's machine is up, that the process isn't paused, and that no firewall is \
-         blocking the port"
-    } else {
-        "check that an Atomix server is listening at that address, and look at its log"
-    }
 }
 
 #[cfg(test)]

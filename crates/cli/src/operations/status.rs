@@ -17,7 +17,7 @@ use tokio::task::JoinSet;
 
 use crate::args::ClusterQuery;
 use crate::exit::{Exit, Result, bail, denial, failure, print_report};
-use crate::operations::answers::{Server, check_for, deduplicate, remedy};
+use crate::operations::answers::{CHECK, Server, deduplicate, remedy};
 use crate::output::table::{Table, or_dash};
 use crate::output::text::message;
 
@@ -133,8 +133,8 @@ pub(crate) async fn query_all(
         if let Some(denied) = failures.find(|failure| failure.exit == Exit::Refused) {
             return Err(denied.clone());
         }
-        let advice = format!("{}; or correct --cluster", check_for(&reason.message));
-        bail!(Unreachable, "no server answered (tried {}): {reason}; {advice}", servers.join(", "));
+        let tried = servers.join(", ");
+        bail!(Unreachable, "no server answered (tried {tried}): {reason}; {CHECK}; or correct --cluster");
     }
     let members = answered(&answers).flat_map(|status| &status.members);
     let mut others: BTreeSet<String> = members.map(|member| member.client_address.to_string()).collect();

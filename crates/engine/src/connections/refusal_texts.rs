@@ -15,8 +15,6 @@ pub(crate) const RESTORED_SEPARATELY: &str = "it was restored separately and isn
     empty directory. If you restored several servers, keep only one of the restored directories";
 const _: () = assert!(RESTORED_SEPARATELY.len() <= MAX_CHARS);
 
-/// The start of the same reason in versions up to 0.1.5.
-const RESTORED_SEPARATELY_BEFORE: &str = "it was restored separately, and does not serve: ";
 /// The advice that the leader appends when it tells a server why it was removed.
 pub(crate) const ADD_AGAIN: &str = "; to add it again, start it with an empty data directory";
 /// The advice that any member gives to a removed server.
@@ -24,9 +22,6 @@ pub(crate) const COME_BACK: &str = ", and must join with an empty directory to c
 
 /// Returns the text to show for a reason that another server sent.
 pub(crate) fn for_operator(reason: &str) -> String {
-    if reason.starts_with(RESTORED_SEPARATELY_BEFORE) {
-        return RESTORED_SEPARATELY.into();
-    }
     let reason: String = reason.chars().take(MAX_CHARS).collect();
     let rejoin = format!(". If you want the server to rejoin, {REJOIN}");
     reason.replacen(ADD_AGAIN, &rejoin, 1).replacen(COME_BACK, &rejoin, 1)
@@ -39,8 +34,6 @@ mod tests {
 
     #[test]
     fn the_advice_of_older_versions_is_replaced() {
-        let restored = "it was restored separately, and does not serve: keep the restored directory on one machine, and start all other servers with empty directories and their seeds, or --join for fixed roles";
-        assert_eq!(for_operator(restored), RESTORED_SEPARATELY);
         for removed in [
             "an operator has removed this member; to add it again, start it with an empty data directory",
             "server 3 is no member of configuration 9: it was removed, and must join with an empty directory to come back; with TLS, also add it with `atomix member add`; the leader is at a:1",

@@ -13,7 +13,6 @@ mod tests;
 #[cfg(unix)]
 mod users;
 
-use std::fmt::Display;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -25,8 +24,6 @@ pub use secrets::{SECRET_AS_PATH, looks_like_secret};
 const LINKS: usize = 40;
 /// The name of the lock file, which exists in every data directory that a server or a restore has used.
 const LOCK: &str = "lock";
-/// A phrase that appears in every message from [`obstacle()`], so that `is_explained` can recognize them.
-const RUNS_AS: &str = "this process runs as";
 
 /// The type of access that a process needs to a path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,29 +58,17 @@ pub fn obstacle(path: &Path, need: Need) -> Option<(PathBuf, String)> {
 
 /// Returns a message that explains the cause of a permission error and how to fix it.
 ///
-/// Returns `None` if the message of `error` doesn't report a permission error, or if [obstacle()] finds no
-/// cause.
+/// Returns `None` if `error` isn't a permission error, or if [obstacle()] finds no cause.
 #[must_use]
-pub fn explain(error: &dyn Display, path: &Path, need: Need) -> Option<String> {
-    // The error is only available as text, so look for the messages of `EPERM` (1) and `EACCES` (13). These
-    // numbers are the same on every Unix.
-    let text = error.to_string();
-    let is_denied =
-        [1, 13].iter().any(|code| text.contains(&io::Error::from_raw_os_error(*code).to_string()));
+pub fn explain(error: &io::Error, path: &Path, need: Need) -> Option<String> {
+    let is_denied = error.kind() == io::ErrorKind::PermissionDenied;
     if is_denied { obstacle(path, need).map(|(_, text)| text) } else { None }
 }
 
 /// Returns the message of `error`, followed by the explanation from [`explain`] if there is one.
 #[must_use]
-pub fn explained(error: &dyn Display, path: &Path, need: Need) -> String {
+pub fn explained(error: &io::Error, path: &Path, need: Need) -> String {
     explain(error, path, need).map_or_else(|| error.to_string(), |cause| format!("{error}: {cause}"))
-}
-
-/// Returns `true` if `message` already contains an explanation from [`explain`], and so needs no additional
-/// advice.
-#[must_use]
-pub fn is_explained(message: &str) -> bool {
-    message.contains(RUNS_AS)
 }
 
 /// Returns `true` if a server or a restore has used `path` as its data directory.

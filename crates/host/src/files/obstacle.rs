@@ -11,7 +11,7 @@ use rustix::fs::{Access, AtFlags, CWD, accessat};
 use rustix::io::Errno;
 
 use super::users::user;
-use super::{LINKS, LOCK, Need, RUNS_AS, follow_links, is_data_directory};
+use super::{LINKS, LOCK, Need, follow_links, is_data_directory};
 
 const READ: Access = Access::READ_OK;
 const WRITE: Access = Access::WRITE_OK;
@@ -46,13 +46,14 @@ impl Process {
             let bits = String::from_iter(bits.filter(|(bit, _)| access.contains(*bit)).map(|(_, name)| name));
             let command = format!("chmod u+{bits} {}", word(path));
             format!(
-                "{RUNS_AS} user {own} and owns {shown}, but mode {mode:04o} denies the owner access; \
+                "this process runs as user {own} and owns {shown}, but mode {mode:04o} denies the owner access; \
                  run `{command}`"
             )
         } else {
             let owner = user(found.uid());
             format!(
-                "{shown} belongs to user {owner} and has mode {mode:04o}{more}, but {RUNS_AS} user {own}; {remedy}"
+                "{shown} belongs to user {owner} and has mode {mode:04o}{more}, but this process runs as user \
+                 {own}; {remedy}"
             )
         };
         Some((path.into(), text))

@@ -24,6 +24,19 @@ use crate::wire::permissions::PermissionRefusal;
 /// The start of the message of an error whose effect is *unknown*.
 const UNKNOWN: &str = "unknown whether it was done: ";
 
+/// Removes the words that name `effect` from the start of a message, so that a longer message that includes
+/// it names the effect only once.
+///
+/// The message can come from an application's error type, so its text is all we have. The result is only
+/// displayed.
+pub(crate) fn without_effect(message: &str, effect: Effect) -> &str {
+    message.trim_start_matches(match effect {
+        Effect::NotDone => "not done: ",
+        Effect::Unknown => UNKNOWN,
+        Effect::Done => "done, but ",
+    })
+}
+
 /// The error returned when an operation on a resource fails without a usable reply.
 ///
 /// An error doesn't always mean that nothing happened. Before you retry a write, you should call
@@ -326,12 +339,11 @@ impl ResourceError {
     ) -> Self {
         let text = error.to_string();
         let reason = |message| Reason::keeping(message, error.clone());
-        // The message must name the effect only once.
+        let cause = without_effect(&text, error.effect());
         match error.effect() {
             Effect::NotDone => ResourceError::Declined(reason(text)),
-            Effect::Unknown => ResourceError::Unknown(reason(text.trim_start_matches(UNKNOWN).into())),
-            Effect::Done if text.starts_with("done") => ResourceError::Done(reason(text)),
-            Effect::Done => ResourceError::Done(reason(format!("done, but {text}"))),
+            Effect::Unknown => ResourceError::Unknown(reason(cause.into())),
+            Effect::Done => ResourceError::Done(reason(format!("done, but {cause}"))),
         }
     }
 }

@@ -163,11 +163,13 @@ fn stall(state: &State, stall_timeout: Duration) -> String {
     )
 }
 
-/// The phrase that identifies the failure message of a stalled run.
+/// The phrase that identifies the failure message of a stalled run. The public `Failure` type has no field
+/// for the cause.
 pub(super) const STALL: &str = "spins or blocks";
 
 fn on_panic(panic: &PanicHookInfo<'_>) {
     let mut message = panic.payload_as_str().unwrap_or("a panic without a message").to_owned();
+    // A panic has no type, so Tokio's message is the only way to recognize this one.
     if message.contains("IO is disabled") {
         message =
             "the program tried to open a real socket; connect with `Process::atomix`, `Process::dial` or a \

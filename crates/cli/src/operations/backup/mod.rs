@@ -8,16 +8,15 @@ use std::fs::File;
 use std::io::{self, IsTerminal, Read};
 use std::path::Path;
 
-use atomix::backup::{BackupError, Checked, Saved, restore_between, restore_from, restore_into};
+use atomix::backup::{BackupError, Checked, NotSaved, Saved, restore_between, restore_from, restore_into};
 use atomix::host::files::{self, Need};
 use atomix::resource::Registry;
 use atomix::{DirectoryProblem, Error};
-use rustix::io::Errno;
 
 use self::stream::Stream;
 use crate::args::{Backup, Cluster};
 use crate::client::session;
-use crate::exit::{Failure, Result, bail, denial, failure, note, print_report, say};
+use crate::exit::{Failure, Result, bail, denial, failure, has_obstacle, note, print_report, say};
 use crate::output::text::message;
 use crate::server::storages::Storages;
 use crate::signals;
@@ -65,7 +64,12 @@ async fn write(file: &Path, cluster: &Cluster, is_json: bool) -> Result {
     }
     let saved = session::with(cluster, async |atomix| {
         // Handle signals by dropping the future, which removes the unfinished file.
-        signals::unless_interrupted(async { atomix.save_backup(file).await.map_err(not_written) }).await
+        signals::unless_interrupted(async {
+            let (saved, cluster) = atomix.save_unreported(file).await.map_err(not_written)?;
+            atomix.report_backup(cluster).await;
+            Ok(saved)
+        })
+        .await
     });
     let saved = saved.await?;
     if saved.is_overtaken() {
@@ -97,17 +101,9 @@ fn note_set_aside(saved: &Saved) {
     }
 }
 
-/// Returns whether a backup failed because the disk is full. This has to match on the message, because the
-/// error only contains the text of its cause.
-fn is_disk_full(error: &Error) -> bool {
-    let Error::Settings(reason) = error else { return false };
-    [Errno::NOSPC, Errno::DQUOT].into_iter().any(|code| reason.contains(&io::Error::from(code).to_string()))
-}
-
-fn not_written(error: Error) -> Failure {
-    let is_full = is_disk_full(&error);
+fn not_written(NotSaved { error, is_disk_full }: NotSaved) -> Failure {
     match error {
-        Error::Settings(reason) if is_full => failure!(
+        Error::Settings(reason) if is_disk_full => failure!(
             Usage,
             "{reason}; no backup was made, because the disk needs space for both the new backup and the \
              existing ones. Enlarge the volume, or keep fewer backups. If you remove files, keep the \
@@ -224,7 +220,7 @@ pub(crate) fn open(backup: &Path) -> Result<Box<dyn Read>> {
 pub(crate) fn refused(backup: &Path, error: BackupError) -> Failure {
     let advice = match error {
         BackupError::Directory(error) => return not_restored(error, backup),
-        BackupError::Io(_) if let Some(cause) = files::explain(&error, backup, Need::Read) => &cause.clone(),
+        BackupError::Io(_) if let Some((_, cause)) = files::obstacle(backup, Need::Read) => &cause.clone(),
         BackupError::Io(_) => "check the path and its permissions",
         BackupError::Foreign(_) => {
             "pass an unmodified file written by `atomix backup`, or pipe one in and pass `-`"
@@ -243,8 +239,9 @@ pub(crate) fn refused(backup: &Path, error: BackupError) -> Failure {
 /// advice doesn't apply here, because it is written for a server that is starting.
 fn not_restored(error: Error, source: &Path) -> Failure {
     let Error::DataDirectory { path, problem, .. } = &error else { return error.into() };
+    let need = if path == source { Need::ReadDirectory } else { Need::WriteDirectory };
     let advice = match problem {
-        _ if files::is_explained(&error.to_string()) => return error.into(),
+        _ if has_obstacle(&error, need) => return failure!(DataDirectory, "{error}"),
         DirectoryProblem::InUse => "stop the server or restore command that is using the directory",
         _ if path != source => {
             "nothing was restored: check the directory's permissions and free space, or choose another \

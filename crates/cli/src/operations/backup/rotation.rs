@@ -13,7 +13,7 @@ use atomix::{Atomix, ClusterId};
 use jiff::Timestamp;
 use jiff::civil::DateTime;
 
-use super::{check, is_disk_full, not_written, note_set_aside, refused};
+use super::{check, not_written, note_set_aside, refused};
 use crate::args::Backup;
 use crate::client::session;
 use crate::exit::{Result, bail, note, say};
@@ -75,7 +75,7 @@ pub(super) async fn run(
 async fn save(atomix: &Atomix, directory: &Path, keep: NonZeroUsize) -> Result<(Saved, ClusterId)> {
     let unverified = directory.join(UNVERIFIED);
     let mut saved = atomix.save_unreported(&unverified).await;
-    if saved.as_ref().is_err_and(is_disk_full)
+    if saved.as_ref().is_err_and(|failed| failed.is_disk_full)
         && let Some(ours) = current_header(atomix).await
         && remove_older(directory, None, &ours, keep)? > 0
     {

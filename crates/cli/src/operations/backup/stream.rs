@@ -111,7 +111,7 @@ async fn open_pipe(path: &Path, limit: Duration) -> Result<File> {
                 )
             }
             Err(error) => {
-                let cause = files::explain(&error, path, Need::Write);
+                let cause = files::explain(&error.into(), path, Need::Write);
                 let advice = cause.as_deref().unwrap_or("check its permissions");
                 bail!(Usage, "cannot write {}: {error}; {advice}", path.display())
             }

@@ -4,13 +4,13 @@ mod inspect;
 
 use std::path::Path;
 
-use atomix::host::files;
+use atomix::host::files::Need;
 use atomix::inspect::{Inspection, Part, Record, Report, Verdict};
 use atomix::{DirectoryProblem, Error, Index};
 use serde_json::json;
 
 use crate::args::{Log, LogDirectory};
-use crate::exit::{Exit, Failure, Result, failure, print_report, say};
+use crate::exit::{Exit, Failure, Result, failure, has_obstacle, print_report, say};
 use crate::output::text::{listed_value, message};
 
 /// Number of payload bytes that `atomix log dump` prints.
@@ -43,7 +43,7 @@ fn open(directory: &Path) -> Result<Inspection> {
 fn unreadable(error: Error) -> Failure {
     let problem = if let Error::DataDirectory { problem, .. } = &error { Some(*problem) } else { None };
     let advice = match problem {
-        _ if files::is_explained(&error.to_string()) => return error.into(),
+        _ if has_obstacle(&error, Need::ReadDirectory) => return failure!(DataDirectory, "{error}"),
         _ if let Error::DataDirectory { path, .. } = &error
             && path.is_file() =>
         {

@@ -55,6 +55,8 @@ pub(super) fn parse(text: &str) -> Result<Any> {
 }
 
 /// Suggests a fix for a syntax error, based on its most likely cause.
+///
+/// `serde_json` keeps its error codes private, so the cause has to be read from the message.
 fn remedy(text: &str, error: &serde_json::Error) -> &'static str {
     let line = text.split('\n').nth(error.line().saturating_sub(1)).unwrap_or_default();
     // The error's column is measured in bytes, so it may be in the middle of a character.

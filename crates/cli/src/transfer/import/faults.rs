@@ -1,5 +1,5 @@
 //! Explains why a line of an import can't be parsed. Serde's own errors mention Rust types, and don't say
-//! which field is invalid.
+//! which field is invalid. They have no public codes either, so this module reads their messages.
 
 use serde_json::{Error, Value, json};
 

@@ -83,7 +83,7 @@ async fn import(atomix: &Atomix, args: &Import, input: &Input) -> Result {
 
 fn with_effect(failure: &Failure, exit: Exit, effect: &str) -> Failure {
     // The phrase "nothing was changed" only describes the request that failed, so replace it with the effect
-    // of the whole import.
+    // of the whole import. The public `Failure` type holds only text, so we have to search its message.
     Failure::new(exit, format!("{}; {effect}", failure.message.replace("; nothing was changed", "")))
 }
 

@@ -71,8 +71,7 @@ impl From<ResourceError> for TransactionError {
 }
 
 fn without_effect(error: &ResourceError) -> String {
-    let text = error.to_string();
-    text.strip_prefix("not done: ").unwrap_or(&text).into()
+    crate::error::without_effect(&error.to_string(), Effect::NotDone).into()
 }
 
 impl TransactionError {
@@ -275,8 +274,7 @@ impl Refusal {
 
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let text = self.0.reason.as_str();
-        f.write_str(&brief(text.strip_prefix("not done: ").unwrap_or(text)))
+        f.write_str(&brief(crate::error::without_effect(&self.0.reason, Effect::NotDone)))
     }
 }
 

@@ -61,6 +61,9 @@ use crate::state::size::StateSize;
 use crate::wire::path::is_valid_path;
 
 /// The prefix of the error message for a query that panicked.
+///
+/// `stop_after_panic` removes it again, because a query returns only its encoded reply. The rest becomes
+/// replicated state, which therefore doesn't depend on these words.
 pub(crate) const QUERY_PANICKED: &str = "the resource can't answer this, but goes on: its code panicked: ";
 
 /// The state machine that hosts a server's resources. It contains the supported resource types and all
