@@ -43,6 +43,9 @@ fn check(item: &str) -> Result<(), String> {
     if item.len() > ITEM_BYTES {
         return Err(format!("an address is {} bytes long, but the limit is {ITEM_BYTES}", item.len()));
     }
+    if let Some(problem) = explain_identity(item) {
+        return Err(problem);
+    }
     let without_scheme = item.split_once("://").map(|(_, rest)| rest);
     let rest = without_scheme.unwrap_or(item);
     let address = rest.split(['/', '?', '#']).next().unwrap_or_default();
@@ -65,6 +68,23 @@ fn check(item: &str) -> Result<(), String> {
         Some(Problem::BadPort(_)) => "its port is not a number from 0 to 65535",
     };
     Err(format!("`{item}` is not an address, because {reason}: write {remedy}"))
+}
+
+/// Explains what to write instead of the URI from a certificate. Its first part is the cluster's name, which
+/// must not be mistaken for a host. Returns `None` if `item` isn't such a URI.
+fn explain_identity(item: &str) -> Option<String> {
+    let (scheme, rest) = item.split_once("://")?;
+    let (cluster, path) = rest.split_once('/').unwrap_or((rest, ""));
+    // OpenSSL prints `URI:` before the scheme. The etcd gateway lists members as `atomix://HOST:PORT`.
+    if !scheme.rsplit(':').next()?.eq_ignore_ascii_case("atomix") || cluster.contains(':') {
+        return None;
+    }
+    let remedy = match path.trim_end_matches('/').strip_prefix("server/") {
+        Some(address) if problem(address).is_none() => address.into(),
+        Some(id) if id.parse::<u64>().is_ok() => format!("the address of server {id}, as HOST:PORT"),
+        _ => "a server's address, as HOST:PORT".into(),
+    };
+    Some(format!("`{item}` is the URI from a certificate, not an address: write {remedy}"))
 }
 
 enum Problem<'a> {
@@ -120,6 +140,12 @@ mod tests {
         for (written, problem, remedy) in [
             ("http://10.0.0.1:8701/", "a URL, not an address", "write 10.0.0.1:8701"),
             ("https://node-1", "a URL, not an address", "write node-1:8701"),
+            ("atomix://node-1:9701", "a URL, not an address", "write node-1:9701"),
+            ("atomix://prod/server/node-1:9701", "from a certificate", "write node-1:9701"),
+            ("URI:ATOMIX://prod/server/[::1]:9701/", "from a certificate", "write [::1]:9701"),
+            ("atomix://prod/server/3", "from a certificate", "write the address of server 3"),
+            ("atomix://prod/client/ada", "from a certificate", "write a server's address"),
+            ("atomix://prod", "from a certificate", "write a server's address"),
             ("node-1:8701/", "not an address, because it has a path", "write node-1:8701"),
             ("127.0.0.1", "not an address, because it has no port", "write 127.0.0.1:8701"),
             ("node-1:", "not an address, because its port", "write node-1:8701"),

@@ -19,6 +19,7 @@ pub(crate) async fn run(args: Permit) -> Result {
                     .map_err(|why| Failure::new(Exit::Usage, format!("--and {client} {written}: {why}")))?;
                 added.extend(rights.iter().map(|right| Rule::new(client, *right, prefix)));
             }
+            added.iter().try_for_each(|rule| check_prefix(&rule.prefix))?;
             with(&rules.guarded.cluster, async |atomix, all| add(atomix, &all, &rules, added).await).await
         }
         Permit::Remove(rules) => {
@@ -64,6 +65,27 @@ pub(crate) async fn run(args: Permit) -> Result {
             .await
         }
     }
+}
+
+/// Rejects a prefix with characters that were almost certainly copied by accident, because the rule would then
+/// match nothing. `permit remove` accepts such a prefix, so that existing rules can be cleaned up.
+fn check_prefix(prefix: &str) -> Result {
+    let is_invisible = |c: char| {
+        c.is_control()
+            || matches!(c, '\u{ad}' | '\u{200b}' | '\u{200e}' | '\u{200f}' | '\u{2060}' | '\u{feff}')
+    };
+    let problem = if prefix.contains(is_invisible) {
+        "contains an invisible character, such as the carriage return in a file that was saved on Windows"
+    } else if prefix.split('/').any(|name| name != name.trim()) {
+        "has whitespace at the start or end of a name"
+    } else if ['"', '\''].into_iter().any(|quote| {
+        prefix.strip_prefix('/').is_some_and(|rest| rest.starts_with(quote) && rest.ends_with(quote))
+    }) {
+        "includes the quotes around it"
+    } else {
+        return Ok(());
+    };
+    bail!(Usage, "the prefix {prefix:?} {problem}: remove that and try again; nothing was changed")
 }
 
 async fn with<T>(

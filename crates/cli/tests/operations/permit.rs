@@ -172,6 +172,21 @@ async fn running_commands_end_when_they_lose_their_rights() {
 }
 
 #[tokio::test]
+async fn a_prefix_with_stray_characters_is_rejected_but_can_be_removed() {
+    let (shell, _, _server) = managed("").await;
+    let permit = async |words: &[&str]| shell.start_words(&[&["permit"], words].concat()).ended().await;
+    for prefix in ["/shop\r", "/shop ", " /shop", "/shop /", "/shop\u{a0}", "\u{feff}/shop", "/\t", "'/shop'"]
+    {
+        permit(&["add", "app", "write", prefix]).await.check(2, &["the prefix", "nothing was changed"]);
+        permit(&["add", "app", "read", "/a", "--and", "app", "write", prefix])
+            .await
+            .check(2, &["the prefix"]);
+    }
+    permit(&["remove", "app", "write", "/shop\r"]).await.check(1, &["no such permission"]);
+    permit(&["add", "app", "write", "/ada's café/"]).await.check(0, &[]);
+}
+
+#[tokio::test]
 async fn a_limit_is_named_and_counted() {
     let (shell, _, _server) = managed("--max-client-resources 1 --max-client-bytes-in-flight 16MiB").await;
     shell.out("map put /app/a k v --token-file app").await;

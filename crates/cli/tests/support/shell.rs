@@ -38,7 +38,12 @@ impl Shell {
 
     /// Starts the binary with the words of a line.
     pub(crate) fn start(&self, line: &str) -> Process {
-        let mut command = command(&Vec::from_iter(line.split_whitespace()));
+        self.start_words(&Vec::from_iter(line.split_whitespace()))
+    }
+
+    /// Starts the binary with arguments that may contain whitespace.
+    pub(crate) fn start_words(&self, words: &[&str]) -> Process {
+        let mut command = command(words);
         command.current_dir(&self.directory).envs(&self.variables);
         spawn(command)
     }
