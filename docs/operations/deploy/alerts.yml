@@ -128,8 +128,10 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }} had {{ $value }} unplanned elections in 10 minutes. Run `atomix doctor` to find the cause."
+      # `increase` extrapolates, so four changes count as a little more than 4. A server that restarts also
+      # counts the leader that it finds.
       - alert: AtomixFrequentLeaderChanges
-        expr: increase(atomix_leader_changes_total[15m]) > 4
+        expr: increase(atomix_leader_changes_total[15m]) - resets(atomix_leader_changes_total[15m]) >= 5
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -157,3 +159,15 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has a TLS certificate that expires within 14 days. Replace it."
+      - alert: AtomixHttpCertificateExpires
+        expr: atomix_http_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has a certificate in {{ $labels.listener }}-cert that expires within 14 days. Replace it."
+      # Files are briefly unusable during a renewal, while only one of them has been replaced.
+      - alert: AtomixCertificateRejected
+        expr: atomix_certificate_rejected == 1 or atomix_http_certificate_rejected == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} can't use its changed certificate files. Fix them before you restart the server. Its log has the reason."

@@ -42,6 +42,8 @@ fn try_render(values: &Value) -> Result<Value, String> {
     copy::write(&folder, &chart).unwrap();
 
     let mut command = helm(&["template", "atomix", ".", "-f=given.json", "--show-only=templates/json.yaml"]);
+    let version = values["global"]["kubernetes"].as_str().unwrap_or("1.34.0");
+    command.args(["--kube-version", version]);
     let output = command.current_dir(&folder).output().unwrap();
     fs::remove_dir_all(folder).unwrap();
     let printed = String::from_utf8(output.stdout).unwrap();
@@ -66,7 +68,7 @@ fn variable<'a>(pod: &'a Value, name: &str) -> Vec<&'a Value> {
 }
 
 /// Adds an existing installation to `values`. `pods` has a letter for each pod: `R` if it is ready, `d` if it
-/// is down, `s` if it is ready but stopping, and `-` if it is missing.
+/// is down, `s` if it is ready but stopping, `u` if it is running but unready, and `-` if it is missing.
 fn upgrade(installed: &Value, pods: &str, mut values: Value) -> Value {
     let mut live = json!({
         "Service": {"atomix": installed["Service"]},
@@ -76,13 +78,17 @@ fn upgrade(installed: &Value, pods: &str, mut values: Value) -> Value {
     live["StatefulSet"]["atomix"]["spec"]["replicas"] = json!(pods.len());
     live["StatefulSet"]["atomix"]["status"] = json!({"readyReplicas": pods.matches(['R', 's']).count()});
     for (ordinal, state) in pods.char_indices().filter(|(_, state)| *state != '-') {
-        let status = if state == 'd' { "False" } else { "True" };
+        let status = if "du".contains(state) { "False" } else { "True" };
+        let container = if state == 'd' { "waiting" } else { "running" };
         live["Pod"][format!("atomix-{ordinal}")] = json!({
             "metadata": {"deletionTimestamp": if state == 's' { "2026-01-01T00:00:00Z" } else { "" }},
-            "status": {"conditions": [{"type": "Ready", "status": status}]},
+            "status": {
+                "conditions": [{"type": "Ready", "status": status}],
+                "containerStatuses": [{"name": "atomix", "state": {container: {}}}],
+            },
         });
     }
-    values["global"] = json!({"live": live});
+    values["global"]["live"] = live;
     values
 }
 
@@ -136,6 +142,12 @@ fn an_upgrade_never_stops_a_server_while_another_is_down() {
     for pods in ["RRR", "RRd", "ddd"] {
         check(&installed, pods, json!({"cpu": 1}), true);
     }
+    for (pods, is_allowed) in [("Ruu", false), ("uuu", false), ("RRu", true), ("Rud", true), ("ddd", true)] {
+        let on = |version| json!({"cpu": 1, "global": {"kubernetes": version}});
+        check(&installed, pods, on("1.36.2"), true);
+        check(&installed, pods, on("v1.37.0-gke.1"), is_allowed);
+    }
+    check(&installed, "uuu", json!({"global": {"kubernetes": "1.37.0"}}), true);
     check(&installed, "dRR", json!({"backup": {"enabled": true}}), true);
     check(&installed, "dRR", json!({"replicas": 4}), true);
     check(&installed, "dRR", json!({"replicas": 0}), true);
@@ -150,6 +162,25 @@ fn an_upgrade_never_stops_a_server_while_another_is_down() {
     check(&edited, "dRR", json!({}), false);
     edited["StatefulSet"]["spec"]["updateStrategy"] = json!({"type": "OnDelete"});
     check(&edited, "dRR", json!({}), true);
+}
+
+#[test]
+#[ignore = "needs helm"]
+fn two_clusters_in_one_release_have_different_jobs() {
+    let folder = std::env::temp_dir().join(format!("atomix-parent-chart-{}", std::process::id()));
+    let chart = copy::read(&root().join(FOLDER).join("chart")).unwrap();
+    copy::write(&folder.join("charts/atomix"), &chart).unwrap();
+    let twins = ["first", "second"].map(|alias| json!({"name": "atomix", "version": "*", "alias": alias}));
+    let parent = json!({"apiVersion": "v2", "name": "shop", "version": "1.0.0", "dependencies": twins});
+    fs::write(folder.join("Chart.yaml"), parent.to_string()).unwrap();
+    let values =
+        "--set=first.monitoring.enabled=true,second.monitoring.enabled=true,second.nameOverride=jobs";
+    let output = helm(&["template", "shop", ".", "-n=prod", values]).current_dir(&folder).output().unwrap();
+    fs::remove_dir_all(folder).unwrap();
+    let printed = String::from_utf8(output.stdout).unwrap();
+    for job in ["atomix/prod/shop", "atomix/prod/shop/shop-jobs"] {
+        assert_eq!(printed.matches(&format!("replacement: {job} ")).count(), 1, "{job} in {printed}");
+    }
 }
 
 #[test]

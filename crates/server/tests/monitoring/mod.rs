@@ -104,6 +104,7 @@ async fn the_documents_name_the_metrics_of_a_running_server() {
         [
             "atomix_backup_age_seconds",
             "atomix_certificate_expiry_seconds",
+            "atomix_certificate_rejected",
             "atomix_copy_differences_total",
             "atomix_data_directory_bytes",
             "atomix_disk_free_bytes",
@@ -131,7 +132,8 @@ async fn the_documents_name_the_metrics_of_a_running_server() {
         let of_etcd = document("etcd.md");
         for name in metrics_in(&text) {
             let is_of_etcd = name.starts_with("atomix_etcd_") && of_etcd.contains(name);
-            assert!(listed.contains(name) || is_of_etcd, "{file} uses {name}");
+            let is_of_http = name.starts_with("atomix_http_") && manual.contains(&format!("| `{name}` |"));
+            assert!(listed.contains(name) || is_of_etcd || is_of_http, "{file} uses {name}");
         }
     }
 }

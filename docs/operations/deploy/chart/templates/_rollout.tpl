@@ -6,6 +6,9 @@ Kubernetes doesn't prevent that: a rollout ignores the disruption budget, and wi
 it waits only for pods with a higher ordinal than the one that it is about to replace. So a rollout is safe as
 long as every pod that is down has a higher ordinal than every ready pod. That is the case when a bad change is
 stuck at the first pod it reached, and when no pod is ready.
+
+Kubernetes 1.37 and later also replace all unready pods at once. A server that isn't ready may still be voting,
+for example while its disk is full, so the check rejects a rollout that would stop several running servers.
 */}}
 {{- define "atomix.checkRollout" -}}
 {{- $root := first . -}}
@@ -37,13 +40,18 @@ stuck at the first pod it reached, and when no pod is ready.
 {{- $healthy := min (dig "status" "readyReplicas" 0 $live) (dig "status" "currentHealthy" 0 $budget) -}}
 {{- if and (lt $healthy $current) (or $rollsOut (lt $replicas $current)) -}}
 {{- $down := list -}}
+{{- $running := list -}}
 {{- range $ordinal := until $current -}}
 {{- $pod := printf "%s-%d" $name $ordinal -}}
 {{- if not (include "atomix.isReady" (list $root $pod)) -}}
 {{- $down = append $down $pod -}}
+{{- if include "atomix.isRunning" (list $root $pod) }}{{ $running = append $running $pod }}{{ end -}}
 {{- else if and $down (or $rollsOut (ge $ordinal $replicas)) -}}
 {{- fail (include "atomix.unsafeRollout" (dict "root" $root "pod" $pod "down" $down "rollsOut" $rollsOut)) -}}
 {{- end -}}
+{{- end -}}
+{{- if and $rollsOut (gt (len $running) 1) (semverCompare ">=1.37.0-0" $root.Capabilities.KubeVersion.Version) -}}
+{{- fail (include "atomix.simultaneousRollout" (dict "root" $root "running" $running)) -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}
@@ -59,6 +67,32 @@ stuck at the first pod it reached, and when no pod is ready.
 {{- end -}}
 {{- end -}}
 
+{{/* Prints something if a pod's server is running and isn't stopping. Takes the same arguments. */}}
+{{- define "atomix.isRunning" -}}
+{{- $pod := include "atomix.live" (list (first .) "v1" "Pod" (last .)) | fromJson -}}
+{{- if not (dig "metadata" "deletionTimestamp" "" $pod) -}}
+{{- range dig "status" "containerStatuses" list $pod -}}
+{{- if and (eq .name "atomix") (hasKey (.state | default dict) "running") }}running{{ end -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{- define "atomix.simultaneousRollout" -}}
+This upgrade would stop {{ join " and " .running }} at the same time, because this version of Kubernetes replaces all unready pods at once. Those servers are running and may be voting, so the cluster could lose its majority. Nothing was changed.
+
+Wait until they are ready, and then run the upgrade again.
+
+If this upgrade is the fix, replace the pods yourself:
+  1. Turn off automatic rollouts:
+     {{ include "atomix.setStrategy" (list .root "OnDelete") }}
+  2. Run the upgrade again.
+  3. Delete the unready pods one at a time. Before you delete the next one, wait until `atomix status` shows that the new server has caught up.
+  4. Once all pods are ready, let Kubernetes update the other pods:
+     {{ include "atomix.setStrategy" (list .root "RollingUpdate") }}
+
+If the cluster has no leader anyway, or to accept a possible outage, set allowUnsafeRollout=true.
+{{- end -}}
+
 {{- define "atomix.unsafeRollout" -}}
 {{- $down := join " and " .down -}}
 This upgrade would stop {{ .pod }} while {{ $down }} {{ eq (len .down) 1 | ternary "is" "are" }} not ready, so the cluster could lose its majority. Nothing was changed.
@@ -70,8 +104,10 @@ If this upgrade is the fix, replace the broken pods first:
   1. Turn off automatic rollouts:
      {{ include "atomix.setStrategy" (list .root "OnDelete") }}
   2. Run the upgrade again.
-  3. Delete the broken pods, and wait until all pods are ready:
-     kubectl --namespace {{ .root.Release.Namespace }} delete pod {{ join " " .down }}
+  3. Delete the broken pods one at a time, and wait until all pods are ready:
+{{- range .down }}
+     kubectl --namespace {{ $.root.Release.Namespace }} delete pod {{ . }}
+{{- end }}
   4. Let Kubernetes update the other pods:
      {{ include "atomix.setStrategy" (list .root "RollingUpdate") }}
 {{- end }}

@@ -1,5 +1,10 @@
 {{- $monitoring := .Values.monitoring }}
 {{- if $monitoring.enabled }}
+{{- $job := printf "atomix/%s/%s" .Release.Namespace .Release.Name }}
+{{- /* A parent chart can include this one several times, and must then override the names. */}}
+{{- if and (contains "/charts/" .Template.BasePath) (or .Values.nameOverride .Values.fullnameOverride) }}
+{{- $job = printf "%s/%s" $job (include "atomix.name" .) }}
+{{- end }}
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
@@ -12,7 +17,7 @@ spec:
       interval: 15s
       relabelings:
         # The alerts expect one job for each cluster, with a name that begins with "atomix".
-        - { action: replace, targetLabel: job, replacement: atomix/{{ .Release.Namespace }}/{{ .Release.Name }} }
+        - { action: replace, targetLabel: job, replacement: {{ $job }} }
         # A pod keeps its name over a restart, but not its address.
         - { action: replace, targetLabel: instance, sourceLabels: [namespace, pod], separator: / }
 {{- end }}
