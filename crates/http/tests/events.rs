@@ -2,10 +2,12 @@
 
 use atomix::DistributedMap;
 use atomix_http::Limits;
+use atomix_http::server::{ConnectionLimits, Server};
+use futures_util::future::select_all;
 use serde_json::json;
 use tokio::net::TcpSocket;
 
-use crate::support::{World, serve_at};
+use crate::support::{Events, Http, World, serve_at};
 
 #[tokio::test]
 async fn the_changes_of_a_map_arrive_in_order_across_a_failover() {
@@ -130,6 +132,65 @@ async fn a_stream_says_when_it_is_cut_off_and_why_it_ends() {
     world.gateway.stop();
     assert_eq!(events.expect("end").await["code"], "unavailable");
     assert_eq!(world.http.get("/v1/numbers/value/n").await.problem(), (503, "unavailable"));
+}
+
+#[tokio::test]
+async fn every_end_event_keeps_the_readers_last_id() {
+    let mut limits = Limits::default();
+    limits.streams = 2;
+    let world = World::with(1, |gateway| gateway.limits(limits)).await;
+    let mut deleted = world.http.events("/v1/maps/events/deleted").await;
+    let mut stopped = world.http.events("/v1/maps/events/stopped").await;
+    deleted.expect("ready").await;
+    stopped.expect("ready").await;
+    let browser = world.http.with("accept", "text/event-stream");
+    for id in ["", "a1-7"] {
+        let mut rejected = browser.with("last-event-id", id).events("/v1/maps/events/m").await;
+        assert_eq!(rejected.expect("end").await["code"], "limit");
+        assert_eq!(rejected.last_id, id);
+    }
+    let keeps_id = async |mut events: Events| {
+        let id = std::mem::take(&mut events.last_id);
+        events.expect("end").await;
+        assert_eq!(events.last_id, id);
+    };
+    world.atomix.delete("/deleted").await.unwrap();
+    keeps_id(deleted).await;
+    world.gateway.stop();
+    keeps_id(stopped).await;
+}
+
+#[tokio::test]
+async fn streams_and_waiting_requests_leave_capacity_for_renewals() {
+    let world = World::new(1).await;
+    let mut limits = ConnectionLimits::default();
+    limits.connections = 18;
+    let server = Server::builder(std::net::TcpListener::bind("127.0.0.1:0").unwrap()).limits(limits);
+    let server = server.start(world.gateway.router()).unwrap();
+    let http = Http::new(server.address());
+    let session = async || {
+        let opened = http.post("/v1/sessions", json!({"ttl_ms": 600_000})).await.ok();
+        http.with("atomix-session", opened["session"].as_str().unwrap())
+    };
+    let (holder, first, second) = (session().await, session().await, session().await);
+    holder.put("/v1/locks/holder/job", "").await.ok();
+    let mut streams = Vec::new();
+    for _ in 0..14 {
+        streams.push(http.events("/v1/topics/events/t").await);
+    }
+    assert_eq!(http.get("/v1/topics/events/t").await.problem(), (429, "limit"));
+
+    let wait = |http: Http| Box::pin(async move { http.put("/v1/locks/holder/job?wait_ms=30000", "").await });
+    let (rejected, _, waiting) = select_all([wait(first), wait(second)]).await;
+    assert_eq!(rejected.problem(), (429, "limit"));
+    holder.put("/v1/sessions/current", "").await.ok();
+    holder.delete("/v1/sessions/current").await.ok();
+    select_all(waiting).await.0.ok();
+
+    streams.pop();
+    let reopened =
+        async { while http.begin("GET", "/v1/topics/events/t", "".into()).await.status() != 200 {} };
+    tokio::time::timeout(std::time::Duration::from_secs(60), reopened).await.expect("a place is free again");
 }
 
 #[tokio::test]

@@ -106,7 +106,7 @@ impl ServiceBuilder {
         let health = Health::new();
         if origin.line.is_none() {
             // An embedded server always installs the recorder if it can, because the application may serve
-            // `/metrics` through `Service::routes`.
+            // `/metrics` through `Service::metrics_route`.
             _ = Health::record();
         }
         let admin = flags.admin.as_deref().map(|address| Admin::start(address, &health)).transpose()?;
@@ -131,8 +131,9 @@ impl ServiceBuilder {
         if let Some(http) = &http {
             let gateway = gateway(&replica, &flags);
             http.open(gateway.clone(), gateway.router());
+            http.report_certificate(&replica);
         }
-        health.watch([&replica]);
+        health.watch(&replica);
         Ok(Service {
             replica,
             health,

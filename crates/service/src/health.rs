@@ -1,16 +1,19 @@
 //! Responds to requests for `/metrics`, `/live` and `/ready`.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use std::{io, thread};
 
-use atomix::{Replica, Status};
+use atomix::{Replica, ServerId, Status};
 use atomix_http::Controls;
 use axum::http::header::{ALLOW, CONTENT_TYPE, HeaderValue};
 use axum::http::{Method, Response, StatusCode};
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 use tokio::sync::watch;
+
+use crate::full_disks::{self, FullVoters, is_cluster_full};
 
 /// The paths of the liveness and readiness checks.
 pub(crate) const PROBES: [&str; 2] = ["/live", "/ready"];
@@ -35,7 +38,7 @@ pub struct Health {
 
 #[derive(Debug)]
 enum Servers {
-    Fixed(Vec<watch::Receiver<Status>>),
+    Single(watch::Receiver<Status>, FullVoters),
     /// The servers of `atomix dev`, which the dashboard can kill and restart.
     Controlled(Controls),
 }
@@ -78,9 +81,9 @@ impl Health {
         thread::Builder::new().name("atomix-metrics".into()).spawn(upkeep).map(drop)
     }
 
-    /// Makes the process report that it is ready whenever at least one of these replicas is ready.
-    pub fn watch<'a>(&self, replicas: impl IntoIterator<Item = &'a Replica>) {
-        self.servers.get_or_init(|| Servers::Fixed(replicas.into_iter().map(Replica::statuses).collect()));
+    /// Makes the readiness check follow `replica`.
+    pub(crate) fn watch(&self, replica: &Replica) {
+        self.servers.get_or_init(|| Servers::Single(replica.statuses(), full_disks::follow(replica)));
     }
 
     /// Makes the readiness check follow the servers in `controls`. The process is ready whenever at least one
@@ -113,12 +116,15 @@ impl Health {
     }
 
     fn why_not_ready(&self) -> Option<String> {
-        let servers = match self.servers.get() {
+        let (servers, full_voters) = match self.servers.get() {
             None => return Some("the server is recovering its data".into()),
-            Some(Servers::Fixed(servers)) => servers,
-            Some(Servers::Controlled(controls)) => &controls.statuses(),
+            Some(Servers::Single(server, full_voters)) => {
+                (vec![server.clone()], full_voters.borrow().clone())
+            }
+            // The process is ready if its leader is, so the other servers' disks don't matter.
+            Some(Servers::Controlled(controls)) => (controls.statuses(), BTreeSet::new()),
         };
-        let reason = |server: &watch::Receiver<Status>| obstacle(&server.borrow());
+        let reason = |server: &watch::Receiver<Status>| obstacle(&server.borrow(), &full_voters);
         let Some(mut reasons) = servers.iter().map(reason).collect::<Option<Vec<_>>>() else {
             return self.is_stopping.borrow().then(|| "the server is stopping".into());
         };
@@ -135,8 +141,9 @@ fn queue_gauges() -> String {
 }
 
 /// Returns why a server isn't ready, or `None` if it is.
-fn obstacle(status: &Status) -> Option<String> {
-    if status.passes_probe() {
+fn obstacle(status: &Status, full_voters: &BTreeSet<ServerId>) -> Option<String> {
+    let full = status.full && !is_cluster_full(status, full_voters);
+    if (Status { full, ..status.clone() }).passes_probe() {
         return None;
     }
     let notice = if status.notice.is_empty() { "no leader is known" } else { status.notice.as_str() };
@@ -178,10 +185,31 @@ mod tests {
             [("0.0.0.0:8701", true), ("[::]:8701", true), ("127.0.0.1:8701", false), ("shop-0:8701", false)]
         {
             let waiting = Status { address: address.into(), ..Status::default() };
-            let reason = obstacle(&waiting).unwrap();
+            let reason = obstacle(&waiting, &BTreeSet::new()).unwrap();
             assert!(reason.starts_with("no leader is known"), "{reason}");
             assert_eq!(reason.contains("ATOMIX_ADVERTISE"), is_wildcard, "{reason}");
-            assert_eq!(obstacle(&Status { leader: Some(atomix::ServerId(1)), ..waiting }), None);
+            assert_eq!(obstacle(&Status { leader: Some(ServerId(1)), ..waiting }, &BTreeSet::new()), None);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_full_server_is_ready_only_if_the_cluster_is_full_and_nothing_else_is_wrong() {
+        let cluster = atomix::Cluster::dev(3).await.unwrap();
+        let mut statuses = cluster.replica(0).unwrap().statuses();
+        let healthy = statuses.wait_for(|it| it.is_ready() && it.members.len() == 3).await.unwrap().clone();
+        let others = healthy.members.iter().map(|member| member.id).filter(|id| Some(*id) != healthy.server);
+        let others = Vec::from_iter(others);
+        for (role, notice, full_others, is_ready) in [
+            ("follower", "", 0, false),
+            ("follower", "", 1, true),
+            ("follower", "", 2, true),
+            ("leader", "", 0, true),
+            ("follower", Status::CATCHING_UP, 2, false),
+            ("leader", Status::DISK_HANGS, 2, false),
+        ] {
+            let status = Status { full: true, role: role.into(), notice: notice.into(), ..healthy.clone() };
+            let reason = obstacle(&status, &others[..full_others].iter().copied().collect());
+            assert_eq!(reason.is_none(), is_ready, "{role}, {notice:?}, {full_others} others");
         }
     }
 
@@ -189,7 +217,7 @@ mod tests {
     async fn a_server_that_has_ended_is_not_ready_and_says_why() {
         let mut cluster = atomix::Cluster::dev(1).await.unwrap();
         let health = Health::new();
-        health.watch(cluster.replica(0));
+        health.watch(cluster.replica(0).unwrap());
         while health.answer(&Method::GET, "/ready").status() != 200 {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }

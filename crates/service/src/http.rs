@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 use std::thread;
 
 use atomix::tls::{TlsFiles, TlsTransport};
-use atomix::{Credentials, Transport};
+use atomix::{Credentials, Replica, Transport};
 use atomix_http::Gateway;
 use atomix_http::server::{ConnectionLimits, Https, Server, unavailable};
 use atomix_transport_tcp::warn_of_loopback_name;
@@ -138,12 +138,19 @@ impl Http {
         self.server.url()
     }
 
+    /// Reports the state of the `http-cert` files among the gauges of `replica`, which the doctor reads.
+    pub(crate) fn report_certificate(&self, replica: &Replica) {
+        let names = ["http_certificate_expiry_seconds", "http_certificate_rejected"];
+        self.server.report_certificate(names, Arc::new(replica.gauge_setter()));
+    }
+
     /// Starts serving the API through `router`, which must contain the routes of `gateway`.
     pub fn open(&self, gateway: Gateway, router: Router) {
         let health = &self.site.health;
         let metrics = any(async move |method: Method| health.answer(&method, "/metrics"));
-        let metrics = gateway.with_host_check(Router::new().route("/metrics", metrics));
-        let router = metrics.reset_fallback().merge(router).with_state(());
+        // Metrics include the paths of resources, so they must not be more open than the API.
+        let metrics = gateway.with_manage_check(Router::new().route("/metrics", metrics));
+        let router = metrics.merge(router).with_state(());
         self.site.api.get_or_init(|| (gateway, router));
     }
 
@@ -194,7 +201,7 @@ mod tests {
         let replica = cluster.replica(0).unwrap();
         replica.ready().await.unwrap();
         let health = Health::new();
-        health.watch([replica]);
+        health.watch(replica);
         let site: &Site = Box::leak(Box::new(Site { health, api: OnceLock::new() }));
         let status =
             async |path| answer(State(site), Request::get(path).body(Body::empty()).unwrap()).await.status();

@@ -4,8 +4,8 @@
 //! command. [`Settings`] reads the configuration from a TOML file and environment variables, and [`Service`]
 //! runs the server.
 //!
-//! This example starts a server, adds `/live`, `/ready` and `/metrics` to an axum application, and shuts both
-//! down gracefully on SIGTERM or SIGINT:
+//! This example starts a server, adds `/live` and `/ready` to an axum application, and shuts both down
+//! gracefully on SIGTERM or SIGINT:
 //!
 //! ```no_run
 //! use atomix_service::{Service, Settings};
@@ -31,6 +31,7 @@
 mod admin;
 mod builder;
 mod error;
+mod full_disks;
 mod health;
 mod http;
 mod service;

@@ -55,16 +55,35 @@ impl Service {
         &self.replica
     }
 
-    /// Returns the `/live`, `/ready` and `/metrics` routes, which you can merge into your application's
-    /// router.
+    /// Returns the `/live` and `/ready` routes, which you can merge into your application's router.
     ///
     /// The routes don't require authentication. To serve them on a separate address, use the `admin` setting.
     ///
     /// `/ready` responds with status 503 and the reason if the replica isn't
-    /// [ready](atomix::Status::is_ready), or once the service is stopping. `/metrics` responds with status
-    /// 404 if your application installed its own metrics recorder.
+    /// [ready](atomix::Status::is_ready), or once the service is stopping. It keeps succeeding during an
+    /// election, and while the whole cluster is out of disk space, so that clients can still delete data.
     pub fn routes<S: Clone + Send + Sync + 'static>(&self) -> Router<S> {
-        PROBES.into_iter().chain(["/metrics"]).fold(Router::new(), |router, path| {
+        self.router(&PROBES)
+    }
+
+    /// Returns the `/metrics` route, for an application that doesn't use the `admin` setting.
+    ///
+    /// The metrics include the paths of task queues, and the route doesn't require authentication. You should
+    /// serve it on a private address, or behind your own authentication. It responds with status 404 if your
+    /// application installed its own metrics recorder.
+    ///
+    /// ```no_run
+    /// # async fn example(service: atomix_service::Service) -> std::io::Result<()> {
+    /// let listener = tokio::net::TcpListener::bind("127.0.0.1:9701").await?;
+    /// axum::serve(listener, service.metrics_route()).await
+    /// # }
+    /// ```
+    pub fn metrics_route<S: Clone + Send + Sync + 'static>(&self) -> Router<S> {
+        self.router(&["/metrics"])
+    }
+
+    fn router<S: Clone + Send + Sync + 'static>(&self, paths: &[&'static str]) -> Router<S> {
+        paths.iter().fold(Router::new(), |router, &path| {
             let health = self.health.clone();
             router.route(path, any(async move |method: Method| health.answer(&method, path)))
         })

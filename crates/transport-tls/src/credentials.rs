@@ -172,6 +172,8 @@ pub(crate) struct Store {
     pub(crate) current: Mutex<Arc<Credentials>>,
     /// Publishes the [`Credentials::chain_expiry`] of `current` to listeners.
     pub(crate) chain_expiry: watch::Sender<SystemTime>,
+    /// Tells listeners whether the last reload rejected the files.
+    pub(crate) is_rejected: watch::Sender<bool>,
 }
 
 struct Origin {
@@ -188,7 +190,12 @@ impl Store {
         let current = Arc::new(Credentials::check(&in_use)?);
         let origin = Mutex::new(Origin { files, in_use, warned: None });
         let chain_expiry = watch::Sender::new(current.chain_expiry.unwrap_or(UNIX_EPOCH));
-        let store = Store { origin, current: Mutex::new(current), chain_expiry };
+        let store = Store {
+            origin,
+            current: Mutex::new(current),
+            chain_expiry,
+            is_rejected: watch::Sender::new(false),
+        };
         store.publish_expiry();
         Ok(store)
     }
@@ -218,6 +225,7 @@ impl Store {
         if let Some(error) = refused.as_ref().filter(|_| refused != origin.warned) {
             warn!(%error, "can't load the updated TLS files; continuing to use the previous ones");
         }
+        self.is_rejected.send_replace(refused.is_some());
         origin.warned = refused;
         if self.current().issued_at.is_some_and(self_issued::is_due) {
             // Use the contents that last worked, so that a missing or broken file can't prevent the renewal.
@@ -237,6 +245,7 @@ impl Store {
         files.names.shared.clone_from(&origin.files.names.shared);
         self.take(&mut origin, files.read()?)?;
         origin.files = files;
+        self.is_rejected.send_replace(false);
         self.publish_expiry();
         Ok(())
     }

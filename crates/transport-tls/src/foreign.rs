@@ -24,25 +24,39 @@ use crate::verifier::{Verifier, forward_signatures};
 pub(crate) struct ClientCa {
     path: PathBuf,
     provider: Arc<CryptoProvider>,
-    /// The contents from the last read (`None` if it failed), and the verifier for the last valid contents.
-    state: Mutex<(Option<Pem>, Arc<dyn ClientCertVerifier>)>,
+    state: Mutex<Loaded>,
+}
+
+struct Loaded {
+    /// The contents from the last read, or `None` if it failed.
+    last: Option<Pem>,
+    /// Whether the last read failed or returned unusable contents.
+    is_rejected: bool,
+    /// The verifier for the last valid contents.
+    webpki: Arc<dyn ClientCertVerifier>,
 }
 
 impl ClientCa {
     pub(crate) fn open(path: PathBuf, provider: Arc<CryptoProvider>) -> Result<Self, TlsError> {
         let pem = Source::File(path.clone()).read("CA of clients")?;
         let webpki = verifier_of(&pem, &provider)?;
-        Ok(ClientCa { path, provider, state: Mutex::new((Some(pem), webpki)) })
+        Ok(ClientCa {
+            path,
+            provider,
+            state: Mutex::new(Loaded { last: Some(pem), is_rejected: false, webpki }),
+        })
     }
 
     /// Reloads the file, and keeps the previous CAs if it can't be used. This method blocks.
     pub(crate) fn refresh(&self) {
         let read = Source::File(self.path.clone()).read("CA of clients");
-        let (last, webpki) = &mut *self.state.lock();
+        let Loaded { last, is_rejected, webpki } = &mut *self.state.lock();
         if read.as_ref().ok() == last.as_ref() {
             return;
         }
-        match read.as_ref().map_err(Clone::clone).and_then(|pem| verifier_of(pem, &self.provider)) {
+        let new = read.as_ref().map_err(Clone::clone).and_then(|pem| verifier_of(pem, &self.provider));
+        *is_rejected = new.is_err();
+        match new {
             Ok(new) => *webpki = new,
             Err(error) => {
                 warn!(%error, "can't load the updated client CA; continuing to use the previous one")
@@ -51,9 +65,13 @@ impl ClientCa {
         *last = read.ok();
     }
 
+    pub(crate) fn is_rejected(&self) -> bool {
+        self.state.lock().is_rejected
+    }
+
     /// Returns a verifier that accepts both foreign certificates and the cluster's own.
     pub(crate) fn combined_with(&self, cluster: Verifier) -> EitherCa {
-        let webpki = self.state.lock().1.clone();
+        let webpki = self.state.lock().webpki.clone();
         let hints = [cluster.webpki.root_hint_subjects(), webpki.root_hint_subjects()].concat();
         EitherCa { cluster, webpki, hints }
     }

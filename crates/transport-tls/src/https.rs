@@ -3,7 +3,7 @@
 use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
 use rustls::crypto::CryptoProvider;
@@ -22,7 +22,6 @@ use crate::provider::Provider;
 use crate::transport::TlsTransport;
 use crate::verifier::{Endpoint, Verifier};
 
-const EXPIRY: &str = "atomix_http_certificate_expiry_timestamp_seconds";
 /// The validity period reported for the default client, which has no certificate that could expire.
 const CENTURY: Duration = Duration::from_hours(100 * 365 * 24);
 
@@ -159,9 +158,28 @@ impl Https {
             return Err(TlsError::Invalid(problem.into()));
         };
         let new = OwnCertificate::open([certificate.into(), key.into()], &self.provider)?;
-        new.publish_expiry();
         *separate.lock() = new;
         Ok(())
+    }
+
+    /// Reloads the files that only this HTTPS server uses, and returns their state. Returns `None` if the
+    /// server uses no files other than the cluster's.
+    ///
+    /// This method reads the files, so it blocks.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn check_files(&self) -> Option<HttpsFiles> {
+        let mut files = HttpsFiles { expires_at: None, is_rejected: false };
+        if let Some(separate) = &self.separate {
+            let mut separate = separate.lock();
+            separate.refresh(&self.provider);
+            files = HttpsFiles { expires_at: separate.expires_at, is_rejected: separate.warned.is_some() };
+        }
+        if let Some(ca) = &self.client_ca {
+            ca.refresh();
+            files.is_rejected |= ca.is_rejected();
+        }
+        (self.separate.is_some() || self.client_ca.is_some()).then_some(files)
     }
 
     /// Returns the rustls configuration to use for one handshake.
@@ -244,12 +262,23 @@ impl fmt::Debug for Https {
     }
 }
 
+/// The state of an HTTPS server's separate certificate and client CA.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct HttpsFiles {
+    /// When the separate certificate expires, or `None` if the server presents the cluster's certificate.
+    pub expires_at: Option<SystemTime>,
+    /// Whether the server can't use a changed file, and keeps the previous contents.
+    pub is_rejected: bool,
+}
+
 /// A separate certificate and key for HTTPS, which are used instead of the cluster's.
 struct OwnCertificate {
     paths: [PathBuf; 2],
     in_use: [Pem; 2],
     key: Arc<SingleCertAndKey>,
     expires_at: Option<SystemTime>,
+    /// Why the files on disk can't be used, or `None` if they are in use.
     warned: Option<TlsError>,
 }
 
@@ -272,7 +301,9 @@ impl OwnCertificate {
     /// If the new files can't be used, the previous certificate is kept. This can happen briefly during a
     /// renewal, when only one of the two files has been replaced.
     fn refresh(&mut self, provider: &CryptoProvider) -> Arc<SingleCertAndKey> {
-        if !read(&self.paths).is_ok_and(|contents| contents == self.in_use) {
+        if read(&self.paths).is_ok_and(|contents| contents == self.in_use) {
+            self.warned = None;
+        } else {
             match OwnCertificate::open(self.paths.clone(), provider) {
                 Ok(new) => {
                     *self = new;
@@ -285,18 +316,7 @@ impl OwnCertificate {
                 }
             }
         }
-        self.publish_expiry();
         self.key.clone()
-    }
-
-    fn publish_expiry(&self) {
-        if let Some(end) = self.expires_at {
-            metrics::describe_gauge!(
-                EXPIRY,
-                "Expiration time of the separate HTTPS certificate, in Unix seconds."
-            );
-            metrics::gauge!(EXPIRY).set(end.duration_since(UNIX_EPOCH).unwrap_or_default());
-        }
     }
 }
 

@@ -60,7 +60,7 @@ mod workers;
 #[cfg_attr(docsrs, doc(cfg(feature = "issue")))]
 pub use authority::{Authority, Issued, Validity};
 pub use files::{TlsError, TlsFiles};
-pub use https::Https;
+pub use https::{Https, HttpsFiles};
 /// A re-export of the rustls version whose cryptography providers [`TlsFiles::provider`] accepts.
 pub use rustls;
 pub use transport::TlsTransport;

@@ -140,6 +140,10 @@ impl Listener for TlsListener {
         Some(self.store.chain_expiry.subscribe())
     }
 
+    fn certificate_rejected(&self) -> Option<watch::Receiver<bool>> {
+        Some(self.store.is_rejected.subscribe())
+    }
+
     fn address(&self) -> String {
         self.address.clone()
     }

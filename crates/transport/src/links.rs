@@ -130,6 +130,7 @@ pub struct Links {
     listening: Option<Task>,
     backlog: AcceptBacklog,
     certificate_expiry: Option<watch::Receiver<SystemTime>>,
+    certificate_rejected: Option<watch::Receiver<bool>>,
     waiting: Waiting,
     allowances: Allowances,
     counters: Counters,
@@ -161,6 +162,7 @@ impl Links {
             listening: None,
             backlog: AcceptBacklog::default(),
             certificate_expiry: None,
+            certificate_rejected: None,
             waiting: Waiting::default(),
             allowances: Allowances::default(),
             counters: Counters::default(),
@@ -214,6 +216,7 @@ impl Links {
     /// Byte counts are the lengths of the frames, and don't include the transport's overhead.
     pub fn counters(&self) -> impl Iterator<Item = (&'static str, u64)> + use<> {
         let expiry = self.certificate_expiry.as_ref().map(|end| end.borrow().duration_since(UNIX_EPOCH));
+        let is_rejected = self.certificate_rejected.as_ref().map(|is_rejected| *is_rejected.borrow());
         [
             ("links_closed_not_reading_total", self.counters.not_reading),
             ("links_closed_incomplete_total", self.allowances.refusals()),
@@ -223,6 +226,7 @@ impl Links {
         ]
         .into_iter()
         .chain(expiry.map(|since| ("certificate_expiry_seconds", since.unwrap_or_default().as_secs())))
+        .chain(is_rejected.map(|is_rejected| ("certificate_rejected", is_rejected.into())))
     }
 
     /// Returns `true` if the listener's certificate or its trusted CAs were replaced since the previous call.
@@ -234,6 +238,7 @@ impl Links {
     /// Starts accepting connections from `listener`. Each one is reported as a [`LinkEvent::Accepted`].
     pub fn serve(&mut self, listener: Box<dyn Listener>) {
         self.certificate_expiry = listener.certificate_expiry();
+        self.certificate_rejected = listener.certificate_rejected();
         let accepting = accept_all(listener, self.ordinary.notifier.clone(), self.limits.links);
         self.listening = Some(Task::spawn_on(self.serving.as_ref(), self.backlog.scope(accepting)));
     }

@@ -142,6 +142,14 @@ pub trait Listener: Send {
     fn certificate_expiry(&self) -> Option<watch::Receiver<SystemTime>> {
         None
     }
+
+    /// Returns a channel that holds `true` while this listener can't use its changed certificate files, and
+    /// therefore keeps the previous ones.
+    ///
+    /// The default implementation returns `None`, which means that the listener has no certificate.
+    fn certificate_rejected(&self) -> Option<watch::Receiver<bool>> {
+        None
+    }
 }
 
 /// An established connection, split into a sending half and a receiving half that separate tasks can use.

@@ -1,4 +1,4 @@
-# Generated from the Helm chart by `cargo xtask chart` (checksum f1b5fbc2). Edit a copy.
+# Generated from the Helm chart by `cargo xtask chart` (checksum 74587e32). Edit a copy.
 ---
 # Source: atomix/templates/backup.yaml
 apiVersion: v1

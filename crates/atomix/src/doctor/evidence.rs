@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::gaps::Gaps;
-use super::{Doctor, ServerReport, servers};
+use super::{Doctor, ServerReport, only_voter, servers};
 use crate::atomix::FirstConnection;
 use crate::guests::GuestRoutes;
 use crate::overview::{Participant, SessionSummary};
@@ -41,6 +41,8 @@ pub(super) struct Evidence {
     pub(super) sessions: Vec<SessionSummary>,
     pub(super) participants: Vec<Participant>,
     pub(super) troubles: Vec<Trouble>,
+    /// Set if the cluster has an only voter that the doctor can't reach directly at its address.
+    pub(super) without_only_voter: Option<only_voter::Reachable>,
     pub(super) gaps: Gaps,
 }
 
@@ -55,6 +57,7 @@ impl Evidence {
         if !evidence.ask_shared_client(doctor).await {
             evidence.ask_own_client(doctor).await;
         }
+        evidence.without_only_voter = only_voter::check(doctor, &evidence).await;
         sleep_until(sampled + SAMPLE).await;
         evidence.ask_for_later_gauges(doctor).await;
         Ok(evidence)

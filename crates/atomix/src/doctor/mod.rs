@@ -17,6 +17,7 @@
 
 mod backups;
 mod calls;
+mod certificates;
 mod clients;
 mod copies;
 mod disks;
@@ -25,6 +26,7 @@ mod evidence;
 mod gaps;
 mod members;
 mod memory;
+mod only_voter;
 mod report;
 mod resources;
 mod servers;
@@ -62,6 +64,8 @@ const TOP: usize = 3;
 pub struct Doctor {
     options: ClientOptions,
     transport: Arc<dyn Transport>,
+    /// The transport without the fallback to relaying through other servers.
+    direct: Arc<dyn Transport>,
     timeout: Duration,
     thresholds: Thresholds,
     shared_client: Option<Atomix>,
@@ -116,7 +120,8 @@ impl Doctor {
         options.label = "doctor".into();
         Doctor {
             options,
-            transport: with_relays(transport, servers),
+            transport: with_relays(transport.clone(), servers),
+            direct: transport,
             timeout: Duration::from_secs(3),
             shared_client: None,
             thresholds: Thresholds {
@@ -203,10 +208,12 @@ impl Doctor {
         let mut evidence = Evidence::gather(self).await?;
         let mut findings = Vec::new();
         members::examine(&evidence, &mut findings);
+        findings.extend(only_voter::examine(&evidence));
         disks::examine(&evidence, &mut findings);
         calls::examine(&evidence, &mut findings);
         findings.extend(elections::examine(&evidence));
-        setup::examine(&evidence, &self.thresholds, &mut findings);
+        setup::examine(&evidence, &mut findings);
+        certificates::examine(&evidence, &self.thresholds, &mut findings);
         findings.extend(backups::examine(&evidence, &self.thresholds));
         copies::examine(&evidence, &mut findings);
         resources::examine(&evidence, &self.thresholds, &mut findings);

@@ -138,7 +138,8 @@ pub enum Subject {
     MixedVersions,
     /// The servers have different settings.
     MixedSettings,
-    /// A certificate in a server's certificate chain is about to expire.
+    /// A certificate in a server's certificate chain is about to expire, or a server can't use its changed
+    /// certificate files.
     Certificate,
     /// The state is close to or over a quota, or a server's memory limit is too low for the quota or the
     /// state.

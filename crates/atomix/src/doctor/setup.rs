@@ -1,21 +1,19 @@
-//! Findings about how the servers are set up: versions, settings and certificates.
+//! Findings about how the servers are set up: versions and settings.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use super::evidence::Evidence;
 use super::words::time;
-use super::{Finding, ServerReport, Setup, Severity, Subject, Thresholds};
+use super::{Finding, ServerReport, Setup, Severity, Subject};
 
-/// Determines when an expiring certificate is reported as critical: when the time left is down to the warning
-/// period divided by this number.
-const CRITICAL_DIVISOR: u32 = 7;
 /// The age at which the doctor assumes that an upgrade hold was forgotten, and warns about it.
 const STALE_HOLD_AGE: Duration = Duration::from_secs(7 * 86_400);
 
-pub(super) fn examine(evidence: &Evidence, thresholds: &Thresholds, findings: &mut Vec<Finding>) {
+pub(super) fn examine(evidence: &Evidence, findings: &mut Vec<Finding>) {
     findings.extend(versions(evidence));
     findings.extend(hold(evidence));
+    findings.extend(evidence.members().filter_map(|(server, _)| rejected_reload(server)));
     for name in keys(evidence, |setup| &setup.settings) {
         // Compare only the servers that report this setting. A reserve member, or a server that runs a
         // different version, may omit it.
@@ -28,16 +26,6 @@ pub(super) fn examine(evidence: &Evidence, thresholds: &Thresholds, findings: &m
             findings.push(Finding::new(Severity::Warning, Subject::MixedSettings, &problem, remedy));
         }
     }
-    // Group the servers by expiry time, because the expiring certificate is often one that they share, such
-    // as their CA's.
-    let mut ends: BTreeMap<u64, Vec<&str>> = BTreeMap::new();
-    for (server, _) in evidence.members() {
-        if let Some(end) = server.gauge("certificate_expiry_seconds") {
-            ends.entry(end).or_default().push(server.address.as_str());
-        }
-    }
-    findings
-        .extend(ends.iter().filter_map(|(end, servers)| certificate(*end, servers, thresholds.certificate)));
 }
 
 fn versions(evidence: &Evidence) -> Option<Finding> {
@@ -64,6 +52,15 @@ fn versions(evidence: &Evidence) -> Option<Finding> {
     let remedy = "bring all servers, including reserve members, to the same version, one at a time; once the \
         leader runs the new version, `atomix upgrade status` shows which features are still disabled";
     Some(Finding::new(Severity::Warning, Subject::MixedVersions, &problem, remedy))
+}
+
+fn rejected_reload(server: &ServerReport) -> Option<Finding> {
+    let problem =
+        format!("{} rejected its settings at the last reload, so it may fail to start again", server.address);
+    let remedy = "don't restart the server yet. Find the reason after `SIGHUP` in its log, fix the \
+        settings or the files that they name, and reload again";
+    let is_rejected = server.gauge("reload_rejected") == Some(1);
+    is_rejected.then(|| Finding::new(Severity::Warning, Subject::Notice, &problem, remedy))
 }
 
 fn hold(evidence: &Evidence) -> Option<Finding> {
@@ -101,22 +98,6 @@ fn differences(evidence: &Evidence, value: impl Fn(&ServerReport) -> Option<Stri
     }
     let groups = servers.iter().map(|(value, servers)| format!("{value} at {}", servers.join(", ")));
     (servers.len() > 1).then(|| groups.collect::<Vec<_>>().join("; "))
-}
-
-fn certificate(end: u64, servers: &[&str], soon: Duration) -> Option<Finding> {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).ok()?;
-    let (severity, when) = match Duration::from_secs(end).checked_sub(now) {
-        None => (Severity::Critical, "has expired".into()),
-        Some(left) if left < soon / CRITICAL_DIVISOR => {
-            (Severity::Critical, format!("expires in {}", time(left)))
-        }
-        Some(left) if left < soon => (Severity::Warning, format!("expires in {}", time(left))),
-        Some(_) => return None,
-    };
-    let problem = format!("a certificate in the chain used by {} {when}", servers.join(", "));
-    let remedy = "renew the certificate. If it is the server's own certificate rather than an \
-         intermediate or the CA, use `atomix cert server`. Servers load the new files without a restart";
-    Some(Finding::new(severity, Subject::Certificate, &problem, remedy))
 }
 
 #[cfg(test)]

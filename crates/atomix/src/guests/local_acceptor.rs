@@ -160,5 +160,9 @@ mod listening {
         fn certificate_expiry(&self) -> Option<watch::Receiver<SystemTime>> {
             self.inner.certificate_expiry()
         }
+
+        fn certificate_rejected(&self) -> Option<watch::Receiver<bool>> {
+            self.inner.certificate_rejected()
+        }
     }
 }

@@ -300,6 +300,13 @@ impl Replica {
         self.server.address()
     }
 
+    /// Returns the transport of the replica's client, for requests to individual servers.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn client_transport(&self) -> Arc<dyn Transport> {
+        self.transport.clone()
+    }
+
     /// Returns a function that sets a custom gauge, which `atomix doctor` receives along with the server's
     /// own gauges.
     #[doc(hidden)]

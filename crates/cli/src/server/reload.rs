@@ -71,7 +71,9 @@ impl<'a> Reloader<'a> {
     ) -> Infallible {
         loop {
             reload_signals.next().await;
-            if let Err(failure) = self.reload(service, etcd).await {
+            let reloaded = self.reload(service, etcd).await;
+            service.replica().gauge_setter()("reload_rejected", reloaded.is_err().into());
+            if let Err(failure) = reloaded {
                 error!(
                     target: LOG_TARGET,
                     "SIGHUP: nothing was reloaded, so the current settings remain in effect: {failure}"

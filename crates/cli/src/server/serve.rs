@@ -44,7 +44,7 @@ pub(crate) async fn run(
     tokio::select! {
         () = stopping => {}
         _ = signals::parent_ended(flags.exit_with_stdin) => {}
-        never = systemd::report(replica) => match never {},
+        never = systemd::report(replica, flags.seeds.is_empty()) => match never {},
         never = reloader.reload_at(&service, etcd.as_ref(), reload_signals) => match never {},
     }
     systemd::report_stop().await;

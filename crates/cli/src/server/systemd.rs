@@ -5,7 +5,7 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 use std::{env, future, io};
 
-use atomix::{Replica, Status};
+use atomix::{MemberKind, Replica, Status};
 use sd_notify::NotifyState;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
@@ -22,7 +22,8 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// The maximum interval between two extensions of systemd's start timeout. Extending it only when the status
 /// changes isn't enough, because the status may not change during a snapshot transfer.
 const MAX_PAUSE: Duration = Duration::from_secs(10);
-/// How much more startup time a server requests while it is loading its data or catching up, in microseconds.
+/// How much more startup time a server requests while it is loading its data, catching up or waiting for
+/// disk space, in microseconds.
 ///
 /// If systemd restarted the server instead, that work would start over. The last extension must also cover
 /// the wait for other servers that load more slowly.
@@ -46,12 +47,11 @@ pub(crate) fn extend_start() -> mpsc::Sender<()> {
     guard
 }
 
-/// Keeps the status line in `systemctl status` up to date, and sends `READY=1` once the server passes the
-/// same check as `/ready`. As a result, `systemctl restart` only returns when it is safe to stop the next
-/// server.
-pub(crate) async fn report(replica: &Replica) -> Infallible {
+/// Keeps the status line in `systemctl status` up to date, and sends `READY=1` once the server is ready. As a
+/// result, `systemctl restart` only returns when it is safe to stop the next server.
+pub(crate) async fn report(replica: &Replica, has_fixed_role: bool) -> Infallible {
     if env::var_os(SOCKET).is_some()
-        && let Err(error) = follow(replica).await
+        && let Err(error) = follow(replica, has_fixed_role).await
     {
         warn!(target: LOG_TARGET, "can't report the server's state to systemd: {error}; check {SOCKET}");
     }
@@ -66,20 +66,22 @@ pub(crate) async fn report_stop() {
     }
 }
 
-async fn follow(replica: &Replica) -> io::Result<()> {
+async fn follow(replica: &Replica, has_fixed_role: bool) -> io::Result<()> {
     let mut statuses = replica.statuses();
     let mut reported = String::new();
     loop {
-        let (is_ready, is_catching_up, line) = {
-            let status = statuses.borrow_and_update();
-            (status.is_ready(), status.notice.contains(Status::CATCHING_UP), line(&status))
-        };
-        if is_catching_up {
+        let status = statuses.borrow_and_update().clone();
+        // A reserve member with a fixed role is never ready, because it doesn't learn who the leader is. It
+        // has neither a vote nor data, so its start is complete as soon as it is a member.
+        let is_reserve = has_fixed_role && is_reserve(&status);
+        let has_started = status.is_ready() || is_reserve;
+        let line = if is_reserve { "running as a reserve member".into() } else { line(&status) };
+        if needs_more_time(&status) {
             send(Some(NotifyState::ExtendTimeoutUsec(EXTENSION_MICROS)), line.clone()).await?;
         }
         if line != reported {
             // Sending `READY=1` again is harmless, because systemd ignores it.
-            send(is_ready.then_some(NotifyState::Ready), line.clone()).await?;
+            send(has_started.then_some(NotifyState::Ready), line.clone()).await?;
             reported = line;
         }
         sleep(PAUSE).await;
@@ -87,6 +89,20 @@ async fn follow(replica: &Replica) -> io::Result<()> {
             return Ok(());
         }
     }
+}
+
+fn is_reserve(status: &Status) -> bool {
+    let own = status.members.iter().find(|member| Some(member.id) == status.server);
+    let is_running = !["removed", "failed", "stopped"].contains(&&*status.role);
+    let awaits_promotion = status.notice.contains(Status::NO_VOTE_YET);
+    own.is_some_and(|own| own.kind == MemberKind::Reserve) && is_running && !awaits_promotion
+}
+
+/// Returns whether the server isn't ready for a reason that a restart would only make worse. A server with a
+/// full disk still serves the clients that can free space.
+fn needs_more_time(status: &Status) -> bool {
+    let is_only_full = status.full && Status { full: false, ..status.clone() }.is_ready();
+    is_only_full || status.notice.contains(Status::CATCHING_UP)
 }
 
 /// Describes the server's state in a single line, because a newline would start another field of the

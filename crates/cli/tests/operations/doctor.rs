@@ -1,6 +1,7 @@
 //! Tests the output and exit codes of `atomix doctor`. The end-to-end tests cover its individual findings.
 
-use atomix_cli::cluster::until;
+use atomix_cli::cluster::{free_addresses, until};
+use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use crate::support::run::WAIT;
@@ -38,4 +39,30 @@ async fn the_exit_code_follows_the_worst_finding() {
 
     cluster.kill_all().await.expect("killed");
     shell.run("doctor").await.check(3, &["no server could handle"]);
+}
+
+#[tokio::test]
+async fn an_only_voter_with_a_mistyped_address_is_reported() {
+    let addresses = free_addresses(3).expect("ports");
+    let [voter, standby, mistyped] = &addresses[..] else { unreachable!() };
+    let mut shell = Shell::new();
+    shell.export("ATOMIX_CLUSTER", voter);
+    let serve =
+        |own, more: &str| format!("serve --listen {own} --seeds {voter} --voters 1 --data-dir {more}");
+    let first = shell.start(&serve(voter, "0"));
+    let second = shell.start(&serve(standby, "1"));
+    let says = async |words: &str, code| {
+        let has = async || exits(&shell, "doctor --json", code).await.contains(words).then_some(());
+        until(words, WAIT, has).await.expect("the report");
+    };
+    let has_standby = async || shell.run("member list").await.out.contains("learner").then_some(());
+    until("the standby", WAIT, has_standby).await.expect("it joins");
+    assert!(exits(&shell, "doctor", 0).await.starts_with("no findings"));
+
+    first.signal(Signal::KILL);
+    first.ended().await;
+    let _first = shell.start(&serve(voter, &format!("0 --advertise {mistyped}")));
+    says(&format!("advertises {mistyped}, but can't be reached there, so clients"), 8).await;
+    drop(second);
+    says(&format!("advertises {mistyped}, but can't be reached there from this machine"), 0).await;
 }

@@ -140,7 +140,8 @@ async fn callers_take_no_descriptor_that_consensus_needs() {
         }
         open.push(stream);
     }
-    assert_eq!(statuses, [["200"; 30].as_slice(), &["429"; 10]].concat());
+    // Streams get 7/8 of the 30 requests, so that they leave capacity for session renewals.
+    assert_eq!(statuses, [["200"; 26].as_slice(), &["429"; 14]].concat());
     assert_eq!(shell.curl(&format!("{http}/ready")).await, (200, "ready".into()));
     // Each write needs a new segment.
     for key in 0..3 {

@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
-use atomix_cli::cluster::free_addresses;
+use atomix_cli::cluster::{free_addresses, until};
 use rustix::process::Signal;
 
 use crate::support::process::{Process, spawn};
-use crate::support::run::program;
+use crate::support::run::{WAIT, program};
 use crate::support::shell::Shell;
 
 const ADA: &str = "--cacert ca.pem --cert ada.pem --key ada.key";
@@ -109,6 +109,63 @@ async fn callers_have_their_own_rights_at_each_server_and_after_a_change_of_the_
 }
 
 #[tokio::test]
+#[ignore = "needs curl"]
+async fn only_managers_read_the_metrics_with_or_without_a_leader() {
+    let cluster = Secured::start(2, async |_, _| ()).await;
+    let shell = &cluster.shell;
+    let metrics = |who: &str| format!("{who} https://{}/metrics", cluster.http[0]);
+    let operator = metrics("--cacert ca.pem --cert operator.pem --key operator.key");
+    let others = [("--cacert ca.pem", 401), ("--cacert ca.pem -H @bob.header", 403), (ADA, 403)];
+    for (who, status) in others {
+        shell.curl_until(&metrics(who), status).await;
+    }
+    cluster.servers[1].signal(Signal::KILL);
+    shell.curl_until(&format!("--cacert ca.pem https://{}/ready", cluster.http[0]), 503).await;
+    assert!(shell.curl_until(&operator, 200).await.contains("atomix_has_leader"));
+    for (who, _) in others {
+        let (status, text) = shell.curl(&metrics(who)).await;
+        assert!([401, 403, 503].contains(&status), "{who}: {status} {text}");
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs curl"]
+async fn the_doctor_reports_rejected_files_until_they_are_fixed() {
+    let settings = "http-cert = 'web.pem'\nhttp-key = 'web.key'";
+    let cluster = Secured::start(1, async |shell, http| {
+        shell.out(&format!("cert server {http} --out web --days 5")).await;
+        shell.write("more.toml", settings);
+    })
+    .await;
+    let shell = &cluster.shell;
+    let doctor_says = async |words: &str, is_expected: bool| {
+        let ask = async || (shell.run("doctor").await.out.contains(words) == is_expected).then_some(());
+        until(words, WAIT, ask).await.expect("the finding changes");
+    };
+    doctor_says("the `http-cert` certificate used by", true).await;
+    for (file, finding, metric) in [
+        ("s0.key", "its changed TLS files", "atomix_certificate_rejected{"),
+        ("web.key", "its changed files for `http-cert`", "atomix_http_certificate_rejected{"),
+    ] {
+        let good = shell.read(file);
+        shell.write(file, shell.read("eve.key"));
+        doctor_says(finding, true).await;
+        let ask =
+            format!("--cacert ca.pem --cert operator.pem --key operator.key https://{}", cluster.http[0]);
+        let metrics = shell.curl_until(&format!("{ask}/metrics"), 200).await;
+        assert!(metrics.lines().any(|line| line.starts_with(metric) && line.ends_with(" 1")), "{metrics}");
+        shell.curl_until(&format!("{ask}/ready"), 200).await;
+        shell.write(file, good);
+        doctor_says(finding, false).await;
+    }
+    for (text, is_rejected) in [(settings.replace("web", "missing"), true), (settings.into(), false)] {
+        shell.write("more.toml", text);
+        cluster.servers[0].signal(Signal::HUP);
+        doctor_says("rejected its settings", is_rejected).await;
+    }
+}
+
+#[tokio::test]
 #[ignore = "needs curl and python3"]
 async fn strangers_are_refused_and_renewed_files_count_without_a_signal() {
     let mut cluster = Secured::start(1, async |_, _| ()).await;
@@ -116,7 +173,7 @@ async fn strangers_are_refused_and_renewed_files_count_without_a_signal() {
     shell.curl_until(&format!("{ADA} -X PUT -d 1 {entry}"), 201).await;
     let (status, refusal) = shell.curl(&entry.replace("https", "http")).await;
     assert!(status == 400 && refusal.contains("use https://"), "{refusal}");
-    for path in ["live", "ready", "metrics"] {
+    for path in ["live", "ready"] {
         shell.curl_until(&format!("--cacert ca.pem https://{}/{path}", cluster.http[0]), 200).await;
     }
     let script = "import ssl, sys, urllib.request as u; c = ssl.create_default_context(cafile='ca.pem'); \

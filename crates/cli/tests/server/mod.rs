@@ -5,6 +5,7 @@ mod config;
 mod dev;
 mod directory;
 mod directory_errors;
+mod full_disks;
 mod hangup;
 mod host_names;
 mod http;

@@ -46,6 +46,20 @@ async fn a_server_is_ready_only_with_its_cluster_and_tells_of_its_stop() {
 }
 
 #[tokio::test]
+async fn a_reserve_member_completes_its_start_once_it_has_joined() {
+    let addresses = free_addresses(2).expect("ports");
+    let (voter, reserve) = (&addresses[0], &addresses[1]);
+    let mut shell = Shell::new();
+    let _voter = shell.start(&format!("serve --listen {voter} --bootstrap {voter} --data-dir 0"));
+    let path = shell.path("notify");
+    let socket = UnixDatagram::bind(&path).expect("a socket");
+    shell.export("NOTIFY_SOCKET", path.to_str().expect("a name"));
+    let _reserve = shell.start(&format!("serve --listen {reserve} --join {voter} --as reserve --data-dir 1"));
+    while !next(&socket).await.starts_with("READY=1\nSTATUS=running as a reserve member") {}
+    assert!(shell.out(&format!("member list --cluster {voter}")).await.contains(reserve));
+}
+
+#[tokio::test]
 async fn the_unit_keeps_restarting_a_server_until_its_certificate_is_valid() {
     let unit = include_str!("../../../../docs/operations/deploy/atomix.service");
     let values = |name: &'static str| unit.lines().filter_map(move |line| line.strip_prefix(name));

@@ -4,7 +4,7 @@
 //! same identity share one `Caller`. Its sessions have only that identity's permissions, never the gateway's.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use atomix::guests::{Guest, OnDemand, Pool, Reception};
@@ -134,9 +134,9 @@ impl Caller {
         let builder = builder.connect_timeout(CALL_TIMEOUT).operation_timeout(CALL_TIMEOUT);
         let (reads, waiting) = mpsc::unbounded_channel();
         let verdict = CachedReadPermission::default();
-        let reader = Link::new(builder.clone(), servers.clone());
+        let reader = Link::new(builder.clone(), servers.clone(), &local);
         tokio::spawn(serve_reads(reader, local.clone(), verdict.clone(), waiting));
-        Caller { writer: Link::new(builder, servers), reads, local, is_anonymous, verdict }
+        Caller { writer: Link::new(builder, servers, &local), reads, local, is_anonymous, verdict }
     }
 
     /// Sends a command to the store, and returns its log index and response.
@@ -226,6 +226,7 @@ struct Link {
     builder: AtomixBuilder,
     servers: Vec<Address>,
     open: OnDemand<Open>,
+    lacked_space: Arc<AtomicBool>,
 }
 
 struct Open {
@@ -235,8 +236,9 @@ struct Open {
 }
 
 impl Link {
-    fn new(builder: AtomixBuilder, servers: Vec<Address>) -> Self {
-        Link { builder, servers, open: OnDemand::new(|open| *open.states.borrow() == ClientState::Ended) }
+    fn new(builder: AtomixBuilder, servers: Vec<Address>, local: &Local) -> Self {
+        let open = OnDemand::new(|open: &Open| *open.states.borrow() == ClientState::Ended);
+        Link { builder, servers, open, lacked_space: local.lacked_space.clone() }
     }
 
     /// Performs an operation on the store, connecting first if necessary.
@@ -261,6 +263,10 @@ impl Link {
                     | ResourceError::NotDone(NotDone::SessionEnded),
                 ) if std::mem::take(&mut may_repeat) => {
                     self.open.discard(&open);
+                }
+                Err(error @ ResourceError::NotDone(NotDone::Full | NotDone::OverQuota)) => {
+                    self.lacked_space.store(true, Ordering::Relaxed);
+                    return Err(refusals::of_client(error.into()));
                 }
                 outcome => return outcome.map_err(|error| refusals::of_client(error.into())),
             }

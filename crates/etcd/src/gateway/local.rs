@@ -62,6 +62,8 @@ pub(super) struct Local {
     has_caught_up: watch::Sender<bool>,
     /// Whether the server is working and either has a leader or is the leader.
     pub(super) has_leader: Arc<AtomicBool>,
+    /// Whether the cluster recently rejected a command because of its own quota or its disks.
+    pub(super) lacked_space: Arc<AtomicBool>,
 }
 
 impl Local {
@@ -71,6 +73,7 @@ impl Local {
             shown: Arc::default(),
             has_caught_up: watch::Sender::new(false),
             has_leader: Arc::default(),
+            lacked_space: Arc::default(),
         }
     }
 

@@ -266,8 +266,12 @@ impl GatewayBuilder {
         if let Some(https) = https {
             server = server.https(https);
         }
+        let set_gauge = self.gauges.0.clone();
         let (router, backend) = self.start_backend(url);
-        Ok(Gateway { server: server.start(router)?, backend })
+        let server = server.start(router)?;
+        server
+            .report_certificate(["etcd_certificate_expiry_seconds", "etcd_certificate_rejected"], set_gauge);
+        Ok(Gateway { server, backend })
     }
 
     /// Starts the background tasks, and returns the router that handles calls. The gateway announces `url` in

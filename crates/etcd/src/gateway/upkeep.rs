@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
@@ -12,7 +13,7 @@ use tracing::{info, warn};
 
 use super::local::View;
 use super::{Result, Shared};
-use crate::store::op::{Announce, Compact};
+use crate::store::op::{Announce, Compact, Reclaim};
 
 pub(super) const ERRORS: &str = "atomix_etcd_errors_total";
 pub(super) const STALLED: &str = "atomix_etcd_stalled_replies_total";
@@ -71,6 +72,7 @@ pub(super) fn start(
     tasks.spawn(propagate_commits(shared.clone()));
     tasks.spawn(announce(shared.clone(), url));
     tasks.spawn(observe(shared.clone(), gauges));
+    tasks.spawn(reclaim(shared.clone()));
     if let Some(retention) = retention {
         tasks.spawn(compact(shared.clone(), retention));
     }
@@ -187,5 +189,28 @@ async fn compact(shared: Arc<Shared>, retention: Duration) {
             }
         }
         sleep((retention / COMPACTIONS).max(ROUND / 10)).await;
+    }
+}
+
+/// Covers the stores that become full after their last compaction, or that take long to prune.
+async fn reclaim(shared: Arc<Shared>) {
+    while let Ok(view) = shared.local.reach(atomix::Index::ZERO).await {
+        reclaim_if_full(&shared, view).await;
+        sleep(ROUND).await;
+    }
+}
+
+/// Frees the values that the compacted revision deleted or replaced, if the store or the cluster is full.
+///
+/// The store normally keeps them until a later revision is compacted. But a full store may never get a later
+/// revision, because it rejects puts and may have no keys left to delete.
+pub(super) async fn reclaim_if_full(shared: &Shared, view: View) {
+    let is_cluster_full = shared.local.lacked_space.swap(false, Ordering::Relaxed);
+    let is_needed = (is_cluster_full || view.check_quota(shared.quota()).is_err()) && view.can_reclaim();
+    let revision = view.compacted;
+    drop(view);
+    // Ignore failures, such as an unfinished upgrade, because `reclaim` tries again.
+    if is_needed && shared.callers.own.command(&Reclaim { revision }).await.is_ok() {
+        shared.written.notify_one();
     }
 }

@@ -44,6 +44,9 @@ atomix::resource::operations! {
         15: RemoveMany(txn: Txn) -> Result<Done, Refusal> [frees],
         /// Like `Import`, but allows up to `MANY_KEYS` keys per lease.
         16: ImportMany(import: u64, leases: Vec<(i64, i64)>, entries: Vec<Entry>, quota: u64) -> Result<(), Refusal>,
+        /// Discards the changes of the compacted revision itself, which `Compact` keeps for watches that start
+        /// there. Does nothing unless `revision` is that revision.
+        17: Reclaim(revision: i64) -> () [frees],
     }
     queries {
         /// An empty query that is sent only to learn a log index. Once a local copy has reached the index in

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::keys::Keys;
 use super::leases::Lease;
 use super::op::{
-    Announce, Barrier, Compact, Done, Refusal, Remove, RemoveMany, StoreOperations, Write, WriteMany,
+    Announce, Barrier, Compact, Done, Reclaim, Refusal, Remove, RemoveMany, StoreOperations, Write, WriteMany,
 };
 use super::{MANY_KEYS, MAX_KEYS, legacy};
 
@@ -61,7 +61,8 @@ pub(crate) struct Store {
     pub(crate) revision: i64,
     /// The oldest revision that clients can read or watch, or -1 before the first compaction.
     pub(crate) compacted: i64,
-    /// The history contains every change from this revision onward. Never greater than `compacted`.
+    /// The history contains every change from this revision onward. It is at most `compacted`, or one more
+    /// after a `Reclaim`.
     pub(crate) kept_from: i64,
     pub(crate) keys: Keys,
     pub(crate) leases: OrdMap<i64, Lease>,
@@ -109,6 +110,13 @@ impl Store {
 
     pub(crate) fn check_quota(&self, quota: u64) -> Result<(), Refusal> {
         if self.bytes() > quota { Err(Refusal::NoSpace) } else { Ok(()) }
+    }
+
+    /// Returns whether `Reclaim` would free memory, and is the only way left to free compacted history.
+    pub(crate) fn can_reclaim(&self) -> bool {
+        let changes = self.keys.history().1;
+        let mut own = changes.take_while(|(position, _)| position.revision == self.compacted);
+        self.kept_from == self.compacted && own.any(|(_, change)| change.previous.is_some())
     }
 
     pub(super) fn check_readable(&self, revision: i64) -> Result<(), Refusal> {
@@ -261,6 +269,14 @@ impl Apply<Compact> for Store {
             self.prune(cx, revision);
         }
         Ok(self.revision)
+    }
+}
+
+impl Apply<Reclaim> for Store {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, Reclaim { revision }: Reclaim) {
+        if revision == self.compacted {
+            self.prune(cx, revision + 1);
+        }
     }
 }
 

@@ -5,6 +5,7 @@ mod calls;
 mod deadlines;
 mod leases;
 mod moving;
+mod quota;
 mod rights;
 mod second_occurrence;
 mod status;

@@ -215,12 +215,9 @@ fn each_warning_is_logged_again_after_a_recovery() {
 
 async fn exceeded_quota(world: &mut World) -> Value {
     let texts = ["has reached its quota", "back under its quota"];
-    world.client.ok(r#"kv/put {"key": "Yg=="}"#).await;
     world.client.ok(&format!(r#"kv/put {{"key": "YQ==", "value": "{}"}}"#, "A".repeat(4_000))).await;
     let full = logged(5_000, texts).await;
-    world.client.ok(r#"kv/deleterange {"key": "YQ=="}"#).await;
-    // A compaction doesn't free what the most recent write deleted, so delete another key.
-    let revision = world.client.revision(r#"kv/deleterange {"key": "Yg=="}"#).await;
+    let revision = world.client.revision(r#"kv/deleterange {"key": "YQ=="}"#).await;
     world.client.ok(&format!(r#"kv/compaction {{"revision": {revision}}}"#)).await;
     json!([full, logged(10_000, texts).await])
 }

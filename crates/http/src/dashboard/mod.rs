@@ -113,10 +113,10 @@ fn respond(request: &HeaderMap, kind: &'static str, content: impl Hash + Into<Bo
     let mut hasher = DefaultHasher::new();
     content.hash(&mut hasher);
     let tag = format!("\"{:016x}\"", hasher.finish());
-    // Search for the `ETag` as a substring, because a proxy that compresses the response may prefix it with
-    // `W/`.
+    // Search for the hash as a substring, because a proxy that compresses the response may add a prefix or a
+    // suffix to the `ETag`.
     let known = request.get(IF_NONE_MATCH).and_then(|tags| tags.to_str().ok());
-    if known.is_some_and(|tags| tags.contains(&tag)) {
+    if known.is_some_and(|tags| tags.contains(tag.trim_matches('"'))) {
         return (StatusCode::NOT_MODIFIED, HEADERS, [(ETAG, tag)]).into_response();
     }
     (HEADERS, [(ETAG, tag)], [(CONTENT_TYPE, kind)], content.into()).into_response()

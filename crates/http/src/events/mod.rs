@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use atomix::{Atomix, ClientState, Error, ResourceError, StreamEnd};
 use axum::extract::FromRequestParts;
+use axum::http::HeaderMap;
 use axum::http::request::Parts;
 use axum::response::Response;
 use futures_util::{Stream, StreamExt};
@@ -82,7 +83,7 @@ pub(crate) enum Content {
 }
 
 /// The position from which a reconnecting reader wants to resume.
-#[derive(IntoParams)]
+#[derive(Clone, Debug, IntoParams)]
 #[into_params(parameter_in = Header)]
 pub(crate) struct Resume {
     /// The `id` of the last event that you received. The stream resumes after that event if it can, and
@@ -91,12 +92,18 @@ pub(crate) struct Resume {
     last: Option<String>,
 }
 
+impl Resume {
+    pub(crate) fn of(headers: &HeaderMap) -> Self {
+        let header = headers.get("last-event-id").filter(|id| !id.is_empty());
+        Resume { last: header.map(|id| String::from_utf8_lossy(id.as_bytes()).into_owned()) }
+    }
+}
+
 impl<S: Send + Sync> FromRequestParts<S> for Resume {
     type Rejection = Problem;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self> {
-        let header = parts.headers.get("last-event-id").filter(|id| !id.is_empty());
-        Ok(Resume { last: header.map(|id| String::from_utf8_lossy(id.as_bytes()).into_owned()) })
+        Ok(Resume::of(&parts.headers))
     }
 }
 

@@ -12,8 +12,8 @@ use futures_util::stream::unfold;
 use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio::time::{Instant, sleep_until};
 
-use super::ring::{Ring, last_event};
-use super::{Feed, HEARTBEAT};
+use super::ring::{Ring, end_data};
+use super::{Feed, HEARTBEAT, Resume};
 use crate::callers::Caller;
 use crate::problem::Problem;
 
@@ -52,8 +52,13 @@ pub(super) fn respond(
 }
 
 /// Returns a stream that consists only of an `end` event with this problem.
-pub(crate) fn ended_stream(problem: &Problem) -> Response {
-    (HEADERS, format!("{RETRY}{}", last_event(problem))).into_response()
+///
+/// The event repeats the ID that the reader sent. Some libraries forget their last ID at an event without one,
+/// so their next stream would start with `ready` even though they missed events.
+pub(crate) fn ended_stream(problem: &Problem, Resume { last }: Resume) -> Response {
+    // A header value can't contain a line break, so the ID can't add a field to the event.
+    let id = last.map(|id| format!("id: {id}\n")).unwrap_or_default();
+    (HEADERS, format!("{RETRY}event: end\ndata: {}\n{id}\n", end_data(problem))).into_response()
 }
 
 struct Reader {
@@ -87,7 +92,8 @@ impl Reader {
         while !self.cursor.has_ended {
             if self.cursor.offset == 0 && *self.is_stopping.borrow_and_update() {
                 self.cursor.has_ended = true;
-                return Some(Ok(last_event(&Problem::stopping()).into()));
+                let end = end_data(&Problem::stopping());
+                return Some(Ok(self.feed.ring.lock().text("end", &end, self.cursor.position).into()));
             }
             self.changes.mark_unchanged();
             match self.cursor.read(&self.feed.ring.lock()) {
@@ -132,9 +138,9 @@ impl Cursor {
             self.position += 1;
             self.offset = 0;
         }
-        if let Some(last) = ring.last_event() {
+        if let Some(end) = ring.end_data() {
             self.has_ended = true;
-            chunk.extend(last.bytes());
+            chunk.extend(ring.text("end", end, self.position).bytes());
         } else if self.is_suspended != ring.is_suspended() {
             self.is_suspended = ring.is_suspended();
             let name = if self.is_suspended { "suspended" } else { "connected" };

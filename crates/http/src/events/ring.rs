@@ -84,7 +84,7 @@ pub(super) struct Ring {
     events: VecDeque<(Instant, Box<str>)>,
     bytes: usize,
     is_suspended: bool,
-    /// The `end` event, which is set when the subscription ends.
+    /// The data of the `end` event, which is set when the subscription ends.
     end: Option<String>,
     changed: watch::Sender<()>,
 }
@@ -136,7 +136,7 @@ impl Ring {
     }
 
     pub(super) fn end(&mut self, problem: &Problem) {
-        self.end = Some(last_event(problem));
+        self.end = Some(end_data(problem));
         self.changed.send_replace(());
     }
 
@@ -144,7 +144,7 @@ impl Ring {
         self.end.is_some()
     }
 
-    pub(super) fn last_event(&self) -> Option<&str> {
+    pub(super) fn end_data(&self) -> Option<&str> {
         self.end.as_deref()
     }
 
@@ -195,10 +195,7 @@ impl Drop for Ring {
     }
 }
 
-/// Formats the `end` event that closes a stream.
-///
-/// The event has no ID, so the reader reconnects with the ID of the previous event. A new feed doesn't
-/// recognize that ID, and therefore sends a `gap` event.
-pub(super) fn last_event(problem: &Problem) -> String {
-    format!("event: end\ndata: {}\n\n", super::in_one_line(serde_json::json!(problem.body()).to_string()))
+/// Returns the data of the `end` event that closes a stream.
+pub(super) fn end_data(problem: &Problem) -> String {
+    super::in_one_line(serde_json::json!(problem.body()).to_string())
 }

@@ -123,9 +123,19 @@ impl<S: Send + Sync> FromRequestParts<S> for ReadCondition {
     }
 }
 
-/// Parses an `ETag` leniently, because shells strip the quotes and compressing proxies add `W/` or `-gzip`.
+/// Parses an `ETag` leniently, because shells strip the quotes, and proxies add `W/` or a suffix such as
+/// `-gzip`, `-zstd`, `--br` or `;gzip`.
 fn version_in(tag: &str) -> Option<Index> {
-    tag.trim().trim_start_matches("W/").trim_matches('"').trim_end_matches("-gzip").parse().ok().map(Index)
+    let tag = tag.trim().trim_start_matches("W/").trim_matches('"');
+    let (version, suffix) = tag.split_at(tag.find(|c: char| !c.is_ascii_digit()).unwrap_or(tag.len()));
+    let is_separator = |c: char| "-;:+_.".contains(c);
+    // Some proxies put the suffix after the closing quote.
+    let name =
+        suffix.trim_start_matches('"').strip_prefix(is_separator).map(|it| it.trim_matches(is_separator));
+    let is_name = |name: &str| {
+        name.starts_with(|c: char| c.is_ascii_alphabetic()) && !name.contains([',', '"', ' ', '\t'])
+    };
+    version.parse().ok().filter(|_| suffix.is_empty() || name.is_some_and(is_name)).map(Index)
 }
 
 /// A fencing token in the format that grants and the `Atomix-Fence` header use: the lock's ID, a dot, and the
@@ -181,5 +191,23 @@ pub(crate) fn single<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Result<Op
         _ => Err(Problem::malformed(format!(
             "the `{name}` header must appear only once and contain only ASCII characters"
         ))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_tag_keeps_its_version_whatever_a_proxy_adds() {
+        let suffixes = ["", "-gzip", "-zstd", "-br", "--gzip", "-gzip-br", ";gzip", "+deflate", ":dtagent10"];
+        for suffix in suffixes {
+            for tag in [format!("\"17{suffix}\""), format!("W/\"17\"{suffix}"), format!("17{suffix}")] {
+                assert_eq!(version_in(&tag), Some(Index(17)), "{tag}");
+            }
+        }
+        for tag in ["", "-gzip", "17-", "17-18", "17.5", "17abc", r#""17", "18""#, r#""17-br","18-br""#] {
+            assert_eq!(version_in(tag), None, "{tag}");
+        }
     }
 }

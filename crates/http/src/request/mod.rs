@@ -4,6 +4,7 @@ mod body_budget;
 mod conditions;
 pub(crate) mod idempotency;
 pub(crate) mod json;
+pub(crate) mod long_requests;
 mod origin;
 mod params;
 mod refusal;
@@ -24,6 +25,7 @@ use self::body_budget::BodyBudget;
 pub(crate) use self::conditions::{
     Condition, ConditionHeaders, Fence, FenceHeader, ReadCondition, entity_tag, single,
 };
+use self::long_requests::{Place, is_stream};
 pub(crate) use self::origin::Hosts;
 pub(crate) use self::params::{At, NoParams, Params, whole_number};
 pub(crate) use self::refusal::RefusalForm;
@@ -54,12 +56,14 @@ pub(crate) async fn admit(State(shared): State<Arc<Shared>>, request: Request, n
     let budget = Arc::new(BodyBudget::new(shared.clone()));
     let max_command = shared.reception.command_bytes();
     let form = RefusalForm::of(&request);
-    let mut response = match with_caller(shared, request).await {
-        Ok(mut request) => {
+    let admitted =
+        with_caller(shared, request).await.and_then(|request| Ok((Place::take(&request)?, request)));
+    let mut response = match admitted {
+        Ok((place, mut request)) => {
             request.extensions_mut().insert(budget.clone());
-            sizes::scope(max_command, next.run(request)).await
+            place.release_after(sizes::scope(max_command, next.run(request)).await)
         }
-        Err(problem) => form.refuse(problem),
+        Err(problem) => form.clone().refuse(problem),
     };
     if is_read && let Some(problem) = response.extensions_mut().remove::<Problem>() {
         response = form.refuse(problem.of_read());
@@ -90,10 +94,9 @@ async fn with_caller(shared: Arc<Shared>, mut request: Request) -> Result<Reques
     let guest = guest(&request, &peer)?;
     // Event streams always use the caller's shared client. Each client buffers its own events, so a stream
     // that resumed through a different client would have a gap.
-    let is_stream = request.uri().path().split('/').nth(3) == Some("events");
     let source = peer
         .address
-        .filter(|_| !is_stream)
+        .filter(|_| !is_stream(&request))
         .map(|address| crate::callers::Source::of(address, request.headers()));
     let caller = Caller::admit(shared, guest, peer.address, source).await?;
     request.extensions_mut().insert(caller);

@@ -5,18 +5,18 @@ use axum::http::header::ACCEPT;
 use axum::response::{IntoResponse, Response};
 
 use super::idempotency;
-use crate::events;
+use crate::events::{self, Resume};
 use crate::problem::{Code, Problem};
 
 /// The form that an error response must have for a particular request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub(crate) enum RefusalForm {
     Plain,
     /// The request has an idempotency key, so an earlier attempt may have taken effect.
     Keyed,
     /// The request is for an event stream. A browser's `EventSource` gives up on any status other than 200,
     /// but reconnects when a stream ends, so temporary errors are sent as an `end` event.
-    EventSource,
+    EventSource(Resume),
 }
 
 impl RefusalForm {
@@ -26,7 +26,7 @@ impl RefusalForm {
         if idempotency::is_keyed(request) {
             RefusalForm::Keyed
         } else if wants_events && request.method().is_safe() && request.uri().path().contains("/events/") {
-            RefusalForm::EventSource
+            RefusalForm::EventSource(Resume::of(request.headers()))
         } else {
             RefusalForm::Plain
         }
@@ -36,10 +36,10 @@ impl RefusalForm {
     pub(crate) fn refuse(self, problem: Problem) -> Response {
         match self {
             RefusalForm::Keyed => idempotency::undecided(problem),
-            RefusalForm::EventSource if matches!(problem.code, Code::Unavailable | Code::Limit) => {
-                events::ended_stream(&problem)
+            RefusalForm::EventSource(resume) if matches!(problem.code, Code::Unavailable | Code::Limit) => {
+                events::ended_stream(&problem, resume)
             }
-            RefusalForm::Plain | RefusalForm::EventSource => problem.into_response(),
+            RefusalForm::Plain | RefusalForm::EventSource(_) => problem.into_response(),
         }
     }
 }

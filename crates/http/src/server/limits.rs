@@ -21,6 +21,9 @@ pub struct ConnectionLimits {
     /// A sixteenth of the connections are reserved for [probes](super::ServerBuilder::probe), such as health
     /// checks. The rest determine the *request limit*, which is how many other requests can be in progress at
     /// once. The reserve also lets the server reject requests beyond that limit with an explanation.
+    ///
+    /// A gateway's event streams can use 7/8 of the request limit, or 15/16 together with the requests that
+    /// wait for a lock or a task. The rest remains available for short requests, such as session renewals.
     pub connections: usize,
     /// The percentage of the process's open file limit that connections may use. Defaults to 25.
     pub file_percent: u8,

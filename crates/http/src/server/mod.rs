@@ -23,6 +23,7 @@
 mod activity;
 #[cfg(feature = "http2")]
 mod authority;
+mod certificate;
 mod connection;
 mod connection_table;
 mod handshake;
@@ -30,6 +31,7 @@ mod handshake;
 mod http2;
 mod limits;
 mod listener;
+mod managers;
 mod meters;
 mod refusal;
 mod service;
@@ -43,16 +45,18 @@ pub use atomix::tls::Https;
 use axum::Router;
 use axum::extract::Request;
 use axum::http::HeaderMap;
-use axum::middleware::from_fn_with_state;
+use axum::middleware::{from_fn, from_fn_with_state};
 use axum::response::Response;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinHandle;
 
+use self::certificate::Reporter;
 use self::connection_table::ConnectionTable;
 pub use self::limits::ConnectionLimits;
 use self::meters::Meters;
 use crate::problem::{Code, Problem};
 use crate::request::RefusalForm;
+use crate::request::long_requests::LongRequests;
 use crate::{Gateway, request};
 
 /// Builds the response to a request that is rejected at the request limit, given the request's headers.
@@ -67,6 +71,7 @@ struct Context {
     probes: Vec<String>,
     refusal: Option<Refusal>,
     connections: ConnectionTable,
+    long_requests: Arc<LongRequests>,
     /// Limits how many TLS handshakes do their expensive work at the same time.
     signing: Arc<Semaphore>,
     meters: Meters,
@@ -82,6 +87,8 @@ pub struct Server {
     address: SocketAddr,
     is_https: bool,
     stopper: Stopper,
+    /// Dropping this sender stops the checks of the certificate files.
+    reporter: watch::Sender<Option<Reporter>>,
     task: JoinHandle<()>,
 }
 
@@ -124,6 +131,17 @@ impl Server {
     #[must_use]
     pub fn url(&self) -> String {
         format!("{}://{}", if self.is_https { "https" } else { "http" }, self.address)
+    }
+
+    /// Makes the server report the state of its separate certificate files to `set_gauge`, for the doctor.
+    /// `names` are the gauges for the expiration time, and for whether changed files were rejected.
+    #[doc(hidden)]
+    pub fn report_certificate(
+        &self,
+        names: [&'static str; 2],
+        set_gauge: Arc<dyn Fn(&'static str, u64) + Send + Sync>,
+    ) {
+        self.reporter.send_replace(Some(Reporter { names, set_gauge }));
     }
 
     /// Shuts the server down gracefully.
@@ -250,12 +268,18 @@ impl ServerBuilder {
         let listener = listener::prepare(listener)?;
         let is_https = https.is_some();
         let is_stopping = watch::Sender::new(false);
+        let (reporter, reporters) = watch::channel(None);
+        if let Some(https) = &https {
+            tokio::spawn(certificate::follow(https.clone(), name.clone(), reporters));
+        }
+        let connections = ConnectionTable::new(&limits);
         let context = Context {
             // `with_state` converts the handlers to routes once, instead of on every request.
             router: router.with_state(()),
             https,
             has_http2,
-            connections: ConnectionTable::new(&limits),
+            long_requests: Arc::new(LongRequests::new(connections.max_requests)),
+            connections,
             limits,
             probes,
             refusal,
@@ -264,7 +288,7 @@ impl ServerBuilder {
             is_stopping: is_stopping.subscribe(),
         };
         let task = tokio::spawn(listener::serve(listener, Arc::new(context)));
-        Ok(Server { address, is_https, stopper: Stopper { is_stopping, gateway }, task })
+        Ok(Server { address, is_https, stopper: Stopper { is_stopping, gateway }, reporter, task })
     }
 }
 
@@ -275,6 +299,14 @@ impl Gateway {
     /// The returned router doesn't check the caller's permissions.
     pub fn with_host_check(&self, router: Router) -> Router {
         router.layer(from_fn_with_state(self.shared.clone(), request::check_host))
+    }
+
+    /// Wraps `router` in the gateway's authentication, and admits only callers that have the `manage`
+    /// permission at `/`. The check works even if the cluster has no leader.
+    #[doc(hidden)]
+    pub fn with_manage_check(&self, router: Router) -> Router {
+        let router = router.route_layer(from_fn(managers::admit));
+        router.route_layer(from_fn_with_state(self.shared.clone(), request::admit))
     }
 }
 

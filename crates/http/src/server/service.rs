@@ -42,6 +42,7 @@ impl hyper::service::Service<Request<Incoming>> for Service {
         let begun = activity.begin_request(is_probe(&activity, &request));
         let routed = begun.map_err(|_| overloaded(&activity, &request)).map(|()| {
             request.extensions_mut().insert(self.peer.clone());
+            request.extensions_mut().insert(activity.context.long_requests.clone());
             if let Some(address) = self.peer.address {
                 request.extensions_mut().insert(ConnectInfo(address));
             }

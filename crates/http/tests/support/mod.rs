@@ -12,7 +12,7 @@ use atomix_http::{Gateway, GatewayBuilder, Limits};
 use axum::Router;
 use tokio::net::TcpListener;
 
-pub(crate) use self::client::{Http, Reply};
+pub(crate) use self::client::{Events, Http, Reply};
 pub(crate) use self::samples::sample;
 pub(crate) use self::virtual_time::{check_rows, sleep_ms, timed};
 

@@ -134,8 +134,8 @@ pub struct Flags {
     /// than --http for health probes
     #[arg(long, value_name = "HOST:PORT", value_parser = address)]
     pub admin: Option<String>,
-    /// Address that serves the HTTP API and the dashboard, as well as /metrics, /live and /ready. With TLS,
-    /// it serves only HTTPS
+    /// Address that serves the HTTP API and the dashboard, as well as /live, /ready and, for callers with the
+    /// `manage` permission, /metrics. With TLS, it serves only HTTPS
     #[arg(long, value_name = "HOST:PORT", value_parser = http_address)]
     pub http: Option<String>,
     /// Additional host names that callers can use to reach --http without HTTPS. IP addresses, localhost and

@@ -65,7 +65,7 @@ class Reply:
     @property
     def version(self) -> int:
         # A proxy that compresses the response may add a prefix or a suffix to the ETag.
-        return int(self.etag.removeprefix("W/").strip('"').partition("-")[0])
+        return int(re.split(r"\D", self.etag.removeprefix("W/").strip('"'), maxsplit=1)[0])
 
     @property
     def code(self) -> str | None:

@@ -78,6 +78,7 @@ fn store(stage: Stage, size: u32) -> Scene {
         .gives(FIRST)
         .because("the history gets a deletion for each key, at most a million");
     scene.command(3, "Compact", me, (i64::from(2 * count), QUOTA)).gives(FIRST);
+    scene.command(17, "Reclaim, of another revision", me, 1_i64);
     scene.command(4, "Grant", me, (0_i64, HOUR, QUOTA)).gives(FIRST);
     scene.command(5, "Revoke", me, lease).gives(FIRST);
     scene.command(6, "KeepAlive", me, lease).gives(FIRST);

@@ -11,7 +11,7 @@ pub(super) use self::replies::key_value;
 pub(super) use self::steps::span;
 use super::call::{CallContext, in_background};
 use super::local::View;
-use super::{Result, refusals, reply_budget};
+use super::{Result, refusals, reply_budget, upkeep};
 use crate::store::op::{Compact, Done, Output, Refusal, RemoveMany, WriteMany};
 use crate::store::txn::{Detail, Step, Txn};
 use crate::store::{Budget, Finished};
@@ -58,6 +58,10 @@ pub(super) async fn compact(call: CallContext, request: CompactionRequest) -> Re
     let (_, revision) =
         call.caller.command(&Compact { revision: request.revision, quota: call.shared.quota() }).await?;
     call.shared.written.notify_one();
+    // Finish freeing the memory before responding, because the client's next request is often a put.
+    if let Ok(view) = call.shared.local.current_view().await {
+        upkeep::reclaim_if_full(&call.shared, view).await;
+    }
     Ok(HeaderOnly { header: call.header(revision?) })
 }
 

@@ -223,7 +223,9 @@ impl Stream {
     /// events that it missed.
     fn cancel_as_compacted(&mut self, id: i64, view: &View) {
         self.remove(id);
-        self.push(WatchResponse { canceled: true, compact_revision: view.compacted, ..self.response(id, 0) });
+        // Clients watch again from this revision, so the history must still include it.
+        let compact_revision = view.compacted.max(view.kept_from);
+        self.push(WatchResponse { canceled: true, compact_revision, ..self.response(id, 0) });
     }
 
     /// Searches the history for a limited number of events. If every watch is then caught up, also queues any

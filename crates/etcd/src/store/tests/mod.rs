@@ -150,6 +150,7 @@ fn golden_bytes() {
         postcard::to_allocvec(&Write { txn, quota: 7 }).unwrap(),
         [1, 0, 2, 1, 1, b'a', 1, 1, b'1', 1, 0, 0, 2, 1, 1, b'b', 1, b'c', 1, 0, 7]
     );
+    assert_eq!(postcard::to_allocvec(&Reclaim { revision: 3 }).unwrap(), [6]);
     assert_eq!(postcard::to_allocvec(&done).unwrap(), [4, 1, 1, 2, 4, 0, 0, 0, 0, 4, 0, 0, 0, 0]);
     let (head, changes) =
         ([6, 1, 1, 0, 0, 0, 0, 0, 0, 0], [0, 2, 0, 1, b'a', 1, b'1', 4, 4, 2, 0, 0, 1, b'a', 0, 0, 6, 0, 0]);
@@ -457,6 +458,7 @@ fn the_store_survives_simulated_faults() {
             }
             10 => _ = store.command(&Write { txn: Txn::of(put("b", "", id)), quota }).await,
             11 | 12 => _ = store.command(&RemoveMany { txn }).await,
+            15 => _ = store.command(&Reclaim { revision: random.below(60) as i64 }).await,
             13 | 14 => _ = store.command(&WriteMany { txn, quota }).await,
             _ => _ = store.command(&Write { txn, quota }).await,
         }

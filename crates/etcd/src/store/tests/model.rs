@@ -74,6 +74,7 @@ impl Model {
                     self.compacted = revision;
                 }
             }
+            "Reclaim" => it.run(Reclaim { revision: self.compacted + step.pick(&[-1_i64, 0, 0, 1]) }),
             "Grant" => {
                 let is_granted = self.accepts(it.run(Grant { id, seconds: 3, quota }), !has_lease, quota);
                 self.leases.extend(is_granted.then_some(id));

@@ -84,8 +84,8 @@ async fn under_load(settings: &str, steps: impl AsyncFnOnce(&mut Fleet, &Sales))
     let web = &fleet.voters().await[0].web;
     let (_, buyers) = request(web, "GET /tickets", "").await.unwrap();
     let buyers = Vec::from_iter(buyers.lines());
-    let (_, metrics) = request(web, "GET /metrics", "").await.unwrap();
-    assert!(metrics.contains("atomix_failure_tolerance"), "{metrics}");
+    let (status, _) = request(web, "GET /metrics", "").await.unwrap();
+    assert_eq!(status, 404, "the public address serves the metrics");
     let sales = sales.0.lock().unwrap();
     for Sale { buyer, ticket, .. } in &*sales {
         assert_eq!(buyers.get(ticket - 1), Some(&buyer.as_str()), "ticket {ticket}");
