@@ -57,6 +57,7 @@ impl Forming {
                         node.membership = Membership::Member { recovered: true };
                         let interrupted = joining::was_interrupted(node, &recovered);
                         become_member(node, configuration, recovered);
+                        in_memory::stop_if_restored(node, self.restored_at);
                         waiting_period::delay_election(node);
                         if !former_address::ask(node) {
                             self.check_cluster(node);

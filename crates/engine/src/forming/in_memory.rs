@@ -5,6 +5,8 @@
 //! gives other empty servers the confirmation that they need to form one. Once it is clear that there is no
 //! cluster to join, it stops.
 
+use atomix_protocol::Index;
+
 use super::{Forming, discovery};
 use crate::node::Node;
 use crate::node::links::LinkStage;
@@ -19,6 +21,16 @@ pub(crate) fn refusal(node: &Node) -> Option<String> {
          Move `data-dir` to a persistent disk. If the directory is meant to be temporary, start the server with \
          `seeds` and `ephemeral-disk`"
     ))
+}
+
+/// Stops this server if it was restored at index `restored_at` and hasn't led since, because its first
+/// election would create a new cluster.
+pub(super) fn stop_if_restored(node: &mut Node, restored_at: Option<Index>) {
+    if node.raft.as_ref().is_some_and(|raft| Some(raft.last().index) == restored_at)
+        && let Some(reason) = refusal(node)
+    {
+        node.stop(StopReason::InMemory(reason));
+    }
 }
 
 /// Stops this server if its data directory is all that keeps a new cluster from forming.

@@ -59,3 +59,20 @@ fn u1_a_directory_in_memory_can_restart_join_and_be_ephemeral() {
     world.until_ready();
     assert_eq!(world.running().len(), 3);
 }
+
+#[test]
+fn u1_a_restore_forms_no_cluster_in_memory() {
+    let mut world = crate::waiting_period::restored();
+    world.options = in_memory;
+    world.start(0);
+    world.run(WHILE);
+    assert!(matches!(world.servers[0].stopped, Some(StopReason::InMemory(_))), "{}", world.describe());
+
+    // Once the cluster exists, a start is only a restart.
+    for options in [|_: &mut Options| (), in_memory] {
+        world.crash(0);
+        world.options = options;
+        world.start(0);
+        world.until("a leader", |world| world.leader().is_some());
+    }
+}

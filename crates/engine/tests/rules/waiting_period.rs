@@ -19,6 +19,24 @@ fn with_data(servers: usize) -> World {
     world
 }
 
+/// Returns a stopped server whose disk was restored from a backup.
+pub(crate) fn restored() -> World {
+    let mut world = World::new(1);
+    world.options = |options| options.snapshot_log_bytes = 1;
+    world.start_all();
+    world.until("a snapshot", |world| world.servers[0].disk.snapshot.is_some());
+    world.crash(0);
+    world.options = |_| ();
+    // A restore writes only a snapshot, whose configuration has no addresses.
+    let disk = &mut world.servers[0].disk;
+    let (meta, _) = disk.snapshot.as_mut().expect("just seen");
+    meta.configuration.index = meta.last.index;
+    meta.configuration.members[0].peer_address = Address::new("");
+    disk.configuration = Some(meta.configuration.clone());
+    disk.entries.clear();
+    world
+}
+
 fn restart_all(world: &mut World, are_copies: bool) {
     for server in 0..world.servers.len() {
         world.crash(server);
@@ -127,19 +145,7 @@ fn s13_lowering_the_longest_timeout_shortens_the_period_for_good() {
 
 #[test]
 fn s13_a_restore_waits_even_if_its_storage_detects_no_copy() {
-    let mut world = World::new(1);
-    world.options = |options| options.snapshot_log_bytes = 1;
-    world.start_all();
-    world.until("a snapshot", |world| world.servers[0].disk.snapshot.is_some());
-    world.crash(0);
-    world.options = |_| ();
-    // A restore writes only a snapshot, whose configuration has no addresses.
-    let disk = &mut world.servers[0].disk;
-    let (meta, _) = disk.snapshot.as_mut().expect("just seen");
-    meta.configuration.index = meta.last.index;
-    meta.configuration.members[0].peer_address = Address::new("");
-    disk.configuration = Some(meta.configuration.clone());
-    disk.entries.clear();
+    let mut world = restored();
     restart_all(&mut world, false);
     assert_eq!(seconds_left(&mut world), 30);
     world.run(31 * SECOND);
