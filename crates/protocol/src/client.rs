@@ -68,8 +68,7 @@ pub enum ClientRequest {
     Status,
     /// An operator's request, which only the leader can carry out.
     Manage(Manage),
-    /// Requests part of the server's snapshot for a backup. This request doesn't need a session. Servers that
-    /// are too old to understand it close the connection.
+    /// Requests part of the server's snapshot for a backup. This request doesn't need a session.
     Backup(BackupRequest),
     /// Requests the counters that aren't included in [`Status`]. This request doesn't need a session.
     Counters,

@@ -136,7 +136,7 @@ pub struct Description {
     /// The client's address as the leader saw it, without the port. Empty if the transport doesn't provide
     /// one.
     pub address: String,
-    /// What the client reported about itself, or `None` if the client is too old to report anything.
+    /// What the client reported about itself, if it reported anything.
     pub reported: Option<Introduction>,
 }
 

@@ -38,8 +38,7 @@ pub struct ClientInfo {
     pub name: Option<String>,
     /// The client's address, without the port, as the cluster first saw it.
     pub address: Option<String>,
-    /// The unverified information that the client reports about itself. `None` if the client is too old to
-    /// report any.
+    /// The unverified information that the client reports about itself, if any.
     pub reported: Option<Introduction>,
     extension: Extension,
 }
@@ -298,8 +297,7 @@ impl<T, P> Default for Page<T, P> {
 }
 
 impl<T: Serialize + DeserializeOwned, P: Serialize + DeserializeOwned> Page<T, P> {
-    /// Encodes the page as a response. Servers that are too old to know the query respond with
-    /// [`OperationStatus::Malformed`] instead.
+    /// Encodes the page as a response.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         codec::to_bytes(&(OperationStatus::Ok, self))

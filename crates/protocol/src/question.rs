@@ -35,8 +35,7 @@ impl Delivered {
         codec::from_bytes(&rest).ok()
     }
 
-    /// Encodes the response. Servers that are too old to know the query respond with
-    /// [`OperationStatus::Malformed`] instead.
+    /// Encodes the response.
     #[must_use]
     pub fn answer() -> Bytes {
         codec::to_bytes(&OperationStatus::Ok)
@@ -77,8 +76,7 @@ impl List {
         codec::from_bytes(&rest).ok()
     }
 
-    /// Encodes the response. Servers that are too old to know the query respond with
-    /// [`OperationStatus::Malformed`] instead.
+    /// Encodes the response.
     #[must_use]
     pub fn answer(found: &[Listed]) -> Bytes {
         codec::to_bytes(&(OperationStatus::Ok, found))
@@ -126,7 +124,7 @@ impl FindKind {
         codec::from_bytes(&rest).ok()
     }
 
-    /// Encodes the response. Servers older than 0.1.3 respond with [`OperationStatus::Malformed`] instead.
+    /// Encodes the response.
     #[must_use]
     pub fn answer(state: KindState) -> Bytes {
         codec::to_bytes(&(OperationStatus::Ok, state))

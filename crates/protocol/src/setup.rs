@@ -27,12 +27,11 @@ pub struct Setup {
     pub levels: BTreeMap<String, u16>,
     /// The settings that should be the same on all servers, keyed by their command-line names.
     pub settings: BTreeMap<String, String>,
-    /// The diverged copies of resources that the server found while it was the leader. Servers older than
-    /// 0.1.3 send none.
+    /// The diverged copies of resources that the server found while it was the leader.
     #[doc(hidden)]
     #[serde(skip)]
     pub differences: Vec<Difference>,
-    /// The slowest recent calls into resources' code. Servers older than 0.1.3 send none.
+    /// The slowest recent calls into resources' code.
     #[doc(hidden)]
     #[serde(skip)]
     pub slow_calls: Vec<SlowCall>,
@@ -45,8 +44,7 @@ pub struct Setup {
     #[doc(hidden)]
     #[serde(skip)]
     pub load: Load,
-    /// For each path in `differences`, the groups of members whose copies match each other. Servers older
-    /// than 0.1.4 send none.
+    /// For each path in `differences`, the groups of members whose copies match each other.
     #[doc(hidden)]
     #[serde(skip)]
     pub sides: BTreeMap<String, Vec<Vec<ServerId>>>,

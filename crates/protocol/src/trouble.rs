@@ -63,8 +63,7 @@ impl FindTroubles {
 }
 
 impl TroublePage {
-    /// Encodes the response. Servers that are too old to know the query respond with
-    /// [`OperationStatus::Malformed`] instead.
+    /// Encodes the response.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         codec::to_bytes(&(OperationStatus::Ok, self))
