@@ -43,9 +43,10 @@ impl Gaps {
     pub(super) fn findings(&self) -> impl Iterator<Item = Finding> {
         self.0.iter().map(|(cause, parts)| {
             let (cause, remedy) = match cause {
-                Cause::EarlierRelease => {
-                    ("a server is too old to report this information", "upgrade all servers")
-                }
+                Cause::EarlierRelease => (
+                    "the cluster's upgrade isn't finished",
+                    "upgrade all servers, and run `atomix upgrade finish`",
+                ),
                 Cause::Denied => (
                     "this client doesn't have the `manage` permission at /",
                     "use a certificate or token that has this permission; an administrator can grant it \

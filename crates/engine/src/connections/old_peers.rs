@@ -18,14 +18,15 @@ use crate::output::Notice;
 const IN_STATUS: Duration = Duration::from_secs(3);
 /// How long a peer must stay away before its next rejection is logged again.
 const REMEMBERED: Duration = Duration::from_hours(1);
-/// The maximum number of servers, and of clients, to remember. Further ones are rejected without a warning.
+/// The maximum number of servers, and of outsiders, to remember. Further ones are rejected without a warning.
 const MAX_REMEMBERED: usize = 256;
 
 /// The recent rejections. Each maps the message for the operator to the time of its last occurrence.
 #[derive(Debug, Default)]
 pub(crate) struct OldPeers {
     servers: BTreeMap<String, LocalTime>,
-    clients: BTreeMap<String, LocalTime>,
+    /// Clients, and empty servers that tried to join this server's cluster. They appear only in the log.
+    outsiders: BTreeMap<String, LocalTime>,
 }
 
 impl OldPeers {
@@ -41,11 +42,9 @@ pub(super) fn refuse_server(node: &mut Node, forming: &mut Forming, id: LinkId, 
     let Some(link) = node.links.link(id) else { return };
     let is_related = link.naming.is_same || node.options.cluster_name.is_none();
     match (&link.dialed, is_related) {
+        (Some(_), _) => forming.note_old_seed(hello.cluster),
         (None, true) => forming.note_handshake(node, id, hello.cluster),
         (None, false) => forming.note_caller(node, id, hello.cluster),
-        (Some(_), true) => forming.note_cluster(hello.cluster),
-        // The address counts as a missing server for as long as it is among the seeds.
-        (Some(_), false) => {}
     }
     refuse(node, id, hello);
 }
@@ -53,10 +52,13 @@ pub(super) fn refuse_server(node: &mut Node, forming: &mut Forming, id: LinkId, 
 /// Rejects a server or client, and logs a warning the first time that this happens for its address.
 pub(super) fn refuse(node: &mut Node, id: LinkId, hello: &Hello) {
     let address = address_of(node, id, hello);
-    let (peer, reason, known) = match hello.role {
-        Role::Client => ("a client", too_old::client(hello), &mut node.old_peers.clients),
-        Role::Peer | Role::Server => ("the server", too_old::server(hello), &mut node.old_peers.servers),
+    let (peer, reason) = match hello.role {
+        Role::Client => ("a client", too_old::client(hello)),
+        Role::Peer | Role::Server => ("the server", too_old::server(hello)),
     };
+    // A member's status must not suggest upgrading the cluster just because an empty old server wants to join.
+    let is_outsider = hello.role == Role::Client || node.raft.is_some() && hello.cluster.is_none();
+    let known = if is_outsider { &mut node.old_peers.outsiders } else { &mut node.old_peers.servers };
     let message = format!("{peer} at {address} was rejected: {reason}");
     let now = node.now;
     known.retain(|_, at| now.since(*at) < REMEMBERED);

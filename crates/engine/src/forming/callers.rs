@@ -31,6 +31,12 @@ impl Forming {
         self.met_cluster = self.met_cluster.or(cluster);
     }
 
+    /// Records the cluster of a seed that was rejected as too old. The record doesn't expire, because a
+    /// server that isn't ready can disappear from the seeds' DNS name.
+    pub(crate) fn note_old_seed(&mut self, cluster: Option<ClusterId>) {
+        self.old_cluster = self.old_cluster.or(cluster);
+    }
+
     /// Records the cluster of a server that dialed this one. The caller may belong to an unrelated cluster
     /// and be using a stale address, so the record expires unless the caller keeps dialing.
     pub(crate) fn note_caller(&mut self, node: &Node, id: LinkId, cluster: Option<ClusterId>) {
@@ -69,6 +75,6 @@ impl Forming {
     /// Returns the existing cluster that keeps this server from forming a new one, usually because a member
     /// dialed it.
     pub(super) fn called_by(&self) -> Option<ClusterId> {
-        self.met_cluster.or(self.caller.map(|(cluster, _)| cluster))
+        self.met_cluster.or(self.old_cluster).or(self.caller.map(|(cluster, _)| cluster))
     }
 }

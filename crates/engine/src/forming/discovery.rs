@@ -30,6 +30,7 @@ enum Obstacle<'a> {
     NoSeeds,
     InMemory(String),
     ExpectsCluster(&'a Address),
+    OldSeed(ClusterId),
     DialedByMember(ClusterId),
     Missing(Vec<&'a str>),
     TooFew { found: usize, voters: usize },
@@ -133,6 +134,9 @@ fn founders<'a>(node: &'a Node, forming: &Forming) -> Result<Vec<(Address, Incar
     let Some(settings) = node.options.autopilot.as_ref().filter(|_| !node.options.join.is_empty()) else {
         return Err(Obstacle::NoSeeds);
     };
+    if let Some(cluster) = forming.old_cluster.filter(|_| !expects_cluster(node)) {
+        return Err(Obstacle::OldSeed(cluster));
+    }
     if let Some(cluster) = forming.called_by().filter(|_| !expects_cluster(node)) {
         return Err(Obstacle::DialedByMember(cluster));
     }
@@ -179,6 +183,11 @@ pub(crate) fn why_waiting(node: &Node, forming: &Forming) -> String {
             "{address} reports that the cluster already exists, but no member is responding at the seed \
              addresses. This server won't form a new cluster, because a new cluster wouldn't have the \
              existing data. Start the existing members, or correct the seeds"
+        ),
+        Err(Obstacle::OldSeed(cluster)) => format!(
+            "a seed belongs to cluster {cluster}, whose version is too old for this server to join. This \
+             server won't form a new cluster, which wouldn't have the existing data. Upgrade that cluster. \
+             If it is unrelated, correct the seeds and restart every waiting server"
         ),
         Err(Obstacle::DialedByMember(cluster)) => format!(
             "a member of cluster {cluster} contacted this server, so this server won't form a new \

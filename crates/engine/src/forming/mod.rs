@@ -32,9 +32,11 @@ pub(crate) struct Forming {
     /// The cluster that removed this server, if the server is now rejoining.
     pub(crate) former_cluster: Option<ClusterId>,
     /// A cluster that is known to exist, which means that this server must not form a new one. Either a
-    /// member with the same cluster name dialed this server, this server found the cluster before it took a
-    /// new identity, or the cluster's version is too old to join it.
+    /// member with the same cluster name dialed this server, or this server found the cluster before it took
+    /// a new identity.
     met_cluster: Option<ClusterId>,
+    /// The cluster of a seed whose version is too old. This server can't join it, and must not form a new one.
+    old_cluster: Option<ClusterId>,
     /// A cluster whose member recently dialed this empty server, and the time until which that keeps this
     /// server from forming a new cluster.
     caller: Option<(ClusterId, LocalTime)>,

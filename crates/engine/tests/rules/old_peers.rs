@@ -59,6 +59,15 @@ fn i5_an_old_client_gets_a_response_to_its_probe_and_is_logged_once() {
 }
 
 #[test]
+fn i5_a_members_status_names_an_old_member_but_not_an_old_newcomer() {
+    for (hello, is_named) in [(peer(2), true), (Hello { cluster: None, server: None, ..peer(4) }, false)] {
+        let mut rig = SingleServer::member(3);
+        rig.greeted_by(Hello { feature_level: OLD, ..hello });
+        assert_eq!(rig.engine.status(rig.now).notice.contains("0.1.4"), is_named);
+    }
+}
+
+#[test]
 fn i5_an_old_server_still_learns_that_it_is_a_clone_or_in_another_cluster() {
     let foreign = Hello { cluster: Some(ClusterId(888)), ..peer(2) };
     let clone = Hello { boot_nonce: peer(2).boot_nonce, cluster: None, server: None, ..peer(1) };
@@ -132,20 +141,22 @@ fn u1_empty_servers_that_an_old_member_dials_form_no_cluster() {
 
 #[test]
 fn u1_empty_servers_with_an_old_seed_form_no_cluster_and_join_after_its_upgrade() {
-    for naming in NAMINGS {
-        let mut world = old_member(naming, OLD);
+    // Versions before 0.1.4 have no cluster name.
+    for (naming, level) in [(NAMINGS[0], OLD), (NAMINGS[1], OLD), (NAMINGS[1], 1)] {
+        let mut world = old_member(naming, level);
         for _ in 0..3 {
             let server = world.instance(&[0, 3, 4, 5]);
             world.start(server);
         }
         world.run(LONG);
         assert!(!has_new_cluster(&world), "{}", world.describe());
-        assert!(names_versions(&world.status(3).notice), "{}", world.describe());
+        assert!(level != OLD || names_versions(&world.status(3).notice), "{}", world.describe());
 
         // A server that isn't ready can disappear from the DNS name of the seeds.
         (3..6).for_each(|server| world.step(server, Input::Seeds([3, 4, 5].map(address).into())));
         world.run(LONG);
         assert!(!has_new_cluster(&world), "{}", world.describe());
+        assert!(world.status(3).notice.contains("Upgrade that cluster"), "{}", world.describe());
 
         (0..3).for_each(|server| restart(&mut world, server, Some(OLDEST_LEVEL)));
         (3..6).for_each(|server| world.step(server, Input::Seeds([0, 3, 4, 5].map(address).into())));
