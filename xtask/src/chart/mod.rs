@@ -20,13 +20,13 @@ const FOLDER: &str = "docs/operations/deploy";
 
 /// Each manifest, with its arguments for `helm template`.
 const MANIFESTS: [(&str, &[&str]); 2] = [
-    ("kubernetes.yaml", &[]),
+    ("kubernetes.yaml", &["--set=tls.caKey=ca.key"]),
     ("backup-cronjob.yaml", &["--set=backup.enabled=true", "--show-only=templates/backup.yaml"]),
 ];
 
 /// Arguments that render the parts that are off by default.
 const ALL_PARTS: [&str; 3] = [
-    "--set=serviceAccount.create=true,token.secret=servers,backup.token.secret=job",
+    "--set=tls.caKey=ca.key,serviceAccount.create=true,token.secret=servers,backup.token.secret=job",
     "--set=http.enabled=true,backup.enabled=true,monitoring.enabled=true,maintenance=true",
     "--set-file=monitoring.alerts=alerts.yml,monitoring.dashboard=grafana.json",
 ];

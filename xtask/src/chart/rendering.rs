@@ -234,18 +234,12 @@ fn customizations_reach_the_pods_but_not_the_immutable_fields() {
 
 #[test]
 #[ignore = "needs helm"]
-fn servers_issue_their_certificates_unless_the_installation_has_its_own() {
-    let secret = |file: &str| json!({"live": {"Secret": {"atomix-tls": {"data": {file: ""}}}}});
+fn servers_issue_their_certificates_only_with_the_key_of_the_ca() {
     for (values, expected) in [
-        (json!({}), "ATOMIX_TLS_CA_KEY"),
-        (json!({"global": secret("ca.key")}), "ATOMIX_TLS_CA_KEY"),
-        (json!({"global": secret("atomix-0.pem")}), "ATOMIX_TLS_CERT"),
-        (json!({"global": secret("atomix-0.pem"), "tls": {"selfIssued": true}}), "ATOMIX_TLS_CA_KEY"),
-        (json!({"tls": {"selfIssued": false}}), "ATOMIX_TLS_CERT"),
-        (json!({"tls": {"cert": "tls.crt", "key": "tls.key"}}), "ATOMIX_TLS_CERT"),
+        (json!({}), "ATOMIX_TLS_CERT"),
+        (json!({"tls": {"caKey": "ca.key"}}), "ATOMIX_TLS_CA_KEY"),
         // The values of an earlier chart have no `caKey`.
         (json!({"tls": {"caKey": null}}), "ATOMIX_TLS_CERT"),
-        (json!({"tls": {"caKey": null, "selfIssued": true}}), "ATOMIX_TLS_CA_KEY"),
         (json!({"tls": {"enabled": false}}), "ATOMIX_INSECURE"),
     ] {
         let objects = render(&values);
@@ -253,7 +247,11 @@ fn servers_issue_their_certificates_unless_the_installation_has_its_own() {
         set.retain(|name| !variable(server_pod(&objects), name).is_empty());
         assert_eq!(set, [expected], "{values}");
     }
-    let objects = render(&json!({"settings": {"http-host": ["a.example", "b.example"]}}));
+    let own_tls =
+        json!({"tls": {"enabled": false}, "extraEnv": [{"name": "ATOMIX_REQUIRE_AUTH", "value": "true"}]});
+    assert!(variable(server_pod(&render(&own_tls)), "ATOMIX_INSECURE").is_empty());
+    let objects =
+        render(&json!({"tls": {"caKey": "ca.key"}, "settings": {"http-host": ["a.example", "b.example"]}}));
     let hosts = variable(server_pod(&objects), "ATOMIX_HTTP_HOST")[0].as_str().unwrap();
     assert!(hosts.contains(",atomix.$(NS).svc,") && hosts.ends_with(",a.example,b.example"), "{hosts}");
 }
@@ -263,6 +261,10 @@ fn servers_issue_their_certificates_unless_the_installation_has_its_own() {
 fn values_that_would_break_the_servers_are_rejected() {
     for (values, message) in [
         (json!({"memory": "512m"}), "too small"),
+        (
+            json!({"tls": {"caKey": "ca.key"}, "extraEnv": [{"name": "ATOMIX_HTTP_HOST", "value": "a"}]}),
+            "settings.http-host",
+        ),
         (json!({"memory": "3 GB"}), "not a valid amount"),
         (json!({"fullnameOverride": "a.b"}), "can't be used as a name"),
         (json!({"podLabels": {"app.kubernetes.io/name": "other"}}), "finds its pods by that label"),

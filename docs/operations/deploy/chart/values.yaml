@@ -41,13 +41,10 @@ tls:
   enabled: true
   # Defaults to NAME-tls.
   secret: ""
-  # Whether the servers issue their own certificates with `caKey`, instead of using `cert` and `key`. If unset,
-  # they do, unless you changed `cert` or the secret contains the first pod's certificate. `helm template` can't
-  # see the secret, so if you use it with your own certificates, set this to false.
-  selfIssued: null
-  # File names in the secret. The pods may share one certificate that lists all their addresses.
+  # File names in the secret. If you set `caKey`, such as to ca.key, the servers issue their own certificates.
+  # Otherwise they use `cert` and `key`. The pods may share one certificate that lists all their addresses.
   ca: ca.pem
-  caKey: ca.key
+  caKey: ""
   cert: $(POD).pem
   key: $(POD).key
 

@@ -22,13 +22,17 @@ token-file: /etc/atomix/token/token
 require-auth: true
 tls-ca: /etc/atomix/tls/{{ .Values.tls.ca }}
 {{- if $selfIssued }}
-tls-ca-key: /etc/atomix/tls/{{ .Values.tls.caKey | default "ca.key" }}
+tls-ca-key: /etc/atomix/tls/{{ .Values.tls.caKey }}
 {{- else }}
 tls-cert: /etc/atomix/tls/{{ .Values.tls.cert }}
 tls-key: /etc/atomix/tls/{{ .Values.tls.key }}
 {{- end }}
-{{- else if not (get (.Values.settings | default dict) "require-auth") }}
+{{- else }}
+{{- $requiresAuth := get (.Values.settings | default dict) "require-auth" }}
+{{- range .Values.extraEnv }}{{ if eq .name "ATOMIX_REQUIRE_AUTH" }}{{ $requiresAuth = ne (toString .value) "false" }}{{ end }}{{ end }}
+{{- if not $requiresAuth }}
 insecure: true
+{{- end }}
 {{- end }}
 {{- if .Values.http.enabled }}
 http: "{{ $host }}:8700"
@@ -40,7 +44,9 @@ http: "{{ $host }}:8700"
 {{- if $services }}
 http-host:
   {{- range $service := $services }}
-  {{- range list "" ".$(NS)" ".$(NS).svc" (print ".$(NS).svc." ($.Values.clusterDomain | default "cluster.local" | trimSuffix ".")) }}
+  {{- /* A DNS name can't end in a number. */}}
+  {{- $short := regexMatch "^[0-9]+$" $.Release.Namespace | ternary "" ".$(NS)" }}
+  {{- range list "" $short ".$(NS).svc" (print ".$(NS).svc." ($.Values.clusterDomain | default "cluster.local" | trimSuffix ".")) | uniq }}
   - {{ print $service . | quote }}
   {{- end }}
   {{- end }}
@@ -65,6 +71,11 @@ http-host:
 {{- $variables := dict -}}
 {{- range $setting, $value := $settings -}}
 {{- $_ := set $variables (print "ATOMIX_" ($setting | upper | replace "-" "_")) $value -}}
+{{- end -}}
+{{- range .Values.extraEnv -}}
+{{- if and (eq .name "ATOMIX_HTTP_HOST") (include "atomix.selfIssued" $) -}}
+{{- fail "With `tls.caKey`, set `settings.http-host` instead of ATOMIX_HTTP_HOST in `extraEnv`, so that the certificates also list the names of the services." -}}
+{{- end -}}
 {{- end -}}
 - { name: POD, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
 {{ include "atomix.env" (list $variables .Values.extraEnv) }}

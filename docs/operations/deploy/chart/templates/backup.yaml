@@ -61,7 +61,14 @@ spec:
               persistentVolumeClaim: { claimName: {{ $name }}-backups }
             {{- if .Values.tls.enabled }}
             - name: tls
-              secret: { secretName: {{ $tls.secret | default (print $name "-backup") | quote }}, defaultMode: 0440 }
+              secret:
+                secretName: {{ $tls.secret | default (print $name "-backup") | quote }}
+                defaultMode: 0440
+                # If this is the servers' secret, the job must not get the CA's key.
+                items:
+                  {{- range list $tls.ca $tls.cert $tls.key | uniq }}
+                  - { key: {{ quote . }}, path: {{ quote . }} }
+                  {{- end }}
             {{- end }}
             {{- if ($backup.token).secret }}{{ include "atomix.tokenVolume" $backup.token | nindent 12 }}{{ end }}
             {{- with $backup.extraVolumes }}{{ toYaml . | nindent 12 }}{{ end }}
