@@ -78,14 +78,12 @@ fn compare(file: &File) -> io::Result<bool> {
         }
     };
     let now = nanoseconds(SystemTime::now())?;
-    // An empty file was only just created. We report it as a possible copy this time, but don't record that
-    // in the file for later calls.
-    let is_copy = !stayed && !before.is_empty();
-    let copied = if is_copy { Some(now) } else { copied.and_then(|at| at.trim_end().parse().ok()) };
+    // An empty file counts too, because a copy may have left the file out.
+    let copied = if stayed { copied.and_then(|at| at.trim_end().parse().ok()) } else { Some(now) };
     let copied = copied.filter(|at: &u128| now.saturating_sub(*at) < COPY_STATUS_DURATION.as_nanos());
     // Ignore errors, because the disk may be full. The file may then keep its old contents.
     let _ = describe(file, &place, &copied.map_or_else(String::new, |at| format!("{COPIED}{at}\n")));
-    Ok(!stayed || copied.is_some())
+    Ok(copied.is_some())
 }
 
 /// Durably writes three lines to the file: its inode and creation time (`place`), the current time, and
@@ -140,6 +138,25 @@ mod tests {
         may_be_a_copy(&file.expect("the file opens"))
     }
 
+    fn acknowledge(path: &Path) {
+        acknowledge_copy(&OpenOptions::new().read(true).write(true).open(path).expect("the file opens"));
+    }
+
+    /// Creates the file as the first start of a server does.
+    fn create(path: &Path) {
+        assert!(check_file(path), "a new file counts as a copy");
+        acknowledge(path);
+    }
+
+    // Rule: S13
+    #[test]
+    fn a_copy_without_the_file_is_remembered() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let path = directory.path().join("lock");
+        assert!(check_file(&path));
+        assert!(check_file(&path), "a restart before the copy was acknowledged");
+    }
+
     #[test]
     fn the_description_keeps_its_released_wording() {
         let directory = tempfile::tempdir().expect("a temporary directory");
@@ -158,7 +175,7 @@ mod tests {
     fn a_copy_is_told_from_what_stayed_in_place() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let (original, copy) = (directory.path().join("lock"), directory.path().join("copy"));
-        assert!(check_file(&original), "a new file counts as a copy");
+        create(&original);
         assert!(!check_file(&original), "a restart");
         std::fs::copy(&original, &copy).expect("copies");
         std::fs::remove_file(&original).expect("removes");
@@ -166,7 +183,7 @@ mod tests {
         std::fs::copy(&copy, &original).expect("copies back");
         assert!(check_file(&original) && check_file(&copy));
         assert!(check_file(&original), "a restart soon after the copy was detected");
-        acknowledge_copy(&OpenOptions::new().read(true).write(true).open(&original).expect("the file opens"));
+        acknowledge(&original);
         assert!(!check_file(&original), "a restart after the copy was acknowledged");
     }
 
@@ -175,7 +192,7 @@ mod tests {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let (before, after) = (directory.path().join("before"), directory.path().join("after"));
         std::fs::create_dir(&before).expect("a directory");
-        assert!(check_file(&before.join("lock")));
+        create(&before.join("lock"));
         let is_known = !check_file(&before.join("lock"));
         std::thread::sleep(2 * MAX_CLOCK_SKEW);
         std::fs::rename(&before, &after).expect("moves");
@@ -187,7 +204,7 @@ mod tests {
     fn a_copy_over_the_files_that_were_there_is_recognised() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let path = directory.path().join("lock");
-        assert!(check_file(&path));
+        create(&path);
         if check_file(&path) {
             return; // This file system stores no creation time.
         }
@@ -206,7 +223,7 @@ mod tests {
     fn the_file_of_an_earlier_version_is_accepted() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let path = directory.path().join("lock");
-        assert!(check_file(&path));
+        create(&path);
         let written = std::fs::read_to_string(&path).expect("reads");
         let (place, _) = written.split_once('\n').expect("two lines");
         std::fs::write(&path, format!("{place}\n")).expect("writes");

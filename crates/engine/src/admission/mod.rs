@@ -3,6 +3,7 @@
 pub(crate) mod access;
 pub(crate) mod conditions;
 pub(crate) mod default_quota;
+pub(crate) mod doubters;
 pub(crate) mod limits;
 pub(crate) mod origin;
 pub(crate) mod quotas;

@@ -1,8 +1,9 @@
 //! The waiting period after a restore, during which clients don't treat new grants as valid (S13).
 //!
 //! A server whose data was restored, or may be a copy, starts with a *doubt*: clients may hold locks that its
-//! log has lost. If it wins an election in that state, it logs the start of a waiting period. If it follows a
-//! leader instead, either that leader logged one or the cluster kept running, so it drops the doubt.
+//! log has lost. A new leader logs the start of a waiting period if it has a doubt, or if it may owe its
+//! election to voters that have one. A server that follows a leader drops its doubt, because either that
+//! leader logged a period or the cluster kept running.
 //!
 //! The period is measured in cluster time, so every later leader continues it. It is stored as a record among
 //! the feature versions, which every release preserves without interpreting it. The period therefore works
@@ -11,9 +12,11 @@
 use core::time::Duration;
 
 use atomix_protocol::feature::Record;
-use atomix_protocol::{ClusterTime, EntryId, EntryKind, Index, limits};
+use atomix_protocol::session::{RaiseLevel, SessionEntry};
+use atomix_protocol::{ClusterTime, EntryId, EntryKind, Index, Term, limits};
 use atomix_raft::{Refused, Role};
 
+use crate::admission::doubters;
 use crate::admission::sessions::millis;
 use crate::disk::storage::Recovered;
 use crate::forming::restored;
@@ -34,6 +37,8 @@ const STEPS: u64 = 30;
 pub(crate) struct Doubt {
     /// The entry that resolves the doubt once it is committed, and the term in which it was chosen.
     resolved_by: Option<EntryId>,
+    /// The term in which this server was elected and has to log a period.
+    owed_in: Option<Term>,
 }
 
 impl Doubt {
@@ -86,11 +91,28 @@ fn length(options: &Options) -> Duration {
     if longest < limits::SESSION_TIMEOUT_MAX { longest } else { limits::RESTORE_WAIT }
 }
 
-/// Returns whether this server was elected despite its doubt. A leadership transfer doesn't count, because
-/// the previous leader hands over its whole log.
+/// Decides whether this server, which was just elected for `term`, has to log a period.
+///
+/// Its own doubt doesn't count after a leadership transfer, because the previous leader hands over its whole
+/// log.
+pub(crate) fn on_elected(node: &mut Node, term: Term) {
+    let Some(raft) = &node.raft else { return };
+    if leads_in_doubt(node) {
+        return;
+    }
+    let had_doubt = node.doubt.is_some();
+    if (had_doubt && !raft.began_by_transfer()) || doubters::may_have_decided_election(node) {
+        node.doubt = Some(Doubt { resolved_by: None, owed_in: Some(term) });
+        if !had_doubt {
+            doubters::announce_change(node);
+        }
+    }
+}
+
+/// Returns whether this server leads, and owes a period that it hasn't applied yet.
 fn leads_in_doubt(node: &Node) -> bool {
-    node.doubt.is_some()
-        && node.raft.as_ref().is_some_and(|raft| raft.role() == Role::Leader && !raft.began_by_transfer())
+    let (Some(doubt), Some(raft)) = (&node.doubt, &node.raft) else { return false };
+    raft.role() == Role::Leader && doubt.owed_in == Some(raft.term())
 }
 
 /// Delays this server's first election if it has a doubt.
@@ -106,19 +128,22 @@ pub(crate) fn delay_election(node: &mut Node) {
     }
 }
 
-/// Logs the start of a period if this leader owes one. It does so before it is established, so that the record
-/// directly follows its no-op entry.
+/// Logs the start of a period if this leader owes one. Followers rely on the record to directly follow the
+/// no-op entry, so this must be called before any other proposal. It works during a state machine call too.
 pub(crate) fn begin_if_owed(node: &mut Node) -> Result<(), Refused> {
-    let (Some(raft), Some(doubt)) = (&node.raft, &node.doubt) else { return Ok(()) };
-    let term = raft.term();
-    if !leads_in_doubt(node) || doubt.resolved_by.is_some_and(|entry| entry.term == term) {
+    if !leads_in_doubt(node) {
         return Ok(());
     }
+    let (Some(raft), Some(doubt @ Doubt { resolved_by: None, .. })) = (&mut node.raft, &mut node.doubt)
+    else {
+        return Ok(());
+    };
+    let term = raft.term();
     let length = length(&node.options);
     let wait =
         LoggedWait { index: raft.last().index, since: raft.cluster_time(node.now), millis: millis(length) };
-    let index = node.propose_level(wait.name(), BEGUN)?;
-    node.doubt = Some(Doubt { resolved_by: Some(EntryId::new(term, index)) });
+    let record = SessionEntry::RaiseLevel(RaiseLevel { kind: wait.name(), level: BEGUN, decided_in: term });
+    doubt.resolved_by = Some(raft.propose(node.now, EntryKind::Session, record.encode(), Some(term))?);
     node.notice(Notice::WaitingPeriod(length));
     Ok(())
 }
@@ -139,21 +164,49 @@ pub(crate) fn next_step(node: &Node) -> Option<ClusterTime> {
 
 /// Drops the doubt once this server's log contains whatever period the current leader knows of.
 pub(crate) fn observe(node: &mut Node) {
+    if node.doubt.is_none() {
+        return;
+    }
     let is_owed = leads_in_doubt(node);
+    let is_past_record = !is_owed && has_committed_after_no_op(node);
     let (Some(raft), Some(doubt)) = (&node.raft, &mut node.doubt) else { return };
     let term = raft.term();
     doubt.resolved_by.take_if(|entry| entry.term != term);
-    // A leader proposes its record before it commits anything. A follower that learns of a commit in this
-    // term has therefore received the record too, if there is one.
-    if !is_owed && raft.leader().is_some() && raft.entry_term(raft.commit_index()) == Some(term) {
-        doubt.resolved_by.get_or_insert(EntryId::new(term, raft.last().index));
+    if is_past_record && raft.leader().is_some() {
+        doubt.resolved_by.get_or_insert(EntryId::new(term, raft.commit_index()));
     }
     // The leader reads the period from the applied state as soon as it has no doubt.
     let reached = if is_owed { raft.applied_index() } else { raft.commit_index() };
     if doubt.resolved_by.is_some_and(|entry| entry.index <= reached.min(raft.durable_index())) {
         node.doubt = None;
         node.push(Output::AcknowledgeCopy);
+        doubters::announce_change(node);
     }
+}
+
+/// Returns whether the entry after this term's no-op entry is committed. If the leader owed a period, that
+/// entry is its record.
+fn has_committed_after_no_op(node: &Node) -> bool {
+    let Some(raft) = &node.raft else { return false };
+    let commit = raft.commit_index();
+    let is_of_term = |index| raft.entry_term(index) == Some(raft.term());
+    // A snapshot may have replaced the previous entry.
+    let is_applied = || {
+        !node.is_lent()
+            && node.table.applied().0 == commit
+            && node
+                .table
+                .leadership()
+                .is_some_and(|leadership| leadership.since < node.table.applied_number())
+    };
+    commit > Index::ZERO && is_of_term(commit) && (is_of_term(commit.previous()) || is_applied())
+}
+
+/// Returns whether a server needs an entry after the no-op entry at `since` in order to drop its doubt. An
+/// idle cluster might never log one otherwise.
+pub(crate) fn needs_entry(node: &Node, since: Index) -> bool {
+    (node.doubt.is_some() || !node.levels.doubters.is_empty())
+        && node.raft.as_ref().is_some_and(|raft| raft.last().index == since)
 }
 
 /// Returns how much longer clients may still rely on sessions from before a restore. Only an established

@@ -200,13 +200,15 @@ impl Connections {
             node.peers.outgoing.insert(server, id);
             node.links.set_deadline(id, Some(node.now + PROBE_EVERY));
             node.send_profile(id);
-            let quota = crate::admission::default_quota::of(&node.options);
-            node.send(id, &node.levels.announcement(node.options.program, node.options.hold, quota));
+            crate::admission::doubters::announce(node, id);
             node.levels.changed();
             node.consensus(atomix_raft::Input::LinkOpened { to: server });
             return;
         }
         node.send(id, &Frame::Hello(identity::hello(node, Role::Peer)));
+        if node.doubt.is_some() {
+            crate::admission::doubters::announce(node, id);
+        }
         probing::watch(node, id);
         // The same process dialed again, so its previous connection is obsolete. That connection was just
         // replaced in `incoming`, so closing it doesn't tell Raft that the member disconnected.
@@ -390,7 +392,7 @@ pub(crate) fn on_refusal(node: &mut Node, forming: &mut Forming, id: LinkId, ref
 
 /// Stores the feature versions that another server supports.
 ///
-/// The server sends them only once per connection, so they are kept even if it isn't in the configuration
+/// The server may send them only once per connection, so they are kept even if it isn't in the configuration
 /// yet. Any process can pose as such a server, so the number of entries is limited.
 pub(crate) fn on_kinds(node: &mut Node, id: LinkId, from: ServerId, kinds: Vec<(String, u16)>) {
     let is_full = node.levels.others.len() >= MEMBERS && node.record(from).is_none();
@@ -407,5 +409,6 @@ pub(crate) fn on_kinds(node: &mut Node, id: LinkId, from: ServerId, kinds: Vec<(
     if node.links.link(id).is_some_and(|link| !link.has_profile) {
         node.note_profile(from, None);
     }
+    crate::admission::doubters::hear(node, from, &kinds);
     node.levels.hear(from, id, kinds, node.options.program);
 }

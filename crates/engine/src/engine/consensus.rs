@@ -4,6 +4,7 @@ use atomix_protocol::{ServerId, Term};
 use atomix_raft::Role;
 
 use super::Engine;
+use crate::admission::waiting_period;
 use crate::calls::turns::Source;
 use crate::connections::{self, identity};
 use crate::leader::Leader;
@@ -14,6 +15,8 @@ impl Engine {
     /// Lets Raft and the engine's parts react to each other until Raft has no more outputs.
     pub(super) fn settle(&mut self) {
         while !self.node.stopped {
+            // If Raft rejects the record, the next iteration or proposal tries again.
+            _ = waiting_period::begin_if_owed(&mut self.node);
             self.follow_rules();
             self.answer_parked();
             self.members.decide_requests(&mut self.node);
@@ -157,6 +160,9 @@ impl Engine {
             return;
         }
         self.step_down();
+        if role == Role::Leader {
+            waiting_period::on_elected(&mut self.node, term);
+        }
         // A new leader needs all digests, including those that were sent to an earlier leader.
         self.digests.tell_again(self.node.now);
         if role == Role::Leader && self.node.is_lent() {

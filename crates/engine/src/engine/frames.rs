@@ -20,7 +20,7 @@ use bytes::Bytes;
 use super::Engine;
 use super::postponing::waits_for_state;
 use super::runs::NO_SESSION;
-use crate::admission::{access, sessions};
+use crate::admission::{access, doubters, sessions};
 use crate::autopilot;
 use crate::connections::{
     address_checks, former_address, handshake, identity, probing, relay, spares, survey,
@@ -103,6 +103,7 @@ impl Engine {
             (LinkStage::Peer(peer), Frame::Kinds(kinds)) if accepted => {
                 handshake::on_kinds(node, id, peer.server, kinds)
             }
+            (&LinkStage::Peer(peer), Frame::Kinds(kinds)) => doubters::hear(node, peer.server, &kinds),
             (LinkStage::Forming(_), Frame::Kinds(kinds)) if accepted => fitness::on_kinds(node, id, kinds),
             (LinkStage::Peer(peer), Frame::Traces(report)) if accepted => {
                 if let Some(leader) = &mut self.leader {

@@ -288,7 +288,7 @@ pub(crate) fn send_messages(node: &mut Node, id: LinkId) {
         _ => (None, None),
     };
     if join.is_some() && !node.levels.own.is_empty() {
-        node.send(id, &node.levels.announcement(node.options.program, None, None));
+        node.send(id, &node.levels.announcement(node.options.program, None, None, false));
     }
     if join.is_some() {
         node.send_profile(id);

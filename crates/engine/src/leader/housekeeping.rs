@@ -135,6 +135,7 @@ impl Leader {
     /// Proposes time entries if the next one is due, or if sessions that ended still need cleaning up (S9).
     fn log_time(&mut self, node: &mut Node) -> Result<(), Refused> {
         let is_due = self.next_time_entry(node).is_some_and(|at| at <= node.now) || node.table.is_cleaning();
+        let is_due = is_due || waiting_period::needs_entry(node, self.since);
         if is_due && self.housekeeping.time_entry.is_none() && node.is_established() {
             let (_, applied_time) = node.table.applied();
             let is_behind = node.table.next_deadline().is_some_and(|deadline| deadline <= applied_time);

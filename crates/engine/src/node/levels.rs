@@ -5,7 +5,7 @@
 //! levels at the start of every connection that it opens to another member. The *agreed* levels are those
 //! that the cluster has enabled through the log.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use atomix_protocol::codec::Frame;
 use atomix_protocol::feature::{self, Feature, Offer, PROGRAM, UPGRADE};
@@ -18,8 +18,8 @@ use atomix_session::{KindLevel, StateMachine};
 use bytes::Bytes;
 
 use super::holds::{self, LoggedHold};
-use crate::admission::default_quota;
 use crate::admission::waiting_period::LoggedWait;
+use crate::admission::{default_quota, doubters};
 use crate::members::mixed_disks;
 
 /// The levels that another server announced.
@@ -42,6 +42,9 @@ pub(crate) struct MemberLevels {
     /// resource types, and therefore needs no levels.
     pub(crate) own: BTreeMap<String, u16>,
     pub(crate) others: BTreeMap<ServerId, Announced>,
+    /// The servers whose last announcement included a doubt (S13). A vote outlasts its connection, so this
+    /// does too.
+    pub(crate) doubters: BTreeSet<ServerId>,
     /// Increases whenever a member or its binary may have changed, which makes the leader compare the levels
     /// again.
     pub(crate) changes: u64,
@@ -92,12 +95,20 @@ impl MemberLevels {
         MemberLevels { own, unannounced, revisions, ..MemberLevels::default() }
     }
 
-    /// Returns the frame that announces this server's levels, hold setting and default quota on a connection
-    /// that it opened.
-    pub(crate) fn announcement(&self, program: u64, hold: Option<Hold>, quota: Option<u64>) -> Frame {
+    /// Returns the frame that announces this server's levels, hold setting, default quota and doubt.
+    pub(crate) fn announcement(
+        &self,
+        program: u64,
+        hold: Option<Hold>,
+        quota: Option<u64>,
+        has_doubt: bool,
+    ) -> Frame {
         let mut levels = self.of_program(program);
         if self.has_seen_other_binary && levels.contains_key(PROGRAM) {
             levels.insert(UPGRADE.into(), 1);
+        }
+        if has_doubt && levels.len() < limits::KINDS {
+            levels.insert(doubters::announced(), 1);
         }
         if let Some(hold) = hold.filter(|_| levels.len() < limits::KINDS) {
             levels.insert(holds::announced(hold), 1);

@@ -40,7 +40,7 @@ use self::links::Links;
 use self::membership::{DiskFailure, Membership, Roster};
 use self::peers::Peers;
 use self::sending::Outgoing;
-use crate::admission::waiting_period::Doubt;
+use crate::admission::waiting_period::{self, Doubt};
 use crate::calls::watch::CallWatch;
 use crate::connections::old_peers::OldPeers;
 use crate::connections::survey::Survey;
@@ -157,6 +157,7 @@ impl Node {
     /// Appends a session entry to the log, and returns its index. If `decided_in` is set, the entry is
     /// appended only if this server leads in that term (R8).
     pub(crate) fn propose(&mut self, payload: Bytes, decided_in: Option<Term>) -> Result<Index, Refused> {
+        waiting_period::begin_if_owed(self)?;
         let Some(raft) = &mut self.raft else { return Err(Refused::NotLeader { leader: None }) };
         Ok(raft.propose(self.now, EntryKind::Session, payload, decided_in)?.index)
     }

@@ -152,3 +152,68 @@ fn s13_a_restore_waits_even_if_its_storage_detects_no_copy() {
     restart_all(&mut world, false);
     assert_eq!(seconds_left(&mut world), 0);
 }
+
+#[test]
+fn s13_a_voter_that_is_no_copy_starts_the_period_if_copies_elect_it() {
+    // The second copy may stay down, and the copies may be unable to dial the winner.
+    for (copies, can_dial) in [(2, true), (1, true), (2, false)] {
+        let mut world = with_data(3);
+        let uncopied = world.leader().expect("a leader");
+        (0..3).for_each(|server| world.crash(server));
+        let address = world.servers[uncopied].address.clone();
+        for server in (0..3).filter(|server| *server != uncopied).take(copies) {
+            world.servers[server].disk.is_copy = true;
+            world.servers[server].unresolved.extend((!can_dial).then(|| address.clone()));
+            world.start(server);
+        }
+        world.start(uncopied);
+        world.until("a leader", |world| world.leader().is_some());
+        assert_eq!(world.leader(), Some(uncopied));
+        assert_eq!(seconds_left(&mut world), 30, "{copies} copies, {can_dial}");
+        world.run(31 * SECOND);
+        world.crash(uncopied);
+        world.start(uncopied);
+        world.until("a leader", |world| world.leader().is_some());
+        assert_eq!((seconds_left(&mut world), periods(&world)), (0, 1), "an election after the period");
+    }
+}
+
+#[test]
+fn s13_copies_still_owe_the_period_if_the_no_op_commits_alone() {
+    let mut world = with_data(3);
+    (0..3).for_each(|server| world.crash(server));
+    // The leader has no room for the record until it has applied its log, which it never does.
+    world.options = |options| options.raft.log_memory_bytes = 1;
+    for server in &mut world.servers {
+        (server.disk.is_copy, server.calls_hang) = (true, true);
+    }
+    world.start_all();
+    world.until("an election", |world| (0..3).any(|server| world.status(server).role == "leader"));
+    let first = (0..3).find(|server| world.status(*server).role == "leader").expect("just seen");
+    world.run(SECOND);
+    assert_eq!(periods(&world), 0);
+    (0..3).for_each(|server| world.crash(server));
+    world.options = |_| ();
+    for server in (0..3).filter(|server| *server != first) {
+        world.servers[server].calls_hang = false;
+        world.start(server);
+    }
+    world.until("another leader", |world| world.leader().is_some());
+    assert_eq!(seconds_left(&mut world), 30);
+}
+
+#[test]
+fn s13_a_copy_is_acknowledged_in_an_idle_cluster() {
+    let mut world = World::formed(3);
+    world.run(SECOND);
+    restart_all(&mut world, false);
+    let follower = (world.leader().expect("a leader") + 1) % 3;
+    world.crash(follower);
+    world.servers[follower].disk.is_copy = true;
+    world.start(follower);
+    world.run(2 * SECOND);
+    assert!(!world.servers[follower].disk.is_copy);
+    world.crash(world.leader().expect("a leader"));
+    world.until("another leader", |world| world.leader().is_some());
+    assert_eq!((seconds_left(&mut world), periods(&world)), (0, 0));
+}

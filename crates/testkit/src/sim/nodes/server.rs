@@ -107,7 +107,7 @@ pub(crate) struct Server {
     pub(crate) faults: ServerFaults,
 
     pub(crate) damage: DiskDamage,
-    /// Whether the disk was restored from a backup since the last start.
+    /// Whether the disk was restored from a backup, and the server hasn't acknowledged that yet.
     pub(crate) restored: bool,
     /// Set while the server has the data directory of another cluster.
     pub(crate) foreign: Option<ForeignDirectory>,
@@ -271,13 +271,15 @@ impl Server {
         let mut log = RecoveredLog::new(if self.epoch.is_multiple_of(2) { 0 } else { u64::MAX });
         found.entries.into_iter().for_each(|entry| log.push(entry));
         let (older, entries) = log.finish();
+        // A real server acknowledges a copy without data when it opens its storage.
+        self.restored &= found.recovered.snapshot.is_some() || !entries.is_empty();
         let recovered = atomix_engine::Recovered {
             identity: found.recovered.identity,
             hard_state: found.recovered.hard_state,
             configuration: found.recovered.configuration,
             repair_until: found.recovered.abstention,
             damage: found.recovered.damage.clone(),
-            may_be_a_copy: std::mem::take(&mut self.restored),
+            may_be_a_copy: self.restored,
             snapshot: found.recovered.snapshot,
             older,
             entries,

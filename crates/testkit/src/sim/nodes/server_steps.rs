@@ -294,6 +294,7 @@ impl World {
         if let Output::ReadChunk { to, meta, .. } = &output {
             self.on_snapshot_for(server, *to, meta.last.index);
         }
+        self.servers[server].restored &= !matches!(output, Output::AcknowledgeCopy);
         let Some(lane) = lane_of(&output) else {
             return fail!(Invariant::NoUnexpectedStop, "asks for the unknown {output:?}");
         };
