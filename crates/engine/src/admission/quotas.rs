@@ -83,10 +83,10 @@ impl Quota {
 
     /// Returns how a command may affect the usage of this quota.
     pub(crate) fn growth(self, node: &Node, session: SessionId, command: &Bytes) -> Growth {
-        // An operation refers to its resource by an instance ID, which is the index of the entry that opened
+        // An operation refers to its resource by an instance ID, which is the number of the entry that opened
         // the resource. If that entry isn't applied yet, the resource is unknown, so assume that the command
         // stores data.
-        let (applied, _) = node.table.applied();
+        let applied = node.table.applied_number();
         let is_ahead = matches!(Envelope::decode(command), Ok(Envelope::Operation(operation, _)) if operation.instance.0 > applied.0);
         match (node.machine.sizes().filter(|_| !is_ahead), self) {
             (Some(sizes), Quota::Bytes) => sizes.growth(session, command),
