@@ -121,6 +121,9 @@ fn s13_a_copy_that_rejoins_a_running_cluster_starts_no_period() {
             world.servers[leader].disk.is_copy = true;
             world.start(leader);
             world.until_ready();
+            // A copy is ready one round trip before it can know that the leader logged no period. If the next
+            // leader came back as a copy before then, most voters would be copies, and a period would be right.
+            world.until("the copy to be acknowledged", |world| !world.servers[leader].disk.is_copy);
         }
         world.run(SECOND);
         restart_all(&mut world, false);
