@@ -35,27 +35,42 @@ async fn call(bus: &DistributedMessageBus, name: &str) -> Result<u32, BusError> 
 
 #[tokio::test(start_paused = true)]
 async fn a9_a_client_that_loses_write_neither_sends_nor_receives() -> Test {
-    for (recovers, keeps_read) in [(false, true), (true, true), (false, false), (true, false)] {
+    for (recovers, keeps_read, holds_guard) in [
+        (false, true, false),
+        (true, true, false),
+        (true, true, true),
+        (false, false, false),
+        (true, false, false),
+    ] {
         let cluster = TlsServer::start(1 << 30).await?;
         let permissions = cluster.superuser().permissions().await?;
         permissions.add("write", &[Right::Read], if keeps_read { "/a" } else { "/b" }).await?;
+        permissions.add("write", &[Right::Own], "/c").await?;
         let files = cluster.authority.client("write", Validity::days(1))?.files();
         let builder = cluster.cluster.client_builder().tls(files);
         let client = if recovers { builder.recover() } else { builder }.connect([SERVER]).await?;
         let (shop, _) = serving(&cluster.superuser(), "shop").await?;
         let (web, consumer) = serving(&client, "web").await?;
         assert_eq!((call(&web, "shop").await, call(&shop, "web").await), (Ok(1), Ok(1)));
+        // A guard keeps the client from opening its next session.
+        let guard = if holds_guard { Some(client.lock("/c/lock").await?.lock().await?) } else { None };
 
         permissions.remove("write", &[Right::Write], "/a").await?;
         for seconds in [3, 30] {
             sleep(Duration::from_secs(seconds)).await;
-            assert_eq!(call(&web, "shop").await, Err(BusError::NotOpen), "{recovers} {keeps_read}");
+            assert_eq!(
+                call(&web, "shop").await,
+                Err(BusError::NotOpen),
+                "{recovers} {keeps_read} {holds_guard}"
+            );
             assert!(call(&shop, "web").await.is_err_and(|error| error.is_not_done()));
         }
         assert!(consumer.is_finished());
         assert_eq!(client.session_end(), Some(SessionEnd::Denied));
 
         if recovers && keeps_read {
+            drop(guard);
+            sleep(Duration::from_secs(30)).await;
             forbidden(web.open("web:1").await);
             permissions.add("write", &[Right::Write], "/a").await?;
             web.open("web:1").await?;

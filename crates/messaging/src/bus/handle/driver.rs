@@ -2,13 +2,14 @@
 //! carries out the actions that `Core` returns.
 
 use std::collections::BTreeMap;
+use std::future::pending;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use atomix_resource::stream::StreamEnd;
-use atomix_resource::{Bytes, View, ViewChanges};
+use atomix_resource::{Bytes, Session, SessionEnd, View, ViewChanges};
 use atomix_transport::{LinkEvent, Links};
 use imbl::OrdMap;
 use tokio::sync::{mpsc, oneshot};
@@ -84,7 +85,12 @@ enum Event {
 impl Driver {
     /// Runs until the application drops the bus, the client stops or loses its permission, or the bus is
     /// deleted.
-    pub(super) async fn run(mut self, mut instructions: mpsc::UnboundedReceiver<Instruction>) {
+    pub(super) async fn run(
+        mut self,
+        session: Arc<dyn Session>,
+        mut instructions: mpsc::UnboundedReceiver<Instruction>,
+    ) {
+        let mut denial = pin!(denied(session));
         let mut change = pin!(next(self.view.clone(), self.view.changes()));
         let mut alarm = pin!(sleep_until(self.begin));
         let mut events = Vec::new();
@@ -108,6 +114,7 @@ impl Driver {
                     let Ok(changes) = changes else { break };
                     change.set(next(self.view.clone(), changes));
                 }
+                () = &mut denial => break,
                 () = &mut alarm, if limit.is_some() => {}
             };
             while events.len() < EVENTS_PER_BATCH {
@@ -212,6 +219,25 @@ impl Driver {
             }
         }
         self.links.flush();
+    }
+}
+
+/// Completes when one of the client's sessions ends with [`SessionEnd::Denied`] (A9).
+///
+/// The bus can't wait for the next session to find out which permission the client lost, because a guard can
+/// delay that session indefinitely.
+async fn denied(session: Arc<dyn Session>) {
+    let client = session.client();
+    loop {
+        let current = client.as_ref().map_or_else(|| session.clone(), |client| client.current());
+        _ = current.states().wait_for(|state| state.is_final()).await;
+        if current.end() == Some(SessionEnd::Denied) {
+            return;
+        }
+        match &client {
+            Some(client) if client.recovered(|| !Arc::ptr_eq(&client.current(), &current)).await => {}
+            _ => return pending().await,
+        }
     }
 }
 

@@ -223,7 +223,7 @@ impl DistributedMessageBus {
             pickup_deadline: None,
             is_closing: false,
         };
-        tokio::spawn(driver.run(received));
+        tokio::spawn(driver.run(handle.session().clone(), received));
         let address = attachment.address.clone();
         self.0.attach(attachment, true);
         self.0.siblings.share(None);
