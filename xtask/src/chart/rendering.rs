@@ -142,7 +142,9 @@ fn an_upgrade_never_stops_a_server_while_another_is_down() {
     for pods in ["RRR", "RRd", "ddd"] {
         check(&installed, pods, json!({"cpu": 1}), true);
     }
-    for (pods, is_allowed) in [("Ruu", false), ("uuu", false), ("RRu", true), ("Rud", true), ("ddd", true)] {
+    for (pods, is_allowed) in
+        [("Ruu", false), ("uuu", false), ("RRu", true), ("Rud", false), ("Rdd", true), ("ddd", true)]
+    {
         let on = |version| json!({"cpu": 1, "global": {"kubernetes": version}});
         check(&installed, pods, on("1.36.2"), true);
         check(&installed, pods, on("v1.37.0-gke.1"), is_allowed);

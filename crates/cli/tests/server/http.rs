@@ -148,5 +148,9 @@ async fn callers_take_no_descriptor_that_consensus_needs() {
         shell.out(&format!("map put /m {key} {} --cluster {own}", "v".repeat(4_000))).await;
     }
     drop(open);
+    let metrics = shell.curl_until(&format!("{http}/metrics"), 200).await;
+    let series = r#"atomix_http_refusals_total{listener="http",limit="requests"} "#;
+    let refusals = metrics.lines().find_map(|line| line.strip_prefix(series)).expect("the series");
+    assert!(refusals.parse::<u64>().expect("a count") >= 14, "{refusals}");
     shell.curl_until(&format!("{http}/v1/maps/entry/m?key=2"), 200).await;
 }

@@ -119,6 +119,8 @@ async fn only_managers_read_the_metrics_with_or_without_a_leader() {
     for (who, status) in others {
         shell.curl_until(&metrics(who), status).await;
     }
+    shell.curl_until(&format!("--cacert ca.pem https://{}/ready", cluster.http[0]), 200).await;
+    shell.curl_until(&operator, 200).await;
     cluster.servers[1].signal(Signal::KILL);
     shell.curl_until(&format!("--cacert ca.pem https://{}/ready", cluster.http[0]), 503).await;
     assert!(shell.curl_until(&operator, 200).await.contains("atomix_has_leader"));

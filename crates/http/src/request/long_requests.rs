@@ -9,6 +9,7 @@ use axum::body::Body;
 use axum::extract::{Query, Request};
 use axum::response::Response;
 use futures_util::StreamExt;
+use metrics::Counter;
 use serde::Deserialize;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -16,7 +17,6 @@ use crate::problem::{Code, Problem, Result};
 
 /// The shares of a server's request limit that long requests may use. The server adds this value to the
 /// extensions of each request.
-#[derive(Debug)]
 pub(crate) struct LongRequests {
     streams: Share,
     /// The share for streams and long polls together. It is larger, so that streams can't lock out the callers
@@ -24,21 +24,22 @@ pub(crate) struct LongRequests {
     all: Share,
 }
 
-#[derive(Debug)]
 struct Share {
     free: Arc<Semaphore>,
     max: usize,
+    refusals: Counter,
 }
 
 impl Share {
     /// Returns the share that leaves `1 / part` of `max_requests` to other requests.
-    fn leaving(part: usize, max_requests: usize) -> Self {
+    fn leaving(part: usize, max_requests: usize, refusals: Counter) -> Self {
         let max = (max_requests - max_requests.div_ceil(part)).max(1);
-        Share { free: Arc::new(Semaphore::new(max)), max }
+        Share { free: Arc::new(Semaphore::new(max)), max, refusals }
     }
 
     fn take(&self, what: &str) -> Result<OwnedSemaphorePermit> {
         self.free.clone().try_acquire_owned().map_err(|_| {
+            self.refusals.increment(1);
             let detail = format!(
                 "this server has reached its limit of {} {what}, which follows from its limit on \
                  connections: retry, or use another server",
@@ -51,8 +52,11 @@ impl Share {
 
 impl LongRequests {
     #[cfg_attr(not(feature = "server"), expect(dead_code, reason = "other servers have no request limit"))]
-    pub(crate) fn new(max_requests: usize) -> Self {
-        LongRequests { streams: Share::leaving(8, max_requests), all: Share::leaving(16, max_requests) }
+    pub(crate) fn new(max_requests: usize, refusals: Counter) -> Self {
+        LongRequests {
+            streams: Share::leaving(8, max_requests, refusals.clone()),
+            all: Share::leaving(16, max_requests, refusals),
+        }
     }
 }
 

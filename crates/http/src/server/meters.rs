@@ -70,6 +70,10 @@ impl Meters {
         self.duration.record(time);
     }
 
+    pub(super) fn refusals(&self, limit: Limit) -> Counter {
+        self.refusals[limit as usize].clone()
+    }
+
     pub(super) fn refused(&self, limit: Limit) {
         self.refusals[limit as usize].increment(1);
     }

@@ -45,7 +45,7 @@ pub use atomix::tls::Https;
 use axum::Router;
 use axum::extract::Request;
 use axum::http::HeaderMap;
-use axum::middleware::{from_fn, from_fn_with_state};
+use axum::middleware::from_fn_with_state;
 use axum::response::Response;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinHandle;
@@ -53,7 +53,7 @@ use tokio::task::JoinHandle;
 use self::certificate::Reporter;
 use self::connection_table::ConnectionTable;
 pub use self::limits::ConnectionLimits;
-use self::meters::Meters;
+use self::meters::{Limit, Meters};
 use crate::problem::{Code, Problem};
 use crate::request::RefusalForm;
 use crate::request::long_requests::LongRequests;
@@ -273,18 +273,22 @@ impl ServerBuilder {
             tokio::spawn(certificate::follow(https.clone(), name.clone(), reporters));
         }
         let connections = ConnectionTable::new(&limits);
+        let meters = Meters::new(&name);
         let context = Context {
             // `with_state` converts the handlers to routes once, instead of on every request.
             router: router.with_state(()),
             https,
             has_http2,
-            long_requests: Arc::new(LongRequests::new(connections.max_requests)),
+            long_requests: Arc::new(LongRequests::new(
+                connections.max_requests,
+                meters.refusals(Limit::Requests),
+            )),
             connections,
             limits,
             probes,
             refusal,
             signing: Arc::new(Semaphore::new(handshake::MAX_CONCURRENT)),
-            meters: Meters::new(&name),
+            meters,
             is_stopping: is_stopping.subscribe(),
         };
         let task = tokio::spawn(listener::serve(listener, Arc::new(context)));
@@ -302,10 +306,10 @@ impl Gateway {
     }
 
     /// Wraps `router` in the gateway's authentication, and admits only callers that have the `manage`
-    /// permission at `/`. The check works even if the cluster has no leader.
+    /// permission at `/`. The check keeps working if the cluster loses its leader.
     #[doc(hidden)]
     pub fn with_manage_check(&self, router: Router) -> Router {
-        let router = router.route_layer(from_fn(managers::admit));
+        let router = router.route_layer(from_fn_with_state(managers::KnownIndex::default(), managers::admit));
         router.route_layer(from_fn_with_state(self.shared.clone(), request::admit))
     }
 }

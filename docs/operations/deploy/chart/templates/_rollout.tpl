@@ -8,7 +8,7 @@ long as every pod that is down has a higher ordinal than every ready pod. That i
 stuck at the first pod it reached, and when no pod is ready.
 
 Kubernetes 1.37 and later also replace all unready pods at once. A server that isn't ready may still be voting,
-for example while its disk is full, so the check rejects a rollout that would stop several running servers.
+for example while its disk is full, so the check rejects a rollout that would replace it along with another pod.
 */}}
 {{- define "atomix.checkRollout" -}}
 {{- $root := first . -}}
@@ -50,8 +50,8 @@ for example while its disk is full, so the check rejects a rollout that would st
 {{- fail (include "atomix.unsafeRollout" (dict "root" $root "pod" $pod "down" $down "rollsOut" $rollsOut)) -}}
 {{- end -}}
 {{- end -}}
-{{- if and $rollsOut (gt (len $running) 1) (semverCompare ">=1.37.0-0" $root.Capabilities.KubeVersion.Version) -}}
-{{- fail (include "atomix.simultaneousRollout" (dict "root" $root "running" $running)) -}}
+{{- if and $rollsOut $running (gt (len $down) 1) (semverCompare ">=1.37.0-0" $root.Capabilities.KubeVersion.Version) -}}
+{{- fail (include "atomix.simultaneousRollout" (dict "root" $root "down" $down)) -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}
@@ -78,7 +78,7 @@ for example while its disk is full, so the check rejects a rollout that would st
 {{- end -}}
 
 {{- define "atomix.simultaneousRollout" -}}
-This upgrade would stop {{ join " and " .running }} at the same time, because this version of Kubernetes replaces all unready pods at once. Those servers are running and may be voting, so the cluster could lose its majority. Nothing was changed.
+This upgrade would stop {{ join " and " .down }} at the same time, because this version of Kubernetes replaces all unready pods at once. At least one of those servers is running and may be voting, so the cluster could lose its majority. Nothing was changed.
 
 Wait until they are ready, and then run the upgrade again.
 
