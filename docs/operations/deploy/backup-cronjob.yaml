@@ -1,4 +1,4 @@
-# Generated from the Helm chart by `cargo xtask chart` (checksum 74587e32). Edit a copy.
+# Generated from the Helm chart by `cargo xtask chart` (checksum f5edd07a). Edit a copy.
 ---
 # Source: atomix/templates/backup.yaml
 apiVersion: v1
@@ -74,4 +74,11 @@ spec:
             - name: backups
               persistentVolumeClaim: { claimName: atomix-backups }
             - name: tls
-              secret: { secretName: "atomix-backup", defaultMode: 0440 }
+              secret:
+                secretName: "atomix-backup"
+                defaultMode: 0440
+                # If this is the servers' secret, the job must not get the CA's key.
+                items:
+                  - { key: "ca.pem", path: "ca.pem" }
+                  - { key: "backup.pem", path: "backup.pem" }
+                  - { key: "backup.key", path: "backup.key" }

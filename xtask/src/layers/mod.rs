@@ -56,7 +56,7 @@ const TLS: &str = "async-trait bytes metrics parking_lot rcgen rustls thiserror 
 const HTTP: &str = "axum bytes futures-util hyper hyper-util metrics parking_lot percent-encoding rustix serde serde_json socket2 strsim thiserror tokio tokio-rustls tower-service tracing utoipa utoipa-axum";
 const ETCD: &str = "axum base64 bytes futures-util http-body http-body-util metrics parking_lot prost serde serde_json thiserror tokio tonic tonic-prost tracing";
 const SERVICE: &str =
-    "axum clap metrics-exporter-prometheus rustix strsim thiserror tokio toml tower-service tracing";
+    "axum clap metrics-exporter-prometheus strsim thiserror tokio toml tower-service tracing";
 const TASKS: &str =
     "atomix cli etcd harness protocol server shared-features storage storage-file testkit transport xtask";
 

@@ -12,7 +12,7 @@ pub(super) const SOURCES: &str = "crates/resource/src/";
 /// they would hide the side of an item.
 const FOLDERS: [(&str, &[&str]); 4] = [
     // The macro `errors_doc!` has its only path at the root.
-    ("client", &["encoding", "error", "errors_doc", "legacy", "state", "wire"]),
+    ("client", &["encoding", "error", "errors_doc", "state", "wire"]),
     ("server", &["encoding", "state", "wire"]),
     // A resource asks its `Context` whether a caller is absent or expelled.
     ("state", &["encoding", "error", "wire", "server::delegation::table", "server::revocation"]),
