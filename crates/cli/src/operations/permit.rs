@@ -73,6 +73,7 @@ fn check_prefix(prefix: &str) -> Result {
     let is_invisible = |c: char| {
         c.is_control()
             || matches!(c, '\u{ad}' | '\u{200b}' | '\u{200e}' | '\u{200f}' | '\u{2060}' | '\u{feff}')
+            || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{61c}')
     };
     let problem = if prefix.contains(is_invisible) {
         "contains an invisible character, such as the carriage return in a file that was saved on Windows"

@@ -22,8 +22,8 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// The maximum interval between two extensions of systemd's start timeout. Extending it only when the status
 /// changes isn't enough, because the status may not change during a snapshot transfer.
 const MAX_PAUSE: Duration = Duration::from_secs(10);
-/// How much more startup time a server requests while it is loading its data, catching up or waiting for
-/// disk space, in microseconds.
+/// How much more startup time a server requests while it is loading its data or catching up, in
+/// microseconds.
 ///
 /// If systemd restarted the server instead, that work would start over. The last extension must also cover
 /// the wait for other servers that load more slowly.
@@ -68,21 +68,21 @@ pub(crate) async fn report_stop() {
 
 async fn follow(replica: &Replica, has_fixed_role: bool) -> io::Result<()> {
     let mut statuses = replica.statuses();
-    let mut reported = String::new();
+    let mut reported = (String::new(), false);
     loop {
         let status = statuses.borrow_and_update().clone();
         // A reserve member with a fixed role is never ready, because it doesn't learn who the leader is. It
         // has neither a vote nor data, so its start is complete as soon as it is a member.
         let is_reserve = has_fixed_role && is_reserve(&status);
-        let has_started = status.is_ready() || is_reserve;
+        let has_started = is_ready_or_only_full(&status) || is_reserve;
         let line = if is_reserve { "running as a reserve member".into() } else { line(&status) };
         if needs_more_time(&status) {
             send(Some(NotifyState::ExtendTimeoutUsec(EXTENSION_MICROS)), line.clone()).await?;
         }
-        if line != reported {
+        if (&line, has_started) != (&reported.0, reported.1) {
             // Sending `READY=1` again is harmless, because systemd ignores it.
             send(has_started.then_some(NotifyState::Ready), line.clone()).await?;
-            reported = line;
+            reported = (line, has_started);
         }
         sleep(PAUSE).await;
         if let Ok(Err(_)) = timeout(MAX_PAUSE, statuses.changed()).await {
@@ -98,11 +98,15 @@ fn is_reserve(status: &Status) -> bool {
     own.is_some_and(|own| own.kind == MemberKind::Reserve) && is_running && !awaits_promotion
 }
 
-/// Returns whether the server isn't ready for a reason that a restart would only make worse. A server with a
-/// full disk still serves the clients that can free space.
+/// A full disk doesn't hold up the start, because it may stay full until an operator acts. Meanwhile, the
+/// server serves the clients that can free space.
+fn is_ready_or_only_full(status: &Status) -> bool {
+    Status { full: false, ..status.clone() }.is_ready()
+}
+
+/// Returns whether the server is catching up. With a full disk, it might never finish.
 fn needs_more_time(status: &Status) -> bool {
-    let is_only_full = status.full && Status { full: false, ..status.clone() }.is_ready();
-    is_only_full || status.notice.contains(Status::CATCHING_UP)
+    !status.full && status.notice.contains(Status::CATCHING_UP)
 }
 
 /// Describes the server's state in a single line, because a newline would start another field of the
@@ -122,4 +126,21 @@ async fn send(state: Option<NotifyState<'static>>, line: String) -> io::Result<(
     let notify =
         move || sd_notify::notify(&Vec::from_iter(state.into_iter().chain([NotifyState::Status(&line)])));
     spawn_blocking(notify).await?
+}
+
+#[cfg(test)]
+mod tests {
+    use atomix::ServerId;
+
+    use super::*;
+
+    #[test]
+    fn a_full_disk_never_extends_the_start() {
+        let full = Status { leader: Some(ServerId(1)), full: true, ..Status::default() };
+        assert!(is_ready_or_only_full(&full) && !needs_more_time(&full));
+        assert!(!is_ready_or_only_full(&Status { leader: None, ..full.clone() }));
+        let behind = Status { notice: Status::CATCHING_UP.into(), ..full };
+        assert!(!is_ready_or_only_full(&behind) && !needs_more_time(&behind));
+        assert!(needs_more_time(&Status { full: false, ..behind }));
+    }
 }

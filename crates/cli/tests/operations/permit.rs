@@ -175,8 +175,18 @@ async fn running_commands_end_when_they_lose_their_rights() {
 async fn a_prefix_with_stray_characters_is_rejected_but_can_be_removed() {
     let (shell, _, _server) = managed("").await;
     let permit = async |words: &[&str]| shell.start_words(&[&["permit"], words].concat()).ended().await;
-    for prefix in ["/shop\r", "/shop ", " /shop", "/shop /", "/shop\u{a0}", "\u{feff}/shop", "/\t", "'/shop'"]
-    {
+    for prefix in [
+        "/shop\r",
+        "/shop ",
+        " /shop",
+        "/shop /",
+        "/shop\u{a0}",
+        "\u{feff}/shop",
+        "/\t",
+        "'/shop'",
+        "\u{202a}/shop",
+        "/shop\u{2069}",
+    ] {
         permit(&["add", "app", "write", prefix]).await.check(2, &["the prefix", "nothing was changed"]);
         permit(&["add", "app", "read", "/a", "--and", "app", "write", prefix])
             .await

@@ -62,7 +62,7 @@ pub(super) struct Local {
     has_caught_up: watch::Sender<bool>,
     /// Whether the server is working and either has a leader or is the leader.
     pub(super) has_leader: Arc<AtomicBool>,
-    /// Whether the cluster recently rejected a command because of its own quota or its disks.
+    /// Whether the cluster was recently found to be at its own quota or out of disk space.
     pub(super) lacked_space: Arc<AtomicBool>,
 }
 

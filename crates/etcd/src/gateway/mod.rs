@@ -36,7 +36,7 @@ pub(crate) use self::callers::StoreHandle;
 use self::cluster::Cluster;
 use self::local::Local;
 use self::reply_budget::ReplyBudget;
-use self::upkeep::Gauges;
+use self::upkeep::{Gauges, OwnServer};
 use self::watch::Hub;
 use crate::QUOTA;
 
@@ -96,9 +96,11 @@ pub(crate) struct Backend {
 impl Gateway {
     /// Returns a builder for a gateway that serves the key space through `replica`.
     pub fn builder(replica: &Replica) -> GatewayBuilder {
+        let own = replica.client_builder();
+        let address = own.1.first().unwrap_or(replica.address()).clone();
         GatewayBuilder {
             reception: Reception::from(&replica.atomix()),
-            own: replica.client_builder(),
+            own,
             reader: replica.local_reader(),
             statuses: replica.statuses(),
             election_timeout: replica.longest_election_timeout(),
@@ -110,6 +112,7 @@ impl Gateway {
             https: None,
             is_insecure: false,
             gauges: Gauges(Arc::new(replica.gauge_setter())),
+            server: OwnServer { transport: replica.client_transport(), address },
         }
     }
 
@@ -178,6 +181,7 @@ pub struct GatewayBuilder {
     https: Option<Https>,
     is_insecure: bool,
     gauges: Gauges,
+    server: OwnServer,
 }
 
 impl GatewayBuilder {
@@ -293,7 +297,7 @@ impl GatewayBuilder {
             written: Notify::new(),
             is_stopping: is_stopping.subscribe(),
         });
-        let tasks = upkeep::start(&shared, url, self.retention, self.gauges);
+        let tasks = upkeep::start(&shared, url, self.retention, self.gauges, self.server);
         (routes::router(shared), Backend { quota, is_stopping, _tasks: tasks })
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use atomix::{Address, StatusLink, Transport};
 use futures_util::FutureExt as _;
 use metrics::{describe_counter, describe_gauge, gauge};
 use tokio::task::JoinSet;
@@ -47,11 +48,38 @@ impl std::fmt::Debug for Gauges {
     }
 }
 
+/// A route to the gateway's own server, for reading its counters.
+pub(super) struct OwnServer {
+    pub(super) transport: Arc<dyn Transport>,
+    pub(super) address: Address,
+}
+
+impl OwnServer {
+    /// Returns whether the state has reached one of the server's quotas, or `None` if the server didn't say.
+    async fn is_over_quota(&self) -> Option<bool> {
+        let asking = async { StatusLink::open(&*self.transport, &self.address).await?.counters().await };
+        let counters = timeout(ROUND, asking).await.ok()?.ok()?;
+        let get = |name: &str| counters.iter().find(|(known, _)| known == name).map_or(0, |it| it.1);
+        let is_reached = |used, quota| (1..=get(used)).contains(&get(quota));
+        Some(
+            is_reached("state_bytes", "state_quota_bytes")
+                || is_reached("state_memory_bytes", "state_memory_quota_bytes"),
+        )
+    }
+}
+
+impl std::fmt::Debug for OwnServer {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("OwnServer")
+    }
+}
+
 pub(super) fn start(
     shared: &Arc<Shared>,
     url: String,
     retention: Option<Duration>,
     gauges: Gauges,
+    server: OwnServer,
 ) -> JoinSet<()> {
     describe_counter!(ERRORS, "Requests from etcd clients that were rejected or failed.");
     describe_counter!(
@@ -72,7 +100,7 @@ pub(super) fn start(
     tasks.spawn(propagate_commits(shared.clone()));
     tasks.spawn(announce(shared.clone(), url));
     tasks.spawn(observe(shared.clone(), gauges));
-    tasks.spawn(reclaim(shared.clone()));
+    tasks.spawn(reclaim(shared.clone(), server));
     if let Some(retention) = retention {
         tasks.spawn(compact(shared.clone(), retention));
     }
@@ -193,8 +221,13 @@ async fn compact(shared: Arc<Shared>, retention: Duration) {
 }
 
 /// Covers the stores that become full after their last compaction, or that take long to prune.
-async fn reclaim(shared: Arc<Shared>) {
+async fn reclaim(shared: Arc<Shared>, server: OwnServer) {
     while let Ok(view) = shared.local.reach(atomix::Index::ZERO).await {
+        // The cluster may be rejecting only native clients, so don't wait for an etcd command to fail.
+        let is_disk_full = shared.cluster.statuses.borrow().full;
+        if view.can_reclaim() && (is_disk_full || server.is_over_quota().await == Some(true)) {
+            shared.local.lacked_space.store(true, Ordering::Relaxed);
+        }
         reclaim_if_full(&shared, view).await;
         sleep(ROUND).await;
     }

@@ -70,3 +70,25 @@ async fn the_quota_of_the_cluster_is_no_dead_end_either() {
     assert!(compacted < 20, "the cluster never became full");
     door.etcd.put_eventually(200_000).await;
 }
+
+#[tokio::test]
+async fn a_full_cluster_is_noticed_without_a_rejected_put() {
+    let cluster = Cluster::dev(1).registry(register);
+    let cluster = cluster.configure(|_, server| server.limit(atomix::Limit::StateMemory, 4 << 20));
+    let cluster = cluster.await.unwrap();
+    let replica = cluster.replica(0).unwrap();
+    let door = TestGateway::at(replica);
+    door.etcd.fill_delete_and_compact(200_000, 5).await;
+    let reader = replica.local_reader();
+    let bytes =
+        async || reader.read::<crate::store::Store>(crate::PATH).await.unwrap().get().unwrap().bytes();
+    assert!(bytes().await > 1_000_000);
+
+    replica.replace_limits([(atomix::Limit::StateMemory, 500_000)]).unwrap();
+    let freed = async {
+        while bytes().await > 100_000 {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    };
+    timeout(PATIENCE, freed).await.expect("the history keeps the cluster full");
+}
