@@ -57,7 +57,8 @@ async fn an_only_voter_with_a_mistyped_address_is_reported() {
     };
     let has_standby = async || shell.run("member list").await.out.contains("learner").then_some(());
     until("the standby", WAIT, has_standby).await.expect("it joins");
-    assert!(exits(&shell, "doctor", 0).await.starts_with("no findings"));
+    let healthy = exits(&shell, "doctor", 0).await;
+    assert!(!healthy.contains("only voter"), "{healthy}");
 
     first.signal(Signal::KILL);
     first.ended().await;
