@@ -21,7 +21,7 @@ pub struct Break {
     /// What the step changes in the release's programs.
     #[serde(default)]
     edits: Vec<Edit>,
-    /// What `cargo xtask released interfaces` finds, word for word.
+    /// What `cargo xtask released interfaces` finds, with or without the place that starts each finding.
     #[serde(default)]
     pub interfaces: Vec<String>,
     /// The dotted names of chart values that are gone, or that accept fewer types.
@@ -73,9 +73,12 @@ pub fn edit_programs(breaks: &[Break], programs: &mut Files) -> Result<()> {
 /// Fails unless a check has found exactly the breaks that are listed for it.
 pub fn expect_listed<'a>(found: &[String], listed: impl IntoIterator<Item = &'a String>) -> Result<()> {
     let listed = Vec::from_iter(listed);
-    let unlisted = Vec::from_iter(found.iter().filter(|it| !listed.contains(it)).map(String::as_str));
+    // A change to a shared schema is found once for each route, so an entry may leave out the place.
+    let covers = |entry: &str, finding: &str| finding == entry || finding.ends_with(&format!(": {entry}"));
+    let is_listed = |finding: &&String| listed.iter().any(|entry| covers(entry, finding));
+    let unlisted = Vec::from_iter(found.iter().filter(|it| !is_listed(it)).map(String::as_str));
     ensure!(unlisted.is_empty(), "these breaks aren't in {LIST}:\n{}", unlisted.join("\n"));
-    let stale = Vec::from_iter(listed.into_iter().filter(|it| !found.contains(it)));
+    let stale = Vec::from_iter(listed.iter().filter(|entry| !found.iter().any(|it| covers(entry, it))));
     ensure!(stale.is_empty(), "{LIST} lists breaks that no longer occur: {stale:?}");
     Ok(())
 }
@@ -116,6 +119,7 @@ mod tests {
     fn unlisted_and_stale_breaks_both_fail() {
         let one = ["the metric `a` is gone".to_owned()];
         assert!(expect_listed(&one, &one).is_ok());
+        assert!(expect_listed(&[format!("GET /b: {}", one[0])], &one).is_ok());
         assert!(expect_listed(&one, []).is_err());
         assert!(expect_listed(&[], &one).is_err());
     }

@@ -33,10 +33,7 @@ pub(super) async fn check(release: &Release, shell: &Shell) -> Result<String> {
     breaks::expect_listed(&found, breaks::load()?.iter().flat_map(|entry| &entry.interfaces))?;
     let (operations, metrics) = (openapi::operations(&released).count(), metrics::names(&listed).len());
     ensure!(operations > 0 && metrics > 0, "it has {operations} operations of HTTP and {metrics} metrics");
-    Ok(format!(
-        "its {operations} operations of HTTP and its {metrics} metrics were checked, with {} deliberate breaks",
-        found.len()
-    ))
+    Ok(format!("its {operations} operations of HTTP and its {metrics} metrics have only the listed breaks"))
 }
 
 /// Writes the files of a new release.
