@@ -55,6 +55,6 @@ impl Request for UpgradeRequest<'_> {
             return Ok(Answer::NotLeader(leader.map(|leader| leader.client_address)));
         }
         self.is_sent.store(true, Ordering::Relaxed);
-        rpc.ask_leader(self.action.encode(), |frame| UpgradeStatus::decode(frame)).await
+        rpc.ask_leader(self.action.encode(), UpgradeStatus::decode).await
     }
 }

@@ -216,7 +216,8 @@ mod tests {
         fn check<T: Clone + Eq + Send + Sync + UnwindSafe + RefUnwindSafe>(_: &T) {}
         let reason = Reason::rejection("sold out".into(), 7_u8);
         check(&reason);
-        assert!(reason.contains("sold") && reason == "sold out" && reason == Reason::from("sold out"));
+        assert!(reason.contains("sold") && reason == "sold out");
+        assert_eq!(reason, Reason::from("sold out"));
         assert_eq!(format!("{reason:>9} {reason:?}"), r#" sold out "sold out""#);
         assert_eq!((reason.downcast_ref::<u8>(), reason.downcast_ref::<u16>()), (Some(&7), None));
     }
