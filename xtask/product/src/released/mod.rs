@@ -18,7 +18,7 @@ mod script;
 mod servers;
 mod upgrade;
 
-use futures_util::future::try_join_all;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 
 use crate::server;
 use crate::task::{Context as _, End, Result};
@@ -26,6 +26,10 @@ use binaries::Binaries;
 use release::Release;
 use script::Shell;
 use upgrade::Versions;
+
+/// How many releases' data is checked at once. Each release runs five servers, and an idle debug build uses
+/// about a tenth of a core. With many more, two cores would have no time left for the scripts.
+const CONCURRENT_RELEASES: usize = 2;
 
 #[derive(clap::Subcommand)]
 pub(crate) enum Action {
@@ -71,9 +75,9 @@ async fn check(parts: &[Part]) -> Result<End> {
         match part {
             Part::Data => {
                 let shell = Shell::new(server::build()?).with_programs(&Binaries::build(latest)?);
-                // The checks mostly wait, and the data of each release has its own addresses.
                 let check = async |release| report(release, data::check(release, &shell).await);
-                try_join_all(releases.iter().map(check)).await?;
+                let checks = stream::iter(releases.iter().rev().map(check));
+                checks.buffer_unordered(CONCURRENT_RELEASES).try_collect::<()>().await?;
             }
             Part::Programs => report(latest, programs::check(latest, &Binaries::build(latest)?).await)?,
             Part::Interfaces => {
