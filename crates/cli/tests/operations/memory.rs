@@ -181,7 +181,7 @@ async fn the_default_quota_is_a_third_of_the_limit_once_the_state_is_below_it() 
     shell.out("map put /m 3 --file value --timeout 1m").await;
     let report = shell.run("doctor").await.out;
     assert!(report.contains(&address) && report.contains("hasn't enabled"), "{report}");
-    shell.out("map clear /m").await;
+    shell.out("delete /m").await;
     for key in 0..2 {
         shell.out(&format!("map put /m {key} --file value")).await;
     }
