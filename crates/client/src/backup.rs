@@ -35,7 +35,8 @@ pub struct Backup {
 impl Backup {
     /// Starts downloading a snapshot that includes all log entries up to and including `index`.
     ///
-    /// The server takes a new snapshot if necessary.
+    /// `index` is the entry's number, as in the response to a linearizable query. The server takes a new
+    /// snapshot if necessary.
     ///
     /// # Errors
     /// Returns [`ClientError::Unreachable`] if the server can't provide such a snapshot or doesn't respond

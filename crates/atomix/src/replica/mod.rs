@@ -104,7 +104,7 @@ impl Replica {
     ///
     /// If the wait takes longer than three seconds, the replica logs a warning that says what it is waiting
     /// for. To see the warning, install a `tracing` subscriber, for example with
-    /// `tracing_subscriber::fmt::init()`. If the server itself knows the cause, the same message is available
+    /// `tracing_subscriber::fmt().init()`. If the server itself knows the cause, the same message is available
     /// in [`Status::notice`].
     ///
     /// # Errors

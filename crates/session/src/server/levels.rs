@@ -72,6 +72,11 @@ impl Levels {
         }
     }
 
+    /// Keeps only the levels for whose name `keep` returns `true`.
+    pub(super) fn retain(&mut self, keep: impl Fn(&str) -> bool) {
+        Arc::make_mut(&mut self.0).retain(|known| keep(&known.kind));
+    }
+
     /// Returns each enabled resource type with its version, sorted by name.
     pub fn iter(&self) -> impl Iterator<Item = (&str, u16)> + '_ {
         self.0.iter().map(|known| (known.kind.as_str(), known.level))

@@ -237,15 +237,6 @@ impl Table {
         self
     }
 
-    /// Advances the table to the entry with this [number](Table::applied_number), as if all entries up to it
-    /// had been applied.
-    ///
-    /// Use this when the state becomes the starting point of a new log.
-    pub fn skip_to(&mut self, number: Index) {
-        self.state.log_index = self.state.log_index.max(self.index_of(number));
-        self.state.index = self.number_of(self.state.log_index);
-    }
-
     /// Checks whether a command was already applied, before the command is added to the log.
     #[must_use]
     pub fn lookup(&self, session: SessionId, sequence: Sequence) -> Lookup {

@@ -75,6 +75,17 @@ impl Table {
     pub fn index_for(&self, position: Index) -> Index {
         self.state.skips.index_for(position)
     }
+
+    /// Makes the state the starting point of a new log, as if all entries up to `first` had been applied.
+    ///
+    /// The new log has no skips, so its indexes are also its numbers. It never starts below the number of the
+    /// last applied entry.
+    pub fn skip_to(&mut self, first: Index) {
+        let first = first.max(self.state.index);
+        self.state.levels.retain(|name| Skip::named(name).is_none());
+        self.state.skips = Skips::default();
+        (self.state.index, self.state.log_index) = (first, first);
+    }
 }
 
 impl State {
@@ -94,7 +105,10 @@ impl State {
 
 #[cfg(test)]
 mod tests {
+    use atomix_protocol::Term;
+
     use super::*;
+    use crate::table::Limits;
 
     fn read(skips: &[(u64, u64)]) -> Option<Skips> {
         let mut levels = Levels::default();
@@ -118,5 +132,19 @@ mod tests {
             [1, 7, 12, 3, 11, 12]
         );
         assert!(read(&[(2, 10), (3, 9)]).is_none() && read(&[(2, 10), (2, 11)]).is_none());
+    }
+
+    #[test]
+    fn l33_a_new_log_has_no_skips() {
+        let mut table = Table::new(Limits { sessions: 1, window: 1 });
+        let skip = Skip { after: Index::ZERO, ahead: 100 }.name();
+        for kind in [Feature::Skips.name().into(), skip] {
+            table.state.raise_level(RaiseLevel { kind, level: 1, decided_in: Term(1) });
+        }
+        assert_eq!(table.index_for(Index(5_000)), Index(4_900));
+        table.skip_to(Index(4_000));
+        assert_eq!((table.applied().0, table.applied_number()), (Index(4_000), Index(4_000)));
+        assert_eq!(table.index_for(Index(5_000)), Index(5_000));
+        assert_eq!(Vec::from_iter(table.levels().iter()), [(Feature::Skips.name(), 1)]);
     }
 }
