@@ -30,7 +30,7 @@ enum Part {
     Seeds,
     /// The property tests, on such seeds
     Properties,
-    /// The rolling upgrade, and the rejection of releases that are too old
+    /// The data of all releases, the rolling upgrade, and the rejection of releases that are too old
     Upgrades,
     /// Flipped bits in data directories, and the demo with redb as storage
     Storage,
@@ -108,6 +108,7 @@ fn steps_of(part: Part, arguments: &Arguments, first_seed: u64) -> Result<Vec<St
             vec![step.env("PROPTEST_RNG_SEED", first_seed).env("PROPTEST_CASES", PROPERTY_CASES)]
         }
         Part::Upgrades => vec![
+            Step::new("old data", "xtask released data"),
             Step::new("upgrades", "xtask released upgrade"),
             Step::new("refusal", "xtask released refusal"),
         ],

@@ -45,7 +45,7 @@ const FOREGROUND: &[(&str, &str)] = &[
     ("manual", "xtask manual"),
     ("pytest", "xtask python --tests"),
     ("schema", "xtask schema --seed 1"),
-    ("old data", "xtask released data"),
+    ("old data", "xtask released data --quick"),
     ("old users", "xtask released programs"),
     ("old API", "xtask released interfaces"),
     ("upgrade", "xtask released upgrade"),

@@ -62,7 +62,8 @@ impl Case {
     }
 }
 
-pub(super) async fn check(release: &Release, shell: &Shell) -> Result<String> {
+/// Checks the first start and the backup. A thorough check covers the other cases too.
+pub(super) async fn check(release: &Release, shell: &Shell, is_thorough: bool) -> Result<String> {
     if let Some(config) = release.optional(CONFIG) {
         offline(shell, &["config".as_ref(), "check".as_ref(), config.as_ref()]).await?;
     }
@@ -72,16 +73,22 @@ pub(super) async fn check(release: &Release, shell: &Shell) -> Result<String> {
         let found = transcript(release, shell, case).await?;
         compare(&release.text(file)?, &found).context(format!("{}: {file}", case.name()))
     };
-    // Reading empties the queues, so each case gets its own copy. These two need the same addresses.
+    let mut cases = vec![Case::FirstStart];
+    cases.extend(release.has(BACKUP).then_some(Case::RestoredBackup));
+    if is_thorough {
+        cases.extend([Case::NewSnapshots, Case::RestoredDirectory]);
+    }
+    // Reading empties the queues, so each case gets its own copy. Only restored servers can change addresses.
     let directories = async {
-        check(Case::FirstStart).await?;
-        check(Case::NewSnapshots).await
+        for case in cases.iter().filter(|case| !case.is_restored()) {
+            check(*case).await?;
+        }
+        Ok(())
     };
-    let mut restores = vec![Case::RestoredDirectory];
-    restores.extend(release.has(BACKUP).then_some(Case::RestoredBackup));
-    tokio::try_join!(directories, try_join_all(restores.into_iter().map(check)))?;
-    let restored = if release.has(BACKUP) { "its backup and a directory are" } else { "a directory is" };
-    Ok(format!("its data opens whole, also after a hold, new writes and snapshots; {restored} restored"))
+    let restores = cases.iter().copied().filter(|case| case.is_restored());
+    tokio::try_join!(directories, try_join_all(restores.map(check)))?;
+    let names = Vec::from_iter(cases.iter().map(|case| case.name()));
+    Ok(format!("its data opens in full ({})", names.join(", ")))
 }
 
 /// Starts servers with a copy of the data, and returns what the release's script prints.

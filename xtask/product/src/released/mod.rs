@@ -27,9 +27,9 @@ use release::Release;
 use script::Shell;
 use upgrade::Versions;
 
-/// How many releases' data is checked at once. Each release runs five servers, and an idle debug build uses
-/// about a tenth of a core. With many more, two cores would have no time left for the scripts.
-const CONCURRENT_RELEASES: usize = 2;
+/// How many releases' data is checked at once. Each release runs up to five servers, and an idle debug build
+/// uses about a tenth of a core. With many more, two cores would have no time left for the scripts.
+const CONCURRENT_RELEASES: usize = 3;
 
 #[derive(clap::Subcommand)]
 pub(crate) enum Action {
@@ -48,7 +48,11 @@ pub(crate) enum Action {
 #[derive(Clone, Copy, clap::Subcommand)]
 pub(crate) enum Part {
     /// Check only data directories and backups
-    Data,
+    Data {
+        /// For all releases but the latest, check only the first start and the backup
+        #[arg(long)]
+        quick: bool,
+    },
     /// Check only programs written against the public API
     Programs,
     /// Check only the OpenAPI description and the metrics
@@ -63,7 +67,7 @@ pub(crate) async fn run(action: Option<Action>) -> Result<End> {
         Some(Action::Record { commit }) => record::run(&commit).await,
         Some(Action::Refusal) => refusal::run().await,
         Some(Action::Check(part)) => check(&[part]).await,
-        None => check(&[Part::Data, Part::Programs, Part::Interfaces, Part::Upgrade]).await,
+        None => check(&[Part::Data { quick: false }, Part::Programs, Part::Interfaces, Part::Upgrade]).await,
     }
 }
 
@@ -73,9 +77,12 @@ async fn check(parts: &[Part]) -> Result<End> {
     let mut skipped = Vec::new();
     for part in parts {
         match part {
-            Part::Data => {
+            Part::Data { quick } => {
                 let shell = Shell::new(server::build()?).with_programs(&Binaries::build(latest)?);
-                let check = async |release| report(release, data::check(release, &shell).await);
+                let check = async |release: &Release| {
+                    let is_thorough = !quick || release.name == latest.name;
+                    report(release, data::check(release, &shell, is_thorough).await)
+                };
                 let checks = stream::iter(releases.iter().rev().map(check));
                 checks.buffer_unordered(CONCURRENT_RELEASES).try_collect::<()>().await?;
             }

@@ -57,7 +57,7 @@ pub(super) async fn run(revision: &str) -> Result<End> {
     interfaces::record(&release, &shell).await?;
 
     // A second reading shows that the files have nothing that differs from run to run.
-    report(&release, data::check(&release, &shell).await)?;
+    report(&release, data::check(&release, &shell, true).await)?;
     report(&release, interfaces::check(&release, &shell).await)?;
     report(&release, programs::check(&release, &binaries).await)?;
     println!("released: recorded {}; read {}, and commit the folder", folder.display(), data::EXPECTED);
