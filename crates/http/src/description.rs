@@ -14,6 +14,7 @@ use utoipa_axum::routes;
 
 use crate::gateway::{Routes, Shared};
 use crate::problem::{PROBLEM_JSON, Problem, ProblemBody};
+use crate::request::style;
 
 const SUMMARY: &str = "The HTTP API for Atomix's replicated maps, values, numbers, topics, queues, \
     locks, elections and groups. `{path}` is the path of a resource and may contain slashes. \
@@ -91,13 +92,19 @@ fn completed(mut document: Value) -> Value {
         flatten(&mut document["components"]["schemas"], name, part);
     }
     let fields = &mut document["components"]["schemas"]["Problem"]["properties"];
-    fields["grant"] =
-        json!({ "type": "integer", "description": "If a release was rejected, the current grant number." });
+    let grant = "If a request was rejected because the session holds the grant, its current number.";
+    fields["grant"] = json!({ "type": "integer", "description": grant });
     fields["unmet"] =
         json!({ "type": "string", "description": "Identifies the transaction condition that wasn't met." });
+    let signs_of_data = signs_of_data(&document["components"]["schemas"]);
     let mut paths = Map::new();
     for (path, item) in document["paths"].as_object_mut().into_iter().flatten() {
         for operation in item.as_object_mut().into_iter().flat_map(Map::values_mut) {
+            let text = operation.to_string();
+            if signs_of_data.iter().any(|sign| text.contains(sign)) {
+                let own = operation["parameters"].as_array().into_iter().flatten().cloned();
+                operation["parameters"] = own.chain(style::parameters().iter().map(|it| json!(it))).collect();
+            }
             add_problems(&mut operation["responses"]);
         }
         // OpenAPI has no syntax for a path parameter that contains slashes.
@@ -105,6 +112,18 @@ fn completed(mut document: Value) -> Value {
     }
     document["paths"] = paths.into();
     document
+}
+
+/// Returns the texts that appear in the description of an operation if it carries users' keys or values.
+fn signs_of_data(schemas: &Value) -> Vec<String> {
+    let reference = |name: &str| format!("\"#/components/schemas/{name}\"");
+    let mut signs = vec!["\"json_key\"".to_owned(), "text/event-stream".to_owned(), reference("Data")];
+    let described = |(name, schema): (&String, &Value)| (reference(name), schema.to_string());
+    let mut rest = Vec::from_iter(schemas.as_object().into_iter().flatten().map(described));
+    while let Some(found) = rest.iter().position(|(_, text)| signs.iter().any(|sign| text.contains(sign))) {
+        signs.push(rest.swap_remove(found).0);
+    }
+    signs
 }
 
 /// Replaces `oneOf` with `anyOf` in the schemas of `Option<Data>`.

@@ -19,6 +19,9 @@
 //! in, but never that client's permissions. Instead, each HTTP caller gets a separate client that
 //! authenticates with the access token or certificate that the caller presented.
 //!
+//! A cluster without TLS accepts callers that have no credentials, and the router can't tell which addresses
+//! your web server listens on. With such a cluster, you must put the router behind your own authentication.
+//!
 //! `GET /v1/openapi.json` describes all routes. For an introduction to the API, see `docs/guide/http.md`.
 
 #![allow(unused_qualifications, reason = "the `utoipa::path` macro generates qualified paths")]

@@ -40,6 +40,7 @@ pub(crate) enum Code {
     Deleted,
     Unreadable,
     Held,
+    AlreadyHeld,
     Lost,
     SessionEnded,
     ConditionFailed,
@@ -68,7 +69,7 @@ impl Code {
             Code::Refused | Code::WrongKind | Code::Fenced | Code::Deleted | Code::Unreadable => {
                 StatusCode::CONFLICT
             }
-            Code::Held | Code::Lost => StatusCode::CONFLICT,
+            Code::Held | Code::AlreadyHeld | Code::Lost => StatusCode::CONFLICT,
             Code::SessionEnded => StatusCode::GONE,
             Code::ConditionFailed => StatusCode::PRECONDITION_FAILED,
             Code::Contended => StatusCode::TOO_MANY_REQUESTS,
@@ -136,6 +137,8 @@ pub(crate) struct ProblemBody<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     reason: Option<Reason>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    grant: Option<u64>,
     effect: Outcome,
     /// A human-readable explanation of what went wrong and how to fix it.
     detail: &'a str,
@@ -146,12 +149,14 @@ pub(crate) struct ProblemBody<'a> {
 pub(crate) struct Problem {
     pub(crate) code: Code,
     pub(crate) reason: Option<Reason>,
+    /// The current number of a grant, if the request was rejected because the session holds that grant.
+    pub(crate) grant: Option<u64>,
     pub(crate) detail: String,
 }
 
 impl Problem {
     pub(crate) fn new(code: Code, detail: impl Display) -> Self {
-        Problem { code, reason: None, detail: detail.to_string() }
+        Problem { code, reason: None, grant: None, detail: detail.to_string() }
     }
 
     pub(crate) fn because(self, reason: impl Into<Option<Reason>>) -> Self {
@@ -194,6 +199,7 @@ impl Problem {
             status: status.as_u16(),
             code: self.code,
             reason: self.reason,
+            grant: self.grant,
             effect: self.code.effect(),
             detail: &self.detail,
         }

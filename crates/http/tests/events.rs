@@ -251,3 +251,22 @@ async fn each_stream_names_the_deletion_of_its_resource() {
         assert_eq!((&*name, &problem["code"]), ("end", &json!("deleted")), "{kind}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn settled_follows_whole_transactions_and_only_on_request() {
+    let World { http, cluster: _cluster, .. } = World::new(1).await;
+    let mut plain = http.events("/v1/maps/events/m").await;
+    let mut batched = http.events("/v1/maps/events/m?batches=true").await;
+    plain.expect("ready").await;
+    batched.expect("ready").await;
+    for size in [200, 1, 2, 200] {
+        let put = |key| json!({"op": "map put", "path": "/m", "key": key, "value": size});
+        http.post("/v1/transactions", json!({"then": Vec::from_iter((0..size).map(put))})).await.ok();
+        for events in [&mut plain, &mut batched] {
+            for _ in 0..size {
+                assert_eq!(events.next_of_resource().await.1["value"], size);
+            }
+        }
+        assert_eq!(batched.expect("settled").await, json!({}));
+    }
+}

@@ -20,6 +20,7 @@ mod rights;
 mod second_occurrence;
 mod server;
 mod support;
+mod tags;
 mod transactions;
 mod viewing;
 mod wire_texts;

@@ -30,13 +30,16 @@ fn is_wide(schema: &Value) -> bool {
     has_wide_parts || (allows("integer") && !allows("string") && schema["format"] != "int32")
 }
 
-/// Returns the wide fields and parameters, at any depth, that have no `…_text` beside them.
+/// Returns the wide fields at any depth, and the wide parameters that have no `…_text` alternative.
 fn without_text(part: &Value) -> Vec<&str> {
     let properties = part["properties"].as_object().into_iter().flatten();
     let parameters = part["parameters"].as_array().into_iter().flatten();
     let mut fields = Vec::from_iter(properties.map(|(name, schema)| (name.as_str(), schema)));
     fields.extend(parameters.map(|parameter| (parameter["name"].as_str().unwrap(), &parameter["schema"])));
-    let has_text = |name: &str| fields.iter().any(|(other, _)| other.strip_suffix("_text") == Some(name));
+    let has_text = |name: &str| {
+        part["parameters"].is_array()
+            && fields.iter().any(|(other, _)| other.strip_suffix("_text") == Some(name))
+    };
     let own = fields.iter().filter(|(name, schema)| is_wide(schema) && !has_text(name));
     let mut found = Vec::from_iter(own.map(|(name, _)| *name));
     match part {
@@ -64,7 +67,7 @@ async fn each_described_integer_is_bounded_or_also_text() {
             }
         }
     }
-    assert!(unknown.is_empty(), "add `…_text`, or list these here if they stay below 2^53: {unknown:?}");
+    assert!(unknown.is_empty(), "use `TaskNumber`, or list these here if they stay below 2^53: {unknown:?}");
 }
 
 #[tokio::test]

@@ -54,6 +54,10 @@ async fn routes_with(http: &Http, option: &str) -> Vec<Vec<Request>> {
             let mut uris = vec![path.replace("{path}", operation["tags"][0].as_str().unwrap()) + "?"];
             for parameter in parameters.iter().filter(|one| one["in"] == "query" && one["name"] != option) {
                 let name = parameter["name"].as_str().unwrap();
+                // The middleware handles this parameter, so it can't interact with a route's own options.
+                if name == "tagged" {
+                    continue;
+                }
                 let value = if name.ends_with("_ms") {
                     json!(600_000)
                 } else {

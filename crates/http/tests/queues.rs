@@ -132,3 +132,17 @@ async fn a_queue_can_be_configured_and_paused_and_its_tasks_have_groups_and_head
         assert_eq!(http.post(&format!("/v1/tasks/submit/t?{wrong}"), 1).await.problem(), (400, "malformed"));
     }
 }
+
+#[tokio::test]
+async fn a_time_limit_or_visibility_timeout_of_zero_changes_nothing() {
+    let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
+    for name in ["patience_ms", "time_limit_ms"] {
+        let reply = http.put("/v1/tasks/settings/t", json!({name: 0})).await;
+        assert_eq!(reply.problem(), (400, "malformed"));
+        assert!(reply.json["detail"].as_str().unwrap().contains(name), "{reply:?}");
+    }
+    assert!(atomix.exists("/t").await.unwrap().is_none());
+    http.put("/v1/tasks/settings/t", json!({"patience_ms": 1, "time_limit_ms": 1, "backoff_first_ms": 0}))
+        .await
+        .ok();
+}

@@ -60,13 +60,18 @@ pub(super) async fn restored(flags: &[&str]) -> (Cluster, Shell) {
     (cluster, shell)
 }
 
+/// Returns the digits of a number that is written as a number or as a string.
+fn digits(number: &Value) -> String {
+    number.as_str().map_or_else(|| number.to_string(), Into::into)
+}
+
 /// Checks that each integer fits into a float, or has its digits beside it.
 pub(super) fn assert_exact(place: &str, json: &Value) {
     match json {
         Value::Object(fields) => {
             for (name, value) in fields {
                 match fields.get(&format!("{name}_text")).and_then(Value::as_str) {
-                    Some(digits) => assert_eq!(digits, value.to_string(), "{place}: {name}"),
+                    Some(text) => assert_eq!(text, digits(value), "{place}: {name}"),
                     // Some file systems claim exabytes.
                     None if name.starts_with("disk_") => {}
                     None => assert_exact(&format!("{place}: {name}"), value),
@@ -139,9 +144,9 @@ async fn each_read_and_stream_of_a_restored_cluster_is_exact() {
     let lock = checked(address, "GET /v1/locks/holder/locks", "", "").await;
     let holder = lock["holders"][0]["session"].to_string();
     let kept = checked(address, "POST /v1/tasks/submit/tasks?key=k&keep_outcome=true", "", "7").await;
-    let task = kept["id"].to_string();
+    let task = kept["id"].as_str().expect("a large ID is a string");
     for request in reads.iter().filter(|request| !request.contains("/events/")) {
-        checked(address, &request.replace("{session}", &holder).replace("{task}", &task), "", "").await;
+        checked(address, &request.replace("{session}", &holder).replace("{task}", task), "", "").await;
     }
     // These show the token of the task in hand.
     for line in ["holders", "tasks status /tasks", &format!("session show {holder}")] {
@@ -156,7 +161,7 @@ async fn the_text_of_an_id_names_one_task_of_a_batch() {
     shell.write("lines", "a\nb\nc\nd\ne\n");
     shell.out("tasks submit /t --lines lines --attempts 1").await;
     let tasks = listed(&shell).await;
-    assert!(tasks[0]["id"].as_u64() > Some(MAX_EXACT), "{tasks:?}");
+    assert!(digits(&tasks[0]["id"]).parse::<u64>().expect("an ID") > MAX_EXACT, "{tasks:?}");
     let id = |task: usize| tasks[task]["id_text"].as_str().expect("text");
     // This waits for the gateway.
     open_session(address, "{}").await;
@@ -191,7 +196,7 @@ async fn the_text_of_an_id_names_one_task_of_a_batch() {
 
 /// Returns what a number becomes in a float: printed as JavaScript does, with all digits, and as Lua does.
 fn rounded(number: &Value) -> [String; 3] {
-    let float = number.as_f64().expect("a number");
+    let float: f64 = digits(number).parse().expect("a number");
     let short: f64 = format!("{float:.13e}").parse().expect("a float");
     [float.to_string(), format!("{float:.0}"), short.to_string()]
 }
@@ -207,11 +212,16 @@ async fn a_rounded_token_names_no_task() {
     let reply = ask(address, &format!("POST /v1/tasks/cancel/t?id={}", 1u64 << 54), "", "").await;
     assert!(reply.contains("`id_text`"), "{reply}");
     for key in 0..2 {
-        let headers = format!("atomix-session: {session}\r\nidempotency-key: {key}\r\n");
+        let agent = ["atomix-client", "node"][key];
+        let headers =
+            format!("atomix-session: {session}\r\nidempotency-key: {key}\r\nuser-agent: {agent}\r\n");
         let task = checked(address, "POST /v1/tasks/take/t?wait_ms=30000", &headers, "").await;
+        // The Python package of 0.1.6 passes these fields on as they are, so it must still get numbers.
+        assert_eq!([task["task"].is_string(), task["token"].is_string()], [agent == "node"; 2], "{task}");
         let done = |token: &str| format!(r#"{{"then":[{{"op":"tasks done","path":"/t","token":{token}}}]}}"#);
         // Otherwise tokens would fall when an earlier release restores a backup.
-        let [id, token] = ["task", "token"].map(|field| task[field].as_u64().expect("a number"));
+        let [id, token] =
+            ["task", "token"].map(|field| digits(&task[field]).parse::<u64>().expect("a number"));
         assert!(token - id < 1_000_000, "the token does not follow the index");
         for token in rounded(&task["token"]) {
             let reply = ask(address, "POST /v1/transactions", "", &done(&token)).await;

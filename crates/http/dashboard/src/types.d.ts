@@ -105,6 +105,7 @@ interface EntryPage {
 
 interface Task {
   id: RawJson;
+  id_text: string;
   state: string;
   attempts: number;
   errors: { attempt: number; age_ms: number; text: string }[];

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use atomix::resource::{Resource, ResourceHandle};
+use atomix::resource::{Resource, ResourceHandle, delegation};
 use atomix::{Atomix, ClientState};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -24,6 +24,8 @@ pub(crate) struct Client {
     pub(crate) atomix: Atomix,
     states: watch::Receiver<ClientState>,
     kept: Mutex<HashMap<(TypeId, String), CachedHandle>>,
+    /// Whether `can_contend` has returned `true`. A cluster never disables a feature.
+    is_upgraded: AtomicBool,
 }
 
 struct CachedHandle {
@@ -50,7 +52,12 @@ impl<H: ResourceHandle<State: Resource<Configuration: Default + Sync>> + Clone +
 
 impl Client {
     pub(crate) fn new(atomix: Atomix) -> Self {
-        Client { states: atomix.states(), atomix, kept: Mutex::default() }
+        Client {
+            states: atomix.states(),
+            atomix,
+            kept: Mutex::default(),
+            is_upgraded: AtomicBool::new(false),
+        }
     }
 
     pub(super) fn is_connected(&self) -> bool {
@@ -59,6 +66,17 @@ impl Client {
 
     pub(super) fn has_ended(&self) -> bool {
         *self.states.borrow() == ClientState::Ended
+    }
+
+    /// Returns whether the cluster can tell a second request for a lock from a retry of the first one.
+    pub(crate) async fn can_contend(&self) -> Result<bool> {
+        if !self.is_upgraded.load(Ordering::Relaxed) {
+            let session = self.atomix.session().await?;
+            let is_on =
+                delegation::can_contend(&*session).await.map_err(|error| Problem::from(error).of_read())?;
+            self.is_upgraded.fetch_or(is_on, Ordering::Relaxed);
+        }
+        Ok(self.is_upgraded.load(Ordering::Relaxed))
     }
 
     /// Runs `call` on the resource at `path`, creating the resource if it doesn't exist.

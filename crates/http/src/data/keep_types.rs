@@ -5,6 +5,7 @@
 
 use std::collections::HashMap;
 
+use atomix::json::is_lossy;
 use atomix::resource::encoding::Any;
 use atomix::resource::text::brief;
 use atomix::{Version, Versioned};
@@ -33,6 +34,8 @@ fn conform(new: &Any, old: &Any, place: &str) -> Result<Any> {
     let converted = match (new, old) {
         (Any::List(new), Any::List(old)) => return conform_list(new, old, place),
         (Any::Map(new), Any::Map(old)) => return conform_map(new, old),
+        // Only a tag can produce such a value, so the caller chose its type.
+        _ if is_lossy(new) => Some(new.clone()),
         _ if new.to_string() == old.to_string() => Some(old.clone()),
         // An optional value can be set or cleared.
         (Any::Null, _)
@@ -68,7 +71,7 @@ fn conform_list(new: &[Any], old: &[Any], place: &str) -> Result<Any> {
     let elements = new.iter().enumerate().map(|(index, element)| {
         let json = element.to_string();
         let unmoved = old.get(index).filter(|old| old.to_string() == json);
-        if let Some(same) = unmoved.or_else(|| by_json.get(&json).copied()) {
+        if let Some(same) = unmoved.or_else(|| by_json.get(&json).copied()).filter(|_| !is_lossy(element)) {
             return Ok(same.clone());
         }
         old.get(index).or(old.last()).map_or_else(|| Ok(element.clone()), |old| conform(element, old, &place))

@@ -29,6 +29,7 @@ pub(crate) use self::reader::ended_stream;
 pub(crate) use self::ring::Budget;
 use self::ring::Ring;
 use crate::callers::Caller;
+use crate::json::Style;
 use crate::problem::{Code, Problem, Result};
 
 /// How often an idle stream sends a comment, which keeps proxies from closing the connection.
@@ -122,6 +123,8 @@ where
 {
     let place = caller.shared.events.admit_reader()?;
     let client = caller.client().await?;
+    // A feed stores its events as text, so readers can only share it if they use the same form of JSON.
+    let name = &format!("{} {name}", if Style::current().is_response_tagged { "tagged" } else { "plain" });
     let feed = match client.kept::<Feed>(name).filter(|feed| !feed.ring.lock().has_ended()) {
         // Query the cluster before reusing an existing subscription. Otherwise, a partitioned server could
         // present its buffered events as current, or accept a token that was revoked.
@@ -151,7 +154,7 @@ impl Feed {
         S: Stream<Item = Result<Event>> + Send + 'static,
     {
         let ring = Arc::new(Mutex::new(ring));
-        let task = tokio::spawn(fill(ring.clone(), source, atomix)).abort_handle();
+        let task = tokio::spawn(Style::current().scope(fill(ring.clone(), source, atomix))).abort_handle();
         Feed { ring, task }
     }
 }

@@ -11,6 +11,7 @@ use utoipa_axum::routes;
 
 use super::delegated::SessionRequest;
 use super::grant::{Grant, Kind, Wanted};
+use super::keys::ContenderKey;
 use super::rejection::Rejection;
 use super::session_header::SessionHeader;
 use super::{Options, Release, Wait, contend, release};
@@ -53,21 +54,22 @@ impl ElectedLeader {
 
 /// Enters the session in the election, and waits up to `wait_ms` for it to become the leader.
 ///
-/// If you repeat the request, a leader gets a new `grant` number, and a waiting candidate keeps its place in
-/// line.
-#[utoipa::path(put, path = "/v1/elections/leader/{*path}", tag = "elections", params(At, Wait, SessionHeader),
-    request_body = Option<Candidacy>, responses(
+/// If you retry with the same `Idempotency-Key`, a leader gets a new `grant` number.
+#[utoipa::path(put, path = "/v1/elections/leader/{*path}", tag = "elections",
+    params(At, Wait, SessionHeader, ContenderKey), request_body = Option<Candidacy>, responses(
     (status = 200, description = "The session is the leader", body = Grant),
-    (status = 409, description = "Another client is the leader. If the request timed out while waiting, \
-        the session keeps its place in line for up to 2 seconds"),
+    (status = 409, description = "Another client is the leader (`held`), or another request in this session \
+        was elected or is waiting (`already-held`). If the request timed out while waiting, the session keeps \
+        its place in line for up to 2 seconds"),
 ))]
 async fn run_for_leader(
     request: SessionRequest,
     At(path): At,
     Params(Wait { wait_ms }): Params<Wait>,
+    key: ContenderKey,
     Options(Candidacy { data }): Options<Candidacy>,
 ) -> Result<Json<Grant>, Rejection> {
-    contend(&request, &path, Wanted::Leadership { data: data.map(|data| data.0) }, wait_ms).await
+    contend(&request, &path, Wanted::Leadership { data: data.map(|data| data.0) }, key, wait_ms).await
 }
 
 /// Resigns as the leader, or withdraws from the election.

@@ -12,6 +12,7 @@ use atomix::resource::limits::CLOCK_DRIFT;
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use crate::json::TaskNumber;
 use crate::request::Fence;
 use crate::request::json::Data;
 
@@ -125,8 +126,8 @@ pub(super) struct Grant {
     pub(super) valid_for_ms: u64,
     /// The fencing token of an exclusive lock, a leadership or a task. Each new holder gets a higher one.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) token: Option<u64>,
-    /// `token` as a string. Use this for tasks, because JavaScript may round their tokens.
+    pub(super) token: Option<TaskNumber>,
+    /// `token`, always as a string.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) token_text: Option<String>,
     /// The value to send in the `Atomix-Fence` header to make a fenced write.
@@ -137,8 +138,8 @@ pub(super) struct Grant {
     pub(super) member: Option<String>,
     /// The ID of the task, which is the same for every attempt.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) task: Option<u64>,
-    /// `task` as a string. Prefer this field, because JavaScript may round the number.
+    pub(super) task: Option<TaskNumber>,
+    /// `task`, always as a string.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) task_text: Option<String>,
     /// The key with which a task was submitted.
@@ -172,7 +173,7 @@ impl Grant {
             kind,
             path: path.into(),
             valid_for_ms: 0,
-            token: fence.map(|fence| fence.token.0),
+            token: fence.map(|fence| TaskNumber(fence.token.0)),
             token_text: fence.map(|fence| fence.token.0.to_string()),
             fence: fence.map(|fence| Fence(fence).to_string()),
             member: None,

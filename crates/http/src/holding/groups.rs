@@ -90,7 +90,7 @@ async fn join_group(
     let wanted = Wanted::Membership { id, data: data.map_or(Any::Null, |data| data.0) };
     let left = || Problem::new(Code::Lost, "the session left the group while the request was in progress");
     request
-        .acquire(&path, &wanted, None)
+        .acquire(&path, &wanted, None, None)
         .await
         .and_then(|grant| grant.ok_or_else(left))
         .map(Json)

@@ -9,6 +9,7 @@ use utoipa_axum::routes;
 
 use super::delegated::SessionRequest;
 use super::grant::{Grant, Kind, Wanted};
+use super::keys::ContenderKey;
 use super::rejection::Rejection;
 use super::session_header::SessionHeader;
 use super::{Release, contend, milliseconds, release};
@@ -73,18 +74,22 @@ impl Contention {
 
 /// Acquires the lock.
 ///
-/// If you repeat the request, a holder gets a new `grant` number, and a waiter keeps its place in line.
-#[utoipa::path(put, path = "/v1/locks/holder/{*path}", tag = "locks", params(At, Acquire, SessionHeader), responses(
+/// If you retry with the same `Idempotency-Key`, a holder gets a new `grant` number.
+#[utoipa::path(put, path = "/v1/locks/holder/{*path}", tag = "locks",
+    params(At, Acquire, SessionHeader, ContenderKey), responses(
     (status = 200, description = "The session holds the lock", body = Grant),
-    (status = 409, description = "Another client holds the lock. If the request timed out while waiting, \
-        the session keeps its place in line for up to 2 seconds"),
+    (status = 409, description = "Another client holds the lock (`held`), or another request in this \
+        session holds it or is waiting for it (`already-held`). If the request timed out while waiting, the \
+        session keeps its place in line for up to 2 seconds"),
 ))]
 async fn acquire_lock(
     request: SessionRequest,
     At(path): At,
     Params(params): Params<Acquire>,
+    key: ContenderKey,
 ) -> Result<Json<Grant>, Rejection> {
-    contend(&request, &path, Wanted::Lock { is_shared: params.shared == Some(true) }, params.wait_ms).await
+    contend(&request, &path, Wanted::Lock { is_shared: params.shared == Some(true) }, key, params.wait_ms)
+        .await
 }
 
 /// Releases the lock, or stops waiting for it.

@@ -11,7 +11,7 @@
 //! |---|---|
 //! | `delegated` | Sessions that the cluster stores |
 //! | `opening`, `account`, `session_header` | Opening, limiting and identifying sessions |
-//! | `grant`, `refusals`, `rejection` | Request, response and error types |
+//! | `grant`, `keys`, `refusals`, `rejection` | Request, response and error types |
 //! | All others | Routes |
 
 mod account;
@@ -19,6 +19,7 @@ mod delegated;
 mod elections;
 mod grant;
 mod groups;
+mod keys;
 mod locks;
 mod opening;
 mod refusals;
@@ -39,6 +40,7 @@ use utoipa::IntoParams;
 
 use self::delegated::SessionRequest;
 use self::grant::{Ending, Grant, Kind, Wanted};
+use self::keys::ContenderKey;
 pub(crate) use self::opening::Sessions;
 use self::rejection::Rejection;
 use crate::gateway::{Routes, Shared};
@@ -80,9 +82,11 @@ async fn contend(
     request: &SessionRequest,
     path: &str,
     wanted: Wanted,
+    ContenderKey { key }: ContenderKey,
     wait_ms: Option<u64>,
 ) -> Result<Json<Grant>, Rejection> {
-    let grant = request.acquire(path, &wanted, wait_ms).await.map_err(Rejection::of_request)?;
+    let grant =
+        request.acquire(path, &wanted, key.as_deref(), wait_ms).await.map_err(Rejection::of_request)?;
     let held = || {
         Problem::new(
             Code::Held,

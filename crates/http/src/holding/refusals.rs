@@ -105,15 +105,27 @@ pub(super) fn forgotten(number: u64) -> Rejection {
 
 /// Rejects a release that has an outdated grant number. A later `PUT` acquired the grant again under the
 /// number `newest`.
-pub(super) fn renumbered(newest: u64, path: &str) -> Rejection {
+pub(super) fn renumbered(newest: u64, path: &str) -> Problem {
     let detail = format!(
         "the session still holds {path}, because a later `PUT` reacquired it with a new grant number. If \
          nothing depends on the new grant, release it with `?grant={newest}`"
     );
-    Rejection::still_held(newest, detail)
+    Problem { grant: Some(newest), ..Problem::new(Code::Refused, detail) }
 }
 
 /// Rejects a request to stop waiting for a lock or other grant, because the session has already acquired it.
-pub(super) fn held(number: u64, path: &str) -> Rejection {
-    Rejection::still_held(number, format!("this session holds {path}: to release it, add `?grant={number}`"))
+pub(super) fn held(number: u64, path: &str) -> Problem {
+    let detail = format!("this session holds {path}: to release it, add `?grant={number}`");
+    Problem { grant: Some(number), ..Problem::new(Code::Refused, detail) }
+}
+
+/// Rejects a request for a lock, permits or a leadership, because another request in the same session holds
+/// it with the number `grant`, or is waiting for it.
+pub(super) fn already_held(grant: Option<u64>, path: &str) -> Problem {
+    let state = if grant.is_some() { "holds" } else { "waits for" };
+    let detail = format!(
+        "this session already {state} {path} because of another request. To wait for your turn, use a \
+         separate session. To retry a request, send the same `Idempotency-Key` with each attempt"
+    );
+    Problem { grant, ..Problem::new(Code::AlreadyHeld, detail) }
 }

@@ -1,7 +1,5 @@
 //! Error responses that need more information than a problem's code provides.
 
-use std::fmt::Display;
-
 use axum::response::{IntoResponse, Response};
 use serde_json::{Value, json};
 
@@ -14,12 +12,6 @@ pub(super) struct Rejection {
 }
 
 impl Rejection {
-    /// Rejects a release, or a request to stop waiting, because the session holds the grant. The response
-    /// includes the current grant number.
-    pub(super) fn still_held(grant: u64, detail: impl Display) -> Self {
-        Rejection { problem: Problem::new(Code::Refused, detail), fields: json!({"grant": grant}) }
-    }
-
     /// Reports the effect as *unknown*, but keeps the problem's code, which tells the caller what to do next.
     pub(super) fn in_doubt(problem: Problem) -> Self {
         Rejection { problem, fields: json!({"effect": Outcome::Unknown}) }

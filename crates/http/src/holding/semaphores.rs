@@ -10,6 +10,7 @@ use utoipa_axum::routes;
 
 use super::delegated::SessionRequest;
 use super::grant::{Grant, Kind, Wanted};
+use super::keys::ContenderKey;
 use super::locks::Contention;
 use super::rejection::Rejection;
 use super::session_header::SessionHeader;
@@ -41,20 +42,22 @@ struct Acquire {
 
 /// Acquires permits.
 ///
-/// If you repeat the request, a holder gets a new `grant` number, and a waiter keeps its place in line.
-#[utoipa::path(put, path = "/v1/semaphores/holder/{*path}", tag = "semaphores", params(At, Acquire, SessionHeader),
-    responses(
+/// If you retry with the same `Idempotency-Key`, a holder gets a new `grant` number.
+#[utoipa::path(put, path = "/v1/semaphores/holder/{*path}", tag = "semaphores",
+    params(At, Acquire, SessionHeader, ContenderKey), responses(
     (status = 200, description = "The session holds the permits", body = Grant),
-    (status = 409, description = "Other clients hold the permits, or `permits` doesn't match the \
-        semaphore's total"),
+    (status = 409, description = "Other clients hold the permits (`held`), another request in this session \
+        holds permits or is waiting for them (`already-held`), or `permits` doesn't match the semaphore's \
+        total"),
 ))]
 async fn acquire_permits(
     request: SessionRequest,
     At(path): At,
     Params(params): Params<Acquire>,
+    key: ContenderKey,
 ) -> Result<Json<Grant>, Rejection> {
     let (permits, count) = (params.permits.map(NonZeroU32::get), params.count.map_or(1, NonZeroU32::get));
-    contend(&request, &path, Wanted::Permits { permits, count }, params.wait_ms).await
+    contend(&request, &path, Wanted::Permits { permits, count }, key, params.wait_ms).await
 }
 
 /// Releases the permits, or stops waiting for them.

@@ -4,9 +4,7 @@ use std::time::Duration;
 
 use atomix::queue::Failure;
 use atomix::queue::op::Retry;
-use axum::extract::FromRequestParts;
-use axum::http::request::Parts;
-use axum::http::{HeaderName, StatusCode};
+use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use serde::Deserialize;
 use utoipa::{IntoParams, ToSchema};
@@ -14,16 +12,14 @@ use utoipa_axum::routes;
 
 use super::delegated::SessionRequest;
 use super::grant::{Ending, Grant, Kind, Wanted};
+use super::keys::TakeKey;
 use super::rejection::Rejection;
 use super::session_header::SessionHeader;
 use super::{Options, Wait};
 use crate::gateway::Routes;
 use crate::problem::{Problem, Result};
 use crate::request::json::Json;
-use crate::request::{At, Params, single};
-
-const KEY: HeaderName = HeaderName::from_static("idempotency-key");
-const KEY_BYTES: usize = 255;
+use crate::request::{At, Params};
 
 pub(super) fn routes() -> Routes {
     let items =
@@ -31,27 +27,6 @@ pub(super) fn routes() -> Routes {
     let tasks =
         Routes::new().routes(routes!(take_task)).routes(routes!(finish_task)).routes(routes!(fail_task));
     items.merge(tasks.routes(routes!(release_task)).routes(routes!(extend_task)))
-}
-
-/// The idempotency key that identifies a take within its session.
-#[derive(IntoParams)]
-#[into_params(parameter_in = Header)]
-struct TakeKey {
-    /// A unique string for each item or task that the session takes. Retrying with the same key returns the
-    /// same grant. Once a request has returned status 204, you need a new key.
-    #[param(rename = "Idempotency-Key", min_length = 1, max_length = 255)]
-    key: String,
-}
-
-impl<S: Send + Sync> FromRequestParts<S> for TakeKey {
-    type Rejection = Problem;
-
-    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self> {
-        let key = single(&parts.headers, &KEY)?.filter(|key| (1..=KEY_BYTES).contains(&key.len()));
-        let remedy = "the `Idempotency-Key` header is missing or invalid: send a new key of 1 to 255 bytes each \
-            time you take an item or task, and reuse it only to retry";
-        key.map(|key| TakeKey { key: key.into() }).ok_or_else(|| Problem::malformed(remedy))
-    }
 }
 
 #[derive(Deserialize, IntoParams)]
@@ -90,7 +65,7 @@ async fn take(
     wanted: Wanted,
     wait: Wait,
 ) -> Result<Response, Rejection> {
-    Ok(match request.acquire(path, &wanted, wait.wait_ms).await.map_err(Rejection::of_request)? {
+    Ok(match request.acquire(path, &wanted, None, wait.wait_ms).await.map_err(Rejection::of_request)? {
         Some(grant) => Json(grant).into_response(),
         None => StatusCode::NO_CONTENT.into_response(),
     })

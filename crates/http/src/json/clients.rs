@@ -4,7 +4,7 @@ use atomix::overview::{ClientInfo, Elapsed, Participant, Role, SessionSummary};
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::milliseconds;
+use super::{TaskNumber, milliseconds};
 
 /// The client of a session.
 #[derive(Debug, Serialize, ToSchema)]
@@ -54,8 +54,8 @@ pub struct ClusterParticipant {
     detail: String,
     /// The holder's fencing token, or its epoch in an election.
     #[schema(required)]
-    token: Option<u64>,
-    /// `token` as a string. Use this for tasks, because JavaScript may round their tokens.
+    token: Option<TaskNumber>,
+    /// `token`, always as a string.
     token_text: Option<String>,
     /// Whether the grant was revoked but hasn't been released yet.
     revoked: bool,
@@ -80,7 +80,7 @@ impl From<Participant> for ClusterParticipant {
             kind: participant.kind,
             role,
             detail: participant.detail,
-            token: participant.token.map(|token| token.0),
+            token: participant.token.map(|token| TaskNumber(token.0)),
             token_text: participant.token.map(|token| token.0.to_string()),
             revoked: participant.is_revoked,
             duration_ms: elapsed_ms(participant.duration),

@@ -1,11 +1,14 @@
 //! Converts keys and values of any type to and from JSON.
 
-use atomix::json::restore_integers;
+use atomix::json::{repeated_key, restore_integers};
 use atomix::resource::encoding::Any;
 use atomix::{MapError, ResourceError};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
+
+use super::Style;
+use super::tags::{with_tags, without_tags};
 
 /// Any JSON value.
 #[derive(Clone, Debug, ToSchema)]
@@ -16,6 +19,11 @@ pub struct Data(pub Any);
 /// are lists.
 impl Serialize for Data {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        if Style::current().is_response_tagged
+            && let Some(tagged) = with_tags(self.0.clone(), usize::MAX)
+        {
+            return tagged.serialize(serializer);
+        }
         match RawValue::from_string(self.0.to_string()) {
             Ok(json) => json.serialize(serializer),
             // Map keys that are nested too deeply within other keys don't print as valid JSON, so fall back
@@ -29,8 +37,23 @@ impl Serialize for Data {
 impl<'de> Deserialize<'de> for Data {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let json = Box::<RawValue>::deserialize(deserializer)?;
-        let mut value = serde_json::from_str(json.get()).map_err(de::Error::custom)?;
-        restore_integers(&mut value, json.get());
+        let Data(value) = Data::from_plain(json.get()).map_err(de::Error::custom)?;
+        if !Style::current().is_request_tagged {
+            return Ok(Data(value));
+        }
+        let value = without_tags(value).map_err(de::Error::custom)?;
+        match repeated_key(&value) {
+            Some(_) => Err(de::Error::custom("a `$map` has the same key twice")),
+            None => Ok(Data(value)),
+        }
+    }
+}
+
+impl Data {
+    /// Parses JSON that has no tags, regardless of the current request's style.
+    pub(crate) fn from_plain(json: &str) -> serde_json::Result<Self> {
+        let mut value = serde_json::from_str(json)?;
+        restore_integers(&mut value, json);
         Ok(Data(value))
     }
 }
@@ -47,7 +70,7 @@ where
     F: Future<Output = Result<bool, MapError>>,
 {
     let Any::Text(text) = key else { return Ok(None) };
-    let twin = match serde_json::from_str(text) {
+    let twin = match Data::from_plain(text) {
         Ok(Data(Any::Text(_))) | Err(_) => return Ok(None),
         Ok(Data(twin)) => twin,
     };

@@ -2,14 +2,16 @@
 //!
 //! Where their released field names differ, each of them adds those fields itself.
 //!
-//! Every number that Atomix generates must either fit in [`MAX_EXACT`] or be repeated as a string in a
-//! `…_text` field. Log indexes fit. Task IDs and tokens are multiples of log indexes, and can be too large
-//! after a restore.
+//! Every number that Atomix generates must either fit in [`MAX_EXACT`] or be a [`TaskNumber`]. Log indexes
+//! fit. Task IDs and tokens are multiples of log indexes, and can be too large after a restore.
 
 mod clients;
 mod data;
+pub(crate) mod reads;
 mod shards;
 mod spelling;
+mod style;
+pub mod tags;
 mod tasks;
 
 use std::time::Duration;
@@ -22,7 +24,8 @@ pub use self::clients::{ClusterClient, ClusterParticipant, SessionFacts};
 pub use self::data::{Data, twin_in};
 pub use self::shards::{ShardStatus, shard_json};
 pub use self::spelling::Lookalike;
-pub use self::tasks::{TaskFacts, reason};
+pub(crate) use self::style::Style;
+pub use self::tasks::{TaskFacts, TaskNumber, reason};
 
 /// The largest integer that is safe in a JSON parser that reads numbers as floats, such as JavaScript's.
 pub const MAX_EXACT: u64 = (1 << f64::MANTISSA_DIGITS) - 1;

@@ -4,15 +4,52 @@ use std::collections::BTreeMap;
 
 use atomix::queue::{Returned, TaskInfo};
 use atomix::resource::encoding::Any;
-use serde::Serialize;
-use utoipa::ToSchema;
+use serde::{Serialize, Serializer};
+use utoipa::openapi::schema::{ObjectBuilder, Schema, SchemaType, Type};
+use utoipa::openapi::{KnownFormat, RefOr, SchemaFormat};
+use utoipa::{PartialSchema, ToSchema};
 
-use super::milliseconds;
+use super::{MAX_EXACT, Style, milliseconds};
+
+/// A task's ID or fencing token, which is written as a string if JavaScript would round it.
+#[derive(Clone, Copy, Debug)]
+pub struct TaskNumber(pub u64);
+
+impl TaskNumber {
+    /// Returns the JSON number or string.
+    #[must_use]
+    pub fn to_json(self) -> Any {
+        if self.0 <= MAX_EXACT || Style::current().has_exact_integers {
+            Any::Unsigned(self.0.into())
+        } else {
+            Any::Text(self.0.to_string())
+        }
+    }
+}
+
+impl Serialize for TaskNumber {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.to_json().serialize(serializer)
+    }
+}
+
+impl PartialSchema for TaskNumber {
+    fn schema() -> RefOr<Schema> {
+        ObjectBuilder::new()
+            .schema_type(SchemaType::from_iter([Type::Integer, Type::String]))
+            .format(Some(SchemaFormat::KnownFormat(KnownFormat::Int64)))
+            .minimum(Some(0))
+            .description(Some("A number, or a string of decimal digits if it is 2^53 or more."))
+            .into()
+    }
+}
+
+impl ToSchema for TaskNumber {}
 
 /// The status and history of a task.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct TaskFacts {
-    /// `id` as a string. Prefer this field, because JavaScript may round the number.
+    /// `id`, always as a string.
     #[schema(required = false)]
     id_text: String,
     /// The number of attempts so far, including any that is in progress.

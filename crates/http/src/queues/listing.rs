@@ -14,7 +14,7 @@ use super::TaskQueue;
 use super::tasks::Chosen;
 use crate::callers::Caller;
 use crate::gateway::Routes;
-use crate::json::{TaskFacts, milliseconds};
+use crate::json::{TaskFacts, TaskNumber, milliseconds};
 use crate::problem::{Code, Problem, Result};
 use crate::request::json::{Data, Json};
 use crate::request::{At, NoParams, Params};
@@ -58,7 +58,7 @@ struct List {
 /// A task, with its status and history.
 #[derive(Serialize, ToSchema)]
 struct Task {
-    id: u64,
+    id: TaskNumber,
     state: State,
     /// The most recent error message.
     error: Option<String>,
@@ -118,7 +118,7 @@ struct TaskSchedules {
 impl From<TaskInfo<Any>> for Task {
     fn from(info: TaskInfo<Any>) -> Self {
         Task {
-            id: info.id.0,
+            id: TaskNumber(info.id.0),
             state: match info.state {
                 TaskState::InHand => State::InHand,
                 TaskState::Dead => State::Dead,

@@ -13,7 +13,7 @@ use super::TaskQueue;
 use crate::callers::Caller;
 use crate::gateway::Routes;
 use crate::json::{MAX_EXACT, milliseconds};
-use crate::problem::Result;
+use crate::problem::{Problem, Result};
 use crate::request::json::Json;
 use crate::request::{At, NoParams};
 
@@ -30,10 +30,10 @@ struct TaskSettings {
     #[schema(value_type = Option<u32>, minimum = 1)]
     attempts: Option<NonZeroU32>,
     /// The visibility timeout in milliseconds. After this time, another worker gets the task unless the
-    /// current worker extends the timeout.
+    /// current worker extends the timeout. It can't be set to zero.
     patience_ms: Option<u64>,
     /// The maximum duration of an attempt in milliseconds. After this time the attempt fails, even if it was
-    /// extended.
+    /// extended. It can't be set to zero.
     time_limit_ms: Option<u64>,
     /// The delay after the first failed attempt in milliseconds, 250 by default. It doubles after each
     /// additional failure.
@@ -124,6 +124,12 @@ async fn put_task_settings(
     _: NoParams,
     Json(settings): Json<TaskSettings>,
 ) -> Result<StatusCode> {
+    // Zero means "no limit" in many other systems, but here it would end every attempt as it starts.
+    for (name, time) in [("patience_ms", settings.patience_ms), ("time_limit_ms", settings.time_limit_ms)] {
+        if time == Some(0) {
+            return Err(Problem::malformed(format!("`{name}` must be at least 1; omit it for no limit")));
+        }
+    }
     let settings = settings.into();
     let configure = |tasks: TaskQueue| async move { Ok(tasks.configure(settings).await?) };
     caller.create(&path, configure).await.map(|()| StatusCode::NO_CONTENT)

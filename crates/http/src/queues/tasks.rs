@@ -14,7 +14,7 @@ use utoipa_axum::routes;
 use super::TaskQueue;
 use crate::callers::Caller;
 use crate::gateway::Routes;
-use crate::json::MAX_EXACT;
+use crate::json::{MAX_EXACT, TaskNumber};
 use crate::problem::{Code, Problem, Result};
 use crate::request::json::{Data, Json};
 use crate::request::{At, Params};
@@ -150,8 +150,8 @@ pub(super) fn one_id(number: Option<u64>, text: Option<u64>) -> Result<Option<u6
 #[derive(Serialize, ToSchema)]
 struct SubmittedTask {
     /// The ID of the new task, or of the existing task with the same key.
-    id: u64,
-    /// `id` as a string. Prefer this field, because JavaScript may round the number.
+    id: TaskNumber,
+    /// `id`, always as a string.
     #[schema(required = false)]
     id_text: String,
     /// Whether the task was added.
@@ -162,7 +162,7 @@ struct SubmittedTask {
 pub(super) fn rounding_hint(task: &Selector) -> &'static str {
     match task {
         Selector::Id(Index(id)) if *id > MAX_EXACT && id.is_multiple_of(2) => {
-            "; if your JSON parser rounded the ID, send the task's `id_text` instead"
+            "; if you converted the ID to a number, it may have been rounded, so send `id_text` unchanged"
         }
         _ => "",
     }
@@ -203,7 +203,10 @@ async fn submit_task(
     let submitted = caller.create(&path, submit).await?;
     let status = if submitted.is_new { StatusCode::CREATED } else { StatusCode::OK };
     let id = submitted.id.0;
-    Ok((status, Json(SubmittedTask { id, id_text: id.to_string(), is_new: submitted.is_new })))
+    Ok((
+        status,
+        Json(SubmittedTask { id: TaskNumber(id), id_text: id.to_string(), is_new: submitted.is_new }),
+    ))
 }
 
 /// Cancels a waiting task.

@@ -9,6 +9,7 @@ mod origin;
 mod params;
 mod refusal;
 pub(crate) mod sizes;
+pub(crate) mod style;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -56,12 +57,14 @@ pub(crate) async fn admit(State(shared): State<Arc<Shared>>, request: Request, n
     let budget = Arc::new(BodyBudget::new(shared.clone()));
     let max_command = shared.reception.command_bytes();
     let form = RefusalForm::of(&request);
-    let admitted =
-        with_caller(shared, request).await.and_then(|request| Ok((Place::take(&request)?, request)));
+    let admitted = with_caller(shared, request)
+        .await
+        .and_then(|request| Ok((style::of(&request)?, Place::take(&request)?, request)));
     let mut response = match admitted {
-        Ok((place, mut request)) => {
+        Ok((style, place, mut request)) => {
             request.extensions_mut().insert(budget.clone());
-            place.release_after(sizes::scope(max_command, next.run(request)).await)
+            let response = style.scope(sizes::scope(max_command, next.run(request))).await;
+            place.release_after(style::announce(style, response))
         }
         Err(problem) => form.clone().refuse(problem),
     };

@@ -4,12 +4,14 @@ use atomix::ResourceError;
 use atomix::resource::is_valid_path;
 use atomix::resource::text::brief;
 use axum::extract::{FromRequestParts, Query, RawPathParams};
+use axum::http::Uri;
 use axum::http::request::Parts;
 use serde::Deserialize;
 use serde::de::value::{self, MapDeserializer};
 use serde::de::{DeserializeOwned, Deserializer, Error as _, IntoDeserializer, Visitor};
 use utoipa::IntoParams;
 
+use super::style::TAGGED;
 use crate::problem::{Problem, Result};
 
 /// The resource path from a route's `{*path}` parameter.
@@ -42,18 +44,24 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequestParts<S> for Params<T> {
     type Rejection = Problem;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self> {
-        // The query parser replaces invalid UTF-8, which could turn different keys into the same one.
-        if !is_text(parts.uri.query().unwrap_or_default()) {
-            return Err(Problem::malformed(
-                "the query string is not UTF-8: encode parameters as UTF-8 before percent-encoding them",
-            ));
-        }
-        let Query::<Vec<(String, String)>>(pairs) =
-            Query::try_from_uri(&parts.uri).map_err(Problem::malformed)?;
-        let parameters = pairs.iter().map(|(name, text)| (&**name, Parameter { name, text }));
-        let params = T::deserialize(MapDeserializer::new(parameters));
-        params.map(Params).map_err(|error| Problem::malformed(format!("the query can't be read: {error}")))
+        // Every route accepts `tagged`, which the middleware has already handled.
+        parse(&parts.uri, |name| name != TAGGED).map(Params)
     }
+}
+
+/// Parses the query parameters whose names `is_wanted` accepts.
+pub(super) fn parse<T: DeserializeOwned>(uri: &Uri, is_wanted: fn(&str) -> bool) -> Result<T> {
+    // The query parser replaces invalid UTF-8, which could turn different keys into the same one.
+    if !is_text(uri.query().unwrap_or_default()) {
+        return Err(Problem::malformed(
+            "the query string is not UTF-8: encode parameters as UTF-8 before percent-encoding them",
+        ));
+    }
+    let Query::<Vec<(String, String)>>(pairs) = Query::try_from_uri(uri).map_err(Problem::malformed)?;
+    let wanted = pairs.iter().filter(|(name, _)| is_wanted(name));
+    let parameters = wanted.map(|(name, text)| (&**name, Parameter { name, text }));
+    let params = T::deserialize(MapDeserializer::new(parameters));
+    params.map_err(|error| Problem::malformed(format!("the query can't be read: {error}")))
 }
 
 /// Parses an integer. Also accepts forms like `1500.0` and `1e3`, which applications often produce when they

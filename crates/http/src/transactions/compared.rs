@@ -34,6 +34,8 @@ fn normal(value: Any) -> Any {
         // Convert to `f64` through the decimal text, which is what the user sees. A direct conversion would
         // turn `0.1` into `0.10000000149011612`.
         Any::F32(number) => normal(Any::F64(number.to_string().parse().unwrap_or(number.into()))),
+        // Values are compared by their encoding, and NaN has many.
+        Any::F64(number) if number.is_nan() => Any::F64(f64::NAN),
         Any::F64(number) if number.fract() == 0.0 && number.abs() <= EXACT => integer(number as i64),
         Any::Bytes(bytes) => Any::List(bytes.iter().copied().map(integer).collect()),
         Any::List(elements) => Any::List(elements.into_iter().map(normal).collect()),

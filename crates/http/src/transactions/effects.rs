@@ -172,7 +172,7 @@ fn published(subscriptions: u64) -> Answer {
 
 fn submitted(task: Submitted) -> Answer {
     Answer::One(vec![
-        ("id", integer(task.id.0)),
+        ("id", crate::json::TaskNumber(task.id.0).to_json()),
         ("added", Any::Bool(task.is_new)),
         ("id_text", Any::Text(task.id.0.to_string())),
     ])

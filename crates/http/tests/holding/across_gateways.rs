@@ -22,9 +22,10 @@ async fn session_at<const N: usize>(gateways: [&Http; N], ttl_ms: u64) -> [Http;
 async fn l31_grants_tasks_and_places_outlive_their_gateway() {
     let world = World::new(1).await;
     let [first, second] = session_at([&world.http, &world.other_gateway().await], LONG).await;
+    let [first, second] = [first, second].map(|http| http.with("idempotency-key", "a"));
     let leadership = first.put("/v1/elections/leader/e", json!({"data": 1})).await.ok();
     world.http.post("/v1/tasks/submit/t", 7).await.ok();
-    let take = async |http: &Http| http.with("idempotency-key", "a").post("/v1/tasks/take/t", "").await.ok();
+    let take = async |http: &Http| http.post("/v1/tasks/take/t", "").await.ok();
     let task = take(&first).await;
 
     let lock = world.atomix.lock("/l").await.unwrap();
@@ -159,7 +160,9 @@ async fn a_lock_of_the_first_release_can_be_held() {
     let client = atomix.session().await.unwrap();
     let _legacy = Handle::<LockState>::open(&client, "/l", &(), Sharing::Shared).await.unwrap();
     let (holder, rival) = (session(&http, LONG).await, session(&http, LONG).await);
+    let rival = rival.with("idempotency-key", "job");
     let grant = holder.put(LOCK, "").await.ok();
+    assert_eq!(holder.put(LOCK, "").await.problem(), (409, "already-held"));
     assert_eq!(rival.put(LOCK, "").await.problem(), (409, "held"));
     let release = async {
         until_waiters(&atomix, "/l", 1).await;

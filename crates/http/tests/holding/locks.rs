@@ -11,7 +11,7 @@ const LOCK: &str = "/v1/locks/holder/l";
 #[tokio::test]
 async fn repeated_and_late_requests_touch_only_their_own_grant() {
     let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
-    let holder = session(&http, LONG).await;
+    let holder = session(&http, LONG).await.with("idempotency-key", "job");
     // A wait that is shorter than the way to the cluster still gets a free lock.
     let brief = format!("{LOCK}?wait_ms=1");
     let (first, twin) = tokio::join!(holder.put(&brief, ""), holder.put(LOCK, ""));
@@ -41,6 +41,7 @@ async fn repeated_and_late_requests_touch_only_their_own_grant() {
 async fn l25_a_late_release_does_not_end_a_grant_that_was_promised_again() {
     let World { http, cluster: _cluster, .. } = World::new(1).await;
     let (holder, rival) = (session(&http, LONG).await, session(&http, LONG).await);
+    let holder = holder.with("idempotency-key", "job");
     for (route, query) in
         [(LOCK, ""), ("/v1/semaphores/holder/s", "?permits=1"), ("/v1/elections/leader/e", "")]
     {

@@ -6,6 +6,7 @@ mod locks;
 mod members;
 mod promises;
 mod sessions;
+mod shared_sessions;
 mod takes;
 
 use std::time::{Duration, Instant};

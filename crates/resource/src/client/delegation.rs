@@ -40,6 +40,14 @@ pub async fn is_available<R: Resource>(session: &dyn Session) -> Result<bool, Re
     Ok(state_of(session, Feature::Delegation.name()).await? == Some(KindState::On))
 }
 
+/// Returns `true` if the cluster supports [`Action::Contend`]. It doesn't until its upgrade is finished.
+///
+/// # Errors
+/// Returns an error if the cluster doesn't respond.
+pub async fn can_contend(session: &dyn Session) -> Result<bool, ResourceError> {
+    Ok(state_of(session, Feature::AlreadyHeld.name()).await? == Some(KindState::On))
+}
+
 /// Checks that the cluster supports completing a delegated session's task in a transaction.
 ///
 /// # Errors

@@ -2,6 +2,7 @@
 //! a released variant must never change.
 
 use atomix_protocol::envelope::OpenReply;
+use atomix_protocol::feature::Feature;
 use atomix_protocol::tags::DELEGATION;
 use atomix_protocol::{Index, InstanceId, ResourceId, Sequence, SessionId, codec};
 use bytes::Bytes;
@@ -22,11 +23,25 @@ pub const DONE: u8 = 1;
 const KEPT_BYTES: usize = 255;
 /// The bit that distinguishes a [`wake_address`] from a real instance ID.
 const WAKE: u64 = 1 << 61;
+const HALF: usize = size_of::<Hash>() / 2;
 
 /// Returns a 16-byte hash of a list of byte strings.
 #[must_use]
 pub fn digest(parts: &[&[u8]]) -> [u8; 16] {
     hash(parts)
+}
+
+/// Combines the [terms](Ask::terms) of a request with the key that identifies who sent it, for
+/// [`Action::Contend`]. Each of the two provides half of the result.
+#[must_use]
+pub fn keyed_terms(mut terms: Hash, key: &[u8]) -> Hash {
+    terms[HALF..].copy_from_slice(&hash([key])[HALF..]);
+    terms
+}
+
+/// Splits the result of [`keyed_terms`] into the parts that stand for the parameters and for the key.
+pub(crate) fn parameters_and_key(terms: &Hash) -> (&[u8], &[u8]) {
+    terms.split_at(HALF)
 }
 
 /// Returns the instance ID to which the event that wakes a poll is addressed. No real instance has this ID.
@@ -115,6 +130,11 @@ pub enum Action {
     },
     /// Applies a command that extends the grant with this number, and then renews the grant.
     Extend(Name, u64, Call),
+    /// Like `Ask`, but for a grant that only one of the session's users may have at a time. The terms must
+    /// come from [`keyed_terms`], and only a request with the same key counts as a retry.
+    ///
+    /// This action needs the `(0.2.0 already held)` feature.
+    Contend(Box<Ask>, Poll),
 }
 
 /// Identifies a request within a delegated session. Two requests with the same name count as the same
@@ -220,6 +240,8 @@ pub enum Answer {
     /// The caller already ended its hold on the task in a different way. The value is the code that it sent
     /// then.
     EndedOtherwise(u8),
+    /// A request with another key is waiting for the same grant in this session.
+    AlreadyWaiting,
 }
 
 /// The limit that caused the servers to reject a command of a delegated session.
@@ -284,13 +306,29 @@ impl Command {
     pub(crate) fn path(&self) -> Option<&str> {
         let Command::Act(_, action) = self else { return None };
         match action {
-            Action::Ask(ask, _) => Some(&ask.name.path),
+            Action::Ask(ask, _) | Action::Contend(ask, _) => Some(&ask.name.path),
             Action::Resume(name, ..)
             | Action::Abandon(name, _)
             | Action::Withdraw(name)
             | Action::End { name, .. }
             | Action::Extend(name, ..) => Some(&name.path),
             Action::Renew | Action::Close => None,
+        }
+    }
+
+    /// Returns the request for a grant, if the command makes one.
+    pub(crate) fn ask(&self) -> Option<&Ask> {
+        match self {
+            Command::Act(_, Action::Ask(ask, _) | Action::Contend(ask, _)) => Some(ask),
+            _ => None,
+        }
+    }
+
+    /// Returns the features that must be enabled for the servers to apply the command.
+    pub(crate) fn features(&self) -> &'static [Feature] {
+        match self {
+            Command::Act(_, Action::Contend(..)) => &[Feature::Delegation, Feature::AlreadyHeld],
+            _ => &[Feature::Delegation],
         }
     }
 
@@ -301,9 +339,8 @@ impl Command {
     /// Decodes a command. Rejects a request that would make the session store more than a small amount of
     /// data, because no quota covers that data.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
-        let command = codec::from_bytes(bytes.strip_prefix(&[DELEGATION])?).ok()?;
-        let Command::Act(_, Action::Ask(ask, _)) = &command else { return Some(command) };
-        let Ask { name, cancel, release, .. } = &**ask;
+        let command: Self = codec::from_bytes(bytes.strip_prefix(&[DELEGATION])?).ok()?;
+        let Some(Ask { name, cancel, release, .. }) = command.ask() else { return Some(command) };
         let kept = [name.key.as_ref().map_or(0, String::len), cancel.body.len(), release.body.len()];
         (is_valid_path(&name.path) && kept.iter().all(|bytes| *bytes <= KEPT_BYTES)).then_some(command)
     }
@@ -311,7 +348,7 @@ impl Command {
     /// Returns whether the command only maintains or releases what the session already has. Such commands
     /// have a separate rate limit (A4), so that a client's other traffic can't delay them.
     pub(crate) fn keeps_or_frees(&self) -> bool {
-        !matches!(self, Command::Delegate(_) | Command::Act(_, Action::Ask(..)))
+        !matches!(self, Command::Delegate(_)) && self.ask().is_none()
     }
 }
 
@@ -363,7 +400,7 @@ mod tests {
         let delegate = [&[63, 0][..], &secret, &caller, &[3, 4, 5, 6, 7]].concat();
         assert_eq!(Command::Delegate(terms).encode(), delegate);
         let asked = [1, b'q', 1, 1, 9, 0, 2, 1, 9, 3, 1, 9, 1, 8, 4, 6];
-        let actions: [(_, &[&[u8]]); 8] = [
+        let actions: [(_, &[&[u8]]); 9] = [
             (Action::Renew, &[&[0]]),
             (Action::Close, &[&[1]]),
             (Action::Ask(ask().into(), POLL), &[&[2], NAME, &[0; 16], &asked]),
@@ -372,6 +409,7 @@ mod tests {
             (Action::Withdraw(name()), &[&[5], NAME]),
             (Action::End { name: name(), number: 8, how: 2, call: None }, &[&[6], NAME, &[8, 2, 0]]),
             (Action::Extend(name(), 8, call(1)), &[&[7], NAME, &[8, 1, 1, 9]]),
+            (Action::Contend(ask().into(), POLL), &[&[8], NAME, &[0; 16], &asked]),
         ];
         for (action, parts) in actions {
             let command = Command::Act(KEY, action);
@@ -379,6 +417,7 @@ mod tests {
             assert_eq!(Command::decode(&command.encode()), Some(command));
         }
         assert_eq!(wake_address(3), InstanceId(0x2000_0000_0000_0003));
+        assert_eq!(keyed_terms([7; 16], b"k")[..], [&[7; 8], &digest(&[b"k"])[8..]].concat());
     }
 
     #[test]
@@ -391,7 +430,7 @@ mod tests {
         assert_eq!(renewed.encode(), [&[63, 1, 9, 0, 1, 6], NAME, &[1]].concat());
         let granted = [&[63, 2, 1], NAME, &[2, 3, 1, 4, 1, b'd', 0, 0]].concat();
         assert_eq!(Answer::Granted(promise.into(), None).encode(), granted);
-        let short: [(_, &[u8]); 17] = [
+        let short: [(_, &[u8]); 18] = [
             (Answer::Done, &[0]),
             (Answer::Waiting, &[3]),
             (Answer::Busy, &[4]),
@@ -409,6 +448,7 @@ mod tests {
             (Answer::Lost, &[16]),
             (Answer::Forgotten, &[17]),
             (Answer::EndedOtherwise(1), &[18, 1]),
+            (Answer::AlreadyWaiting, &[19]),
         ];
         for (answer, bytes) in short {
             assert_eq!(answer.encode(), [&[63], bytes].concat());

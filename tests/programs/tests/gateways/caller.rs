@@ -198,15 +198,21 @@ impl Session<'_> {
             SEMAPHORE => ("semaphores/holder", "&permits=2", WHOLE / 2, "permit"),
             _ => ("elections/leader", "", WHOLE, "leadership"),
         };
+        let key = format!("idempotency-key: {}\r\n", self.process.random(0..u64::MAX));
         let reply = loop {
             let wait_ms = [0, 500, 3_000][self.process.random(0..3) as usize];
-            let reply = self
-                .persist(&self.request(format!("PUT /v1/{route}{path}?wait_ms={wait_ms}{query}")))
-                .await?;
+            let mut request = self.request(format!("PUT /v1/{route}{path}?wait_ms={wait_ms}{query}"));
+            request.headers += &key;
+            let reply = self.persist(&request).await?;
             if reply.status == 200 {
                 break reply;
             }
-            assert_eq!(reply.code(), "held", "{reply:?}");
+            if reply.code() != "already-held" {
+                assert_eq!(reply.code(), "held", "{reply:?}");
+            } else if reply.json["grant"].is_u64() {
+                // A late copy of an earlier job's request has acquired the grant.
+                self.release(route, path, reply.json["grant"].clone()).await?;
+            }
             if wait_ms > 0 && self.model.phase() == Phase::Faults && self.one_in(2) {
                 // Other requests pass this one. The caller returns before or after it has lost its place.
                 mark("turn skipped");
@@ -222,19 +228,22 @@ impl Session<'_> {
         sleep(self.millis(if self.model.phase() == Phase::Faults && self.one_in(4) { 6_000 } else { 600 }))
             .await;
         self.end(path);
-        let mut number = reply.json["grant"].clone();
+        self.release(route, path, reply.json["grant"].clone()).await?;
+        self.model.note_success(self.process.name(), path);
+        Ok(())
+    }
+
+    async fn release(&self, route: &str, path: &str, mut number: Value) -> Result<(), Ended> {
         loop {
             let reply =
                 self.persist(&self.request(format!("DELETE /v1/{route}{path}?grant={number}"))).await?;
             if reply.status == 204 {
-                break;
+                return Ok(());
             }
             assert!(reply.code() == "refused" && reply.json["grant"].is_u64(), "{reply:?}");
             mark("late release refused");
             number = reply.json["grant"].clone();
         }
-        self.model.note_success(self.process.name(), path);
-        Ok(())
     }
 
     /// Takes a task, and reports a result.

@@ -23,8 +23,9 @@ def say(*words: object) -> None:
     os.write(1, " ".join(map(str, words)).encode() + b"\n")
 
 
-def call(method: str, url: str, session: str = "") -> tuple[float, Any]:
-    request = Request(url, headers={"Atomix-Session": session}, method=method)
+def call(method: str, url: str, session: str = "", key: str = "") -> tuple[float, Any]:
+    headers = {"Atomix-Session": session, "Idempotency-Key": key or str(uuid.uuid4())}
+    request = Request(url, headers=headers, method=method)
     while True:  # Retries while the lock is held, or while a server is away.
         sent = now()
         try:
@@ -40,10 +41,10 @@ def holding(url: str, path: str) -> Iterator[tuple[str, float]]:
     session = call("POST", f"{url}/v1/sessions")[1]["session"]
     lock = f"{url}/v1/locks/holder/{path}?wait_ms=2000"
     try:
-        sent, grant = first = call("PUT", lock, session)
+        sent, grant = first = call("PUT", lock, session, "job")
         while grant["token"] == first[1]["token"]:
             yield grant["fence"], sent + grant["valid_for_ms"] / 1000
-            sent, grant = call("PUT", lock, session)
+            sent, grant = call("PUT", lock, session, "job")
     finally:
         call("DELETE", f"{url}/v1/sessions/current", session)
 

@@ -141,6 +141,7 @@ function taskList(path, state) {
   /** @type {Poll<{ tasks: Task[], next: string | null }>} */
   const poll = useRoute(at("tasks/list", path), 2000, {
     query: { state, page, limit: PAGE },
+    // `id` comes first, so it keeps a header named `data` from being taken for the task's data.
     raw: ["id", "data"],
   });
   const readAt = Date.now() - (performance.now() - poll.loadedAt);
@@ -149,7 +150,7 @@ function taskList(path, state) {
       ? h(
           "ul.tasks",
           {},
-          tasks.map((task) => taskItem(path, task, readAt)),
+          tasks.map((task) => taskItem(path, { ...task, id: task.id_text }, readAt)),
         )
       : empty("There are no tasks in this state."),
     buttons(next),

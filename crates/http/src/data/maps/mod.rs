@@ -1,5 +1,6 @@
 //! Routes for individual map entries.
 
+mod batches;
 mod ranges;
 mod spelling;
 

@@ -7,11 +7,14 @@ use atomix::resource::encoding::Any;
 use atomix::{MapChange, MapStream};
 use axum::http::StatusCode;
 use axum::response::Response;
+use futures_util::future::Either;
 use futures_util::stream::unfold;
 use serde::{Deserialize, Serialize};
+use serde_json::json;
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::routes;
 
+use super::batches::Batches;
 use super::spelling::{hint, with_comment};
 use super::{Map, fenced, key_of, problem};
 use crate::callers::Caller;
@@ -225,6 +228,8 @@ struct Watch {
     json_key: Option<bool>,
     /// Watches only the string keys that start with this prefix.
     prefix: Option<String>,
+    /// Sends a `settled` event whenever the stream pauses, and the changes so far are whole transactions.
+    batches: Option<bool>,
 }
 
 #[derive(Serialize)]
@@ -279,9 +284,16 @@ async fn watch_map(
                 return Err(Problem::malformed("`key` and `prefix` can't be used together"));
             }
         };
-        Ok(unfold(changes, |mut changes: MapStream<Any, Any>| async move {
-            Some((changes.next().await.map_err(Problem::from).and_then(event_of), changes))
-        }))
+        Ok(if watch.batches == Some(true) {
+            Either::Left(unfold(Batches::new(&map, changes), |mut batches: Batches| async move {
+                let settled = || Event::new("settled", &json!({}));
+                Some((batches.next().await.and_then(|change| change.map_or_else(settled, event_of)), batches))
+            }))
+        } else {
+            Either::Right(unfold(changes, |mut changes: MapStream<Any, Any>| async move {
+                Some((changes.next().await.map_err(Problem::from).and_then(event_of), changes))
+            }))
+        })
     };
     let response = events::stream(
         caller.clone(),

@@ -109,8 +109,8 @@ fn done(report: &Report, keyed: Option<&KeyedRequest>) -> Response {
     let read = match keyed.and_then(KeyedRequest::finding) {
         // If this is a retry, return the read results that are stored in the idempotency record. The retry's
         // own reads ran after the original writes, so their results may differ.
-        Some(Finding::Replayed(note)) => serde_json::from_slice(&note).ok(),
-        _ => RawValue::from_string(list(&report.reads).to_string()).ok(),
+        Some(Finding::Replayed(note)) => crate::json::reads::from_note(&note),
+        _ => serde_json::value::to_raw_value(&Data(list(&report.reads))).ok(),
     };
     let version = report.version.map(|version| version.0);
     Json(TransactionResult { done: true, version, read, then: Data(list(&report.effects)) }).into_response()
@@ -194,7 +194,7 @@ impl<'a> Run<'a> {
         if let Some(keyed) = self.keyed {
             // Store the read results in the idempotency record. A replay can skip this, because it returns
             // the results that the original request stored.
-            keyed.set_note(if is_replay() { Bytes::new() } else { list(reads).to_string().into() });
+            keyed.set_note(if is_replay() { Bytes::new() } else { crate::json::reads::to_note(list(reads)) });
         }
     }
 }

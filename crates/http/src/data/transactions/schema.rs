@@ -63,11 +63,10 @@ fn field(operation: &str, name: &str) -> ObjectBuilder {
             .description(Some("An integer, written as a number or a string."))
     };
     match name {
-        "token" if operation.starts_with("tasks") => integer().description(Some(
-            "The `token_text` that you received with the task. Avoid `token`, which JavaScript may \
-             round.",
-        )),
-        "id" => integer().description(Some("The task's `id_text`. Avoid `id`, which JavaScript may round.")),
+        "token" if operation.starts_with("tasks") => {
+            integer().description(Some("The `token` that you received with the task."))
+        }
+        "id" => integer().description(Some("The task's ID, as a number or a string.")),
         "version" | "token" | "priority" => integer(),
         "value" if operation.starts_with("long") => integer(),
         "ttl" | "delay" => {

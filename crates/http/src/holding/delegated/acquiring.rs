@@ -7,7 +7,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use atomix::resource::LocalTime;
-use atomix::resource::delegation::{self, Action, Answer, Ask, Poll, Promise, Shortage, Wakes, open_error};
+use atomix::resource::delegation::{
+    self, Action, Answer, Poll, Promise, Shortage, Wakes, keyed_terms, open_error,
+};
 use atomix::resource::encoding::decode_value;
 use atomix::resource::grant::Wait;
 use atomix::{DistributedSemaphore, ResourceError, Sharing};
@@ -28,10 +30,13 @@ const ROUND: Duration = Duration::from_secs(10);
 impl SessionRequest {
     /// Acquires the lock, task or other grant that `wanted` describes. Returns `None` if it didn't become
     /// available in time.
+    ///
+    /// If there is a `key`, only a request with the same key can share the grant or the wait with this one.
     pub(in crate::holding) async fn acquire(
         &self,
         path: &str,
         wanted: &Wanted,
+        key: Option<&str>,
         wait_ms: Option<u64>,
     ) -> Result<Option<Grant>> {
         let shared = &self.caller.shared;
@@ -51,7 +56,7 @@ impl SessionRequest {
         let number = shared.sessions.next_poll.fetch_add(1, Ordering::Relaxed);
         let name = kinds::name(wanted.kind(), path, wanted.key());
         let wakes = Wakes::new(contact.session.clone(), self.id.key, name, number);
-        let polling = Polling { contact: &contact, path, wanted, number, wakes: &wakes, wait };
+        let polling = Polling { contact: &contact, path, wanted, key, number, wakes: &wakes, wait };
         let mut is_stopping = shared.is_stopping.subscribe();
         let grant = tokio::select! {
             biased;
@@ -64,7 +69,9 @@ impl SessionRequest {
         // After most errors, the session may still be queued for the grant, or even hold it, without the
         // caller knowing. In that case, drop `wakes` without calling `end`, which tells the cluster to
         // abandon the poll.
-        let is_final = |problem: &Problem| matches!(problem.code, Code::SessionEnded | Code::Forbidden);
+        let is_final = |problem: &Problem| {
+            matches!(problem.code, Code::SessionEnded | Code::Forbidden | Code::AlreadyHeld)
+        };
         if grant.as_ref().err().is_none_or(is_final) {
             wakes.end();
         }
@@ -77,6 +84,7 @@ struct Polling<'a> {
     contact: &'a Contact<'a>,
     path: &'a str,
     wanted: &'a Wanted,
+    key: Option<&'a str>,
     number: u64,
     wakes: &'a Wakes,
     wait: Duration,
@@ -129,21 +137,27 @@ impl Polling<'_> {
 
     async fn ask(&self, poll: Poll) -> Result<(Request, Reply)> {
         let wait = if poll.wait_ms == 0 { Wait::No } else { Wait::Forever };
-        let request = Request::of(self.path, self.wanted, wait)?;
-        let reply = self.send(&request, poll).await?;
+        let (request, reply) = self.send(Request::of(self.path, self.wanted, wait)?, poll).await?;
         if let Answer::NotOpened(refusal) = &reply.answer
             && let ResourceError::WrongKind { found, .. } = open_error(refusal.clone(), "", "")
             && let Some(legacy) = Request::legacy(self.path, self.wanted, wait, &found)
         {
-            let reply = self.send(&legacy, poll).await?;
-            return Ok((legacy, reply));
+            return self.send(legacy, poll).await;
         }
         Ok((request, reply))
     }
 
-    async fn send(&self, request: &Request, poll: Poll) -> Result<Reply> {
-        let ask = Ask { max_holdings: self.max_grants() as u64, ..request.ask.clone() };
-        self.contact.send(self.path, Action::Ask(ask.into(), poll)).await
+    /// Sends a request. Returns it with the terms that the cluster has recorded, along with the reply.
+    async fn send(&self, mut request: Request, poll: Poll) -> Result<(Request, Reply)> {
+        request.ask.max_holdings = self.max_grants() as u64;
+        let action = match self.key {
+            Some(key) if self.contact.client.can_contend().await? => {
+                request.ask.terms = keyed_terms(request.ask.terms, key.as_bytes());
+                Action::Contend(request.ask.clone().into(), poll)
+            }
+            _ => Action::Ask(request.ask.clone().into(), poll),
+        };
+        Ok((request, self.contact.send(self.path, action).await?))
     }
 
     fn max_grants(&self) -> usize {
@@ -155,6 +169,8 @@ impl Polling<'_> {
             Answer::NotOpened(reply) => open_error(reply, request.resource_kind, self.path).into(),
             Answer::Deleted => ResourceError::Deleted.into(),
             Answer::OtherTerms => refusals::other_terms(self.path),
+            Answer::StillHeld(number) => refusals::already_held(Some(number), self.path),
+            Answer::AlreadyWaiting => refusals::already_held(None, self.path),
             Answer::KeyUsed => refusals::key_used(),
             Answer::Full(Shortage::Bytes) => Problem::new(
                 Code::Limit,

@@ -17,6 +17,7 @@ use atomix::resource::{Bytes, Operation, Resource};
 use atomix::{FencingToken, ResourceError};
 
 use crate::holding::grant::{Ending, Grant, Kind, Wanted};
+use crate::json::TaskNumber;
 use crate::problem::{Code, Problem, Result};
 
 /// The decoder ID that gateways send to the queue when they report that they can't decode a task.
@@ -191,7 +192,7 @@ pub(super) fn describe(kind: Kind, promise: &Promise) -> Result<Grant> {
         grant.attempt = Some(attempt);
         if kind == Kind::Task {
             let headers = Some(BTreeMap::from_iter(extras.headers)).filter(|headers| !headers.is_empty());
-            let (task, is_last_attempt) = (Some(id.0), Some(is_last));
+            let (task, is_last_attempt) = (Some(TaskNumber(id.0)), Some(is_last));
             let task_text = Some(id.0.to_string());
             grant = Grant { task, task_text, is_last_attempt, key, group: extras.group, headers, ..grant };
         }

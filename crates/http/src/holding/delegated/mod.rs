@@ -39,7 +39,9 @@ pub(super) async fn open(caller: &Caller, connection: Connection) -> Result<Open
     let (sessions, identity) = (&caller.shared.sessions, caller.identity());
     // Connect the client that will carry this session's requests first. Otherwise, a caller at its session
     // limit could open this session but never be able to use it.
-    caller.holding_client().await?;
+    let holding_client = caller.holding_client().await?;
+    // Look this up now, so that the session's first request for a lock doesn't have to.
+    holding_client.can_contend().await?;
     let id = Id::make(cluster.id(), *ttl)?;
     let Id { key, .. } = Id::read(&id, &identity).expect("a newly created session ID should be valid");
     let max = caller.shared.limits.sessions;
@@ -165,7 +167,7 @@ impl SessionRequest {
     /// Cancels a request that is still waiting.
     pub(super) async fn withdraw(&self, kind: Kind, path: &str) -> Result<(), Rejection> {
         match self.send(path, Action::Withdraw(kinds::name(kind, path, None))).await? {
-            Answer::StillHeld(number) => Err(refusals::held(number, path)),
+            Answer::StillHeld(number) => Err(refusals::held(number, path).into()),
             _ => Ok(()),
         }
     }
@@ -185,7 +187,7 @@ impl SessionRequest {
             Answer::Done => return Ok(()),
             Answer::Lost | Answer::Forgotten if is_release => return Ok(()),
             Answer::Forgotten => return Err(refusals::forgotten(number)),
-            Answer::StillHeld(newest) => return Err(refusals::renumbered(newest, path)),
+            Answer::StillHeld(newest) => refusals::renumbered(newest, path),
             Answer::Lost => refusals::lost(number),
             Answer::NoSuchGrant => refusals::no_such_grant(number, path),
             Answer::EndedOtherwise(how) => {

@@ -32,7 +32,7 @@ impl Registry {
         };
         match action {
             Action::Renew => may_go_on(),
-            Action::Ask(ask, _) => {
+            Action::Ask(ask, _) | Action::Contend(ask, _) => {
                 let kind = self.kinds.get(ask.resource_kind.as_str());
                 may(kind.map_or(Right::Write, |kind| kind.right), &ask.name.path) && may_go_on()
             }
@@ -45,13 +45,14 @@ impl Registry {
         }
     }
 
-    /// Returns the feature versions that a command needs. They cover the delegation feature itself, and every
+    /// Returns the feature versions that a command needs. They cover its own features, and every
     /// operation that the session may apply for this command, now or later.
     pub(crate) fn levels_of_delegation(&self, command: &Command) -> Vec<KindLevel> {
-        let mut levels = vec![KindLevel { kind: Feature::Delegation.name().into(), level: 1 }];
+        let enabled = |feature: &Feature| KindLevel { kind: feature.name().into(), level: 1 };
+        let mut levels = Vec::from_iter(command.features().iter().map(enabled));
         let level = |kind: &str, call: &Call| KindLevel { kind: kind.into(), level: call.number };
         match command {
-            Command::Act(_, Action::Ask(ask, _)) => {
+            Command::Act(_, Action::Ask(ask, _) | Action::Contend(ask, _)) => {
                 let calls = [&ask.request, &ask.cancel, &ask.release].into_iter().chain(&ask.repeat);
                 levels.extend(calls.map(|call| level(&ask.resource_kind, call)));
             }
@@ -70,7 +71,7 @@ impl Registry {
             |kind: Option<&Kind>, call: &Call| kind.map(|kind| (kind.growth)(call.number, &call.body));
         match command {
             Command::Delegate(_) => Growth::Reads,
-            Command::Act(key, Action::Ask(ask, _)) => {
+            Command::Act(key, Action::Ask(ask, _) | Action::Contend(ask, _)) => {
                 let session = self.state.delegations.get(key.session);
                 let call = match session.and_then(|session| session.find(&ask.name)) {
                     Some(_) => ask.repeat.as_ref(),
@@ -106,7 +107,7 @@ impl Registry {
     /// If a command would open a resource, returns the delegated session and the open request. They are
     /// needed to enforce the caller's limits.
     pub(crate) fn opening_by_delegation(&self, command: &Command) -> Option<(SessionId, OpenResource)> {
-        let Command::Act(key, Action::Ask(ask, _)) = command else { return None };
+        let (Command::Act(key, _), Some(ask)) = (command, command.ask()) else { return None };
         let is_repeated =
             self.state.delegations.get(key.session).is_some_and(|it| it.find(&ask.name).is_some());
         (!is_repeated).then(|| (key.session, ask.opening()))

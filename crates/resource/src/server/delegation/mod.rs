@@ -41,6 +41,12 @@ use crate::wire::revocation::noticed_instance;
 const SWEEPS_PER_ENTRY: usize = 128;
 
 impl Registry {
+    /// Returns whether the features that a command needs are enabled. If they aren't, the command must be
+    /// treated as malformed, because that is what servers without those features do.
+    pub(crate) fn offers_delegation(&self, cx: &EntryContext<'_>, command: &Command) -> bool {
+        command.features().iter().all(|feature| self.is_on(cx, *feature))
+    }
+
     pub(crate) fn apply_delegation(
         &mut self,
         cx: &mut EntryContext<'_>,

@@ -112,7 +112,7 @@ impl StateMachine for Registry {
             Request::Keyed(open) if self.is_on(cx, Feature::Receipts) && is_valid_path(&open.path) => {
                 self.apply_keyed(cx, session, &open)
             }
-            Request::Delegation(command) if self.is_on(cx, Feature::Delegation) => {
+            Request::Delegation(command) if self.offers_delegation(cx, &command) => {
                 self.apply_delegation(cx, session, *command).encode()
             }
             // If the feature for one of these requests isn't enabled, treat it as an ordinary open request.

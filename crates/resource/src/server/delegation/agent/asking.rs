@@ -13,7 +13,7 @@ use bytes::Bytes;
 use super::{Agent, CHANGE, REQUESTING};
 use crate::server::delegation::session::{Asked, Holding, PollId, Promised, Stage};
 use crate::state::delegation::{Held, Standing};
-use crate::wire::delegation::{Answer, Ask, Call, Name, Poll, Shortage};
+use crate::wire::delegation::{Answer, Ask, Call, Name, Poll, Shortage, parameters_and_key};
 use crate::wire::receipts::Hash;
 
 /// The maximum total size of the grants in the response to a renewal, in bytes.
@@ -69,6 +69,35 @@ impl Agent<'_, '_> {
             self.session.note_empty(&name);
         }
         answer
+    }
+
+    /// Like [`Agent::ask`], but rejects the request if a request with another key holds the grant or is
+    /// waiting for it (L31).
+    pub(super) fn contend(&mut self, ask: Ask, gateway: SessionId, poll: Poll) -> Answer {
+        let Some(instance) = self.find(&ask.name) else { return self.ask(ask, gateway, poll) };
+        let holding = &self.session.holdings[&instance];
+        let (parameters, key) = parameters_and_key(&ask.terms);
+        let (earlier_parameters, earlier_key) = parameters_and_key(&holding.terms);
+        if key != earlier_key {
+            match &holding.stage {
+                Stage::Promised(promised) => return Answer::StillHeld(promised.number),
+                Stage::Asked(asked) if self.is_polled(asked) => return Answer::AlreadyWaiting,
+                // The earlier wait is over, so this request takes its place in line. If a gateway still
+                // resumes an earlier poll, the terms no longer match, and that poll ends without the grant.
+                Stage::Asked(_) if parameters == earlier_parameters => {
+                    self.session.holdings.entry(instance).and_modify(|holding| holding.terms = ask.terms);
+                }
+                Stage::Asked(_) => {}
+            }
+        }
+        self.ask(ask, gateway, poll)
+    }
+
+    /// Returns whether a gateway that is still running may be waiting for this request.
+    fn is_polled(&self, asked: &Asked) -> bool {
+        asked.polls.iter().any(|(PollId(gateway, _), until)| {
+            self.cx.time() < until.plus(self.linger()) && self.cx.timeout_of(*gateway).is_some()
+        })
     }
 
     pub(super) fn resume(&mut self, name: &Name, terms: Hash, gateway: SessionId, poll: Poll) -> Answer {

@@ -57,6 +57,7 @@ impl Agent<'_, '_> {
             }
             Action::Renew => Answer::Renewed(self.renew()),
             Action::Ask(ask, poll) => self.ask(*ask, gateway, poll),
+            Action::Contend(ask, poll) => self.contend(*ask, gateway, poll),
             Action::Resume(name, terms, poll) => self.resume(&name, terms, gateway, poll),
             Action::Abandon(name, poll) => self.abandon(&name, gateway, poll),
             Action::Withdraw(name) => self.withdraw(&name),
