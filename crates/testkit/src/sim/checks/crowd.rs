@@ -81,12 +81,14 @@ impl World {
         let Some(leader) = self.leader().filter(|leader| self.others_decide(&[*leader])) else {
             return Ok(());
         };
+        let voters = self.running_voters();
         self.crash(leader, CrashKind::Process, random.chance(0.5), random);
         self.expect_leader("after the crowd's leader failed")?;
         let term = self.latest_term();
-        // If the election takes longer than a client waits, the client searches for the leader, and may give up
-        // spare connections along the way. The winner can't announce itself to such a client.
-        let reached = clients.into_iter().filter(|client| self.has_spare_to_leader(*client));
+        // If the election takes longer than a client waits, the client searches for the leader. It must keep
+        // its spare connections meanwhile, so that the winner can still announce itself.
+        let had_spares = self.leader().is_some_and(|winner| winner != leader && voters.contains(&winner));
+        let reached = clients.into_iter().filter(|_| had_spares);
         let before: Vec<_> = reached.map(|client| (client, self.validity(client))).collect();
         let late = |world: &World| {
             let (client, _) = before.iter().find(|(client, until)| world.validity(*client) <= *until)?;
@@ -129,12 +131,6 @@ impl World {
     fn running_voters(&self) -> Vec<Node> {
         let is_voter = |server| self.member(server).is_some_and(|member| member.kind == MemberKind::Voter);
         self.servers_that(|server| server.raft().is_some() && is_voter(server.number))
-    }
-
-    fn has_spare_to_leader(&self, client: usize) -> bool {
-        let spares = self.clients[client].session.spares.iter();
-        let mut ends = spares.filter_map(|link| self.network.stands(self.servers.len() + client, *link));
-        ends.any(|(server, _)| Some(server) == self.leader())
     }
 
     fn is_connected(&self, client: usize, server: Node) -> bool {

@@ -14,7 +14,7 @@ use atomix_protocol::{Address, LocalTime, ServerId};
 
 use super::{SHORT_OF_FILES, Spare, Voter};
 use crate::client::core::connection::LinkRole;
-use crate::client::core::link::Link;
+use crate::client::core::link::{Link, LinkStage};
 use crate::client::core::timeouts::OWN_DELAY;
 use crate::client::core::{Core, Output};
 
@@ -139,6 +139,19 @@ impl Core {
         if announcement.term <= self.spares.term {
             return;
         }
+        let voter = &mut self.spares.voters[position];
+        if let Some(main) = &mut self.link
+            && main.server == Some(voter.id)
+            && main.stage == LinkStage::Binding
+            && main.relays == 0
+        {
+            // The search has already sent `Attach` to the winner, and a second one on the spare could
+            // overtake it. If the server rejected it just before winning, the main connection becomes the
+            // spare, and the server announces itself there.
+            main.give_up = main.give_up.max(now + self.router.attempt_timeout());
+            self.outputs.extend(mem::take(&mut voter.spare).link().map(|link| Output::Close(link.id)));
+            return;
+        }
         self.spares.term = announcement.term;
         let Some(leader) = self.spares.voters[position].spare.link().map(|link| link.to.clone()) else {
             return;
@@ -182,30 +195,39 @@ impl Core {
         }
     }
 
-    /// Closes any spare connection that leads to the same server as the main connection.
+    /// Closes the connections that the main connection makes unnecessary.
+    ///
+    /// A working spare to the same server remains open until the session is attached. During an election, the
+    /// attempt may still time out or turn into a relay, and the server must be able to announce its victory.
     ///
     /// If the session is attached to the main connection, this also stops waiting for a new leader and closes
     /// the connection to an unresponsive former leader.
     pub(in crate::client::core) fn close_needless_spare(&mut self) {
-        if self.bound_link().is_some() {
+        let is_attached = self.bound_link().is_some();
+        if is_attached {
             self.spares.wait = None;
             self.close_silent_link();
         }
         let Some(main) = &self.link else { return };
-        for voter in self.spares.voters.iter_mut().filter(|voter| main.server == Some(voter.id)) {
+        let is_needless =
+            |voter: &&mut Voter| main.server == Some(voter.id) && (is_attached || !voter.is_ready());
+        for voter in self.spares.voters.iter_mut().filter(is_needless) {
             self.outputs.extend(mem::take(&mut voter.spare).link().map(|link| Output::Close(link.id)));
         }
     }
 
     /// Stops using the main connection because its server isn't the leader, and schedules the next dial for
-    /// `next`. If possible, the connection becomes the spare to that server instead of being closed.
+    /// `next`. If possible, the connection becomes the spare to that server instead of being closed. It
+    /// replaces an older spare, which may have died unnoticed.
     pub(in crate::client::core) fn leave_follower(&mut self, now: LocalTime, next: LocalTime) {
         let Some(link) = &self.link else { return };
         let has_handshake = link.hello.is_some();
         let may_stay = has_handshake && link.relays == 0 && self.spares.open_files <= SHORT_OF_FILES;
-        let voter = self.spares.voters.iter_mut().find(|voter| {
-            link.server == Some(voter.id) && link.to == voter.address && voter.spare.link().is_none()
-        });
+        let voter = self
+            .spares
+            .voters
+            .iter_mut()
+            .find(|voter| link.server == Some(voter.id) && link.to == voter.address);
         let Some(voter) = voter.filter(|_| may_stay) else {
             return self.leave_until(now, LinkRole::Main, next);
         };
@@ -215,7 +237,8 @@ impl Core {
         if !self.spares.is_invited {
             self.outputs.push(Output::Send(link.id, spares::mark()));
         }
-        voter.spare = Spare::Ready(link.as_spare(now));
+        let older = mem::replace(&mut voter.spare, Spare::Ready(link.as_spare(now)));
+        self.outputs.extend(older.link().map(|link| Output::Close(link.id)));
         self.main_link_gone(now, next);
     }
 }

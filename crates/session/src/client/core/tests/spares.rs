@@ -379,3 +379,47 @@ fn s18_a_leader_that_confirms_late_and_then_freezes_is_left_within_half_the_time
         );
     }
 }
+
+impl Rig {
+    /// Creates a session whose wait for an announcement has passed, and that has asked the successor to
+    /// attach it. Returns the spare and the new connection.
+    fn in_long_election() -> (Self, LinkId, LinkId) {
+        let (mut rig, spare) = Rig::with_spare(64);
+        rig.kill_leader();
+        let (dialed, ..) = rig.search();
+        rig.greet_as_successor(dialed);
+        assert!(!rig.drain().contains(&Output::Close(spare)), "the search closes the spare");
+        (rig, spare, dialed)
+    }
+}
+
+#[test]
+fn s18_a_spare_outlasts_a_search_during_a_long_election() {
+    let (mut rig, spare, dialed) = Rig::in_long_election();
+    // A candidate doesn't respond until the election is over.
+    let mut outputs = Vec::new();
+    while !outputs.contains(&Output::Close(dialed)) {
+        rig.pass();
+        outputs.extend(rig.drain());
+    }
+    assert!(!outputs.contains(&Output::Close(spare)));
+    assert!(rig.follows(spare, TERM + 1));
+}
+
+#[test]
+fn s18_a_search_leaves_one_connection_to_each_voter() {
+    for response in [attached(), ClientResponse::NotLeader { leader: None, term: Term(TERM) }] {
+        let (mut rig, spare, dialed) = Rig::in_long_election();
+        rig.respond(dialed, response);
+        let outputs = rig.drain();
+        assert!(outputs.contains(&Output::Close(spare)) && !outputs.contains(&Output::Close(dialed)));
+    }
+}
+
+#[test]
+fn s18_a_client_asks_the_winner_on_one_connection_at_a_time() {
+    let (mut rig, spare, dialed) = Rig::in_long_election();
+    assert!(!rig.follows(spare, TERM + 1), "two requests to attach can overtake each other");
+    rig.respond(dialed, ClientResponse::NotLeader { leader: None, term: Term(TERM + 1) });
+    assert!(rig.follows(dialed, TERM + 1));
+}
