@@ -15,7 +15,7 @@ use atomix_session::table::Table;
 use bytes::Bytes;
 
 use super::held::Waiters;
-use super::{Leader, expulsions, readers};
+use super::{Leader, expulsions, hidden_events, readers};
 use crate::node::Node;
 
 impl Leader {
@@ -98,7 +98,8 @@ impl Leader {
             self.event_bytes += parcel.bodies.len();
             node.stats.events_sent += 1;
             node.stats.events_resent += u64::from(parcel.again);
-            node.respond(id, ClientResponse::Event(parcel.header, parcel.bodies));
+            let (header, bodies) = hidden_events::blank(node, id, parcel.header, parcel.bodies);
+            node.respond(id, ClientResponse::Event(header, bodies));
         }
     }
 

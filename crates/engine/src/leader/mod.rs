@@ -16,6 +16,7 @@ mod events;
 mod expulsions;
 mod extra_round;
 mod held;
+mod hidden_events;
 mod housekeeping;
 mod invitations;
 mod levels;

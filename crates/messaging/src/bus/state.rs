@@ -4,7 +4,7 @@
 //!
 //! A client accepts a connection only if the caller knows the random identity in its place. The servers show
 //! the places only to clients that have `write` permission, and disconnect a client that loses this
-//! permission while it has a place (A9).
+//! permission while it has a place. They hide the events from a watcher that loses it (A9).
 
 use std::ops::Bound;
 

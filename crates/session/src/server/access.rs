@@ -53,6 +53,12 @@ pub trait Access {
     fn only_reads(&self, _client: &str, _scope: Scope<'_>) -> bool {
         false
     }
+
+    /// Returns `true` if a client may keep an instance open, but may not see its events. The client then
+    /// receives an empty event in place of each one.
+    fn hides_events(&self, _client: &str, _instance: InstanceId) -> bool {
+        false
+    }
 }
 
 /// The set of resources that [`Access::only_reads`] checks.

@@ -310,6 +310,17 @@ impl Access for Registry {
         codec::from_bytes(reply) == Ok(OpenReply::BadConfiguration)
     }
 
+    // Implements A9 of protocol/access.md.
+    fn hides_events(&self, client: &str, instance: InstanceId) -> bool {
+        let resource = self.state.instances.get(&instance).map(|instance| instance.resource);
+        let Some(slot) = resource.and_then(|resource| self.state.resources.get(&resource)) else {
+            return false;
+        };
+        let is_hidden =
+            |kind: &Kind| kind.only_for_readers.is_some() && !self.may(client, kind.right, &slot.path);
+        self.kinds.get(slot.kind).is_some_and(is_hidden)
+    }
+
     // Implements A5 of protocol/access.md.
     fn only_reads(&self, client: &str, scope: Scope<'_>) -> bool {
         match scope {

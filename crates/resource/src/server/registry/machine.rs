@@ -271,7 +271,7 @@ pub(crate) struct Kind {
     pub(crate) right: Right,
     for_readers: &'static [u16],
     /// The only operations that read permission allows, if the type hides its state from readers.
-    only_for_readers: Option<&'static [u16]>,
+    pub(crate) only_for_readers: Option<&'static [u16]>,
     in_transactions: &'static [u16],
     pub(crate) checks_first: &'static [u16],
     /// The numbers and names of the type's commands and queries.
