@@ -174,7 +174,7 @@ async fn main() -> anyhow::Result<()> {
     }
     replicas[0].atomix().long("/visits").await?.increment_and_get().await?;
 
-    let client = Atomix::builder().recover().transport(Arc::new(UnixTransport)).connect(&sockets).await?;
+    let client = Atomix::builder().transport(Arc::new(UnixTransport)).connect(&sockets).await?;
     assert_eq!(client.long("/visits").await?.get().await?, 1);
     println!("a client has read what the first replica wrote");
 

@@ -26,7 +26,6 @@ impl Rig {
         let network = MemoryNetwork::new();
         let server = Server::start(&network, "server", Script::Echo).await;
         let mut options = paused_options();
-        options.recover = true;
         let client = Client::connect(options, Arc::new(network)).await.expect("connected");
         Rig { server, client }
     }

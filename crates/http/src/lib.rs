@@ -7,7 +7,7 @@
 //! use atomix_http::Gateway;
 //!
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-//! let atomix = Atomix::builder().recover().connect("127.0.0.1:8701").await?;
+//! let atomix = Atomix::connect("127.0.0.1:8701").await?;
 //! let gateway = Gateway::builder(&atomix).host("shop.example.org").build();
 //! let service = axum::Router::new().nest_service("/atomix", gateway.router());
 //! axum::serve(tokio::net::TcpListener::bind("127.0.0.1:8080").await?, service).await?;

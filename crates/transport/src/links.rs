@@ -381,6 +381,11 @@ impl Links {
         }
     }
 
+    /// Stops accepting connections, and keeps the existing ones.
+    pub fn stop_listening(&mut self) {
+        self.listening = None;
+    }
+
     /// Stops listening, and closes all connections after sending their queued frames.
     pub async fn close_all(&mut self) {
         self.listening = None;

@@ -171,8 +171,8 @@ pub fn deploy_with_timeout(
     world.processes(PROGRAMS, async move |process| {
         let client = match (recovers, waits) {
             (true, true) => process.client().wait_for_recovery(),
-            (true, false) => process.client().recover(),
-            (false, _) => process.client(),
+            (true, false) => process.client(),
+            (false, _) => process.client().end_with_session(),
         };
         program(process, client.session_timeout(timeout).connect(process.servers()).await?).await
     });
@@ -189,7 +189,8 @@ fn embed(
     let program = Rc::new(program);
     world.replicas(PROGRAMS, async move |process| {
         let builder = settings(process.replica());
-        let replica = if recovers { builder.recover() } else { builder }.bootstrap(process.servers()).await;
+        let replica =
+            if recovers { builder } else { builder.end_with_session() }.bootstrap(process.servers()).await;
         let replica = replica.unwrap_or_else(|error| panic!("the server can't start: {error}"));
         let work = async {
             replica.ready().await?;

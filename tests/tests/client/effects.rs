@@ -132,7 +132,7 @@ async fn a_remote_task_that_began_may_have_run() {
     let cluster = Cluster::dev(1).await.expect("the cluster starts");
     let group = cluster.client().await.expect("connected").group::<()>("/workers").await.expect("it opens");
     let id = group.join().await.expect("joined").id().to_owned();
-    let member = group.view().await.expect("a view").get(&id).expect("a member");
+    let member = group.view().await.expect("a view").get(&id).expect("the view works").expect("a member");
     let (began, mut has_begun) = tokio::sync::mpsc::unbounded_channel();
     let serving = tokio::spawn(group.serve(Tasks::new().on(move |Charge| {
         began.send(()).expect("the test waits");

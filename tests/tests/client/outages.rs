@@ -38,7 +38,7 @@ fn now() -> u128 {
 /// network is cut.
 async fn serve(servers: &str) {
     let cable = Cable::new(Arc::new(TcpTransport::default()));
-    let builder = Atomix::builder().transport(Arc::new(cable.clone())).recover();
+    let builder = Atomix::builder().transport(Arc::new(cable.clone()));
     let client = builder.session_timeout(Duration::from_secs(1)).connect(servers.split(',')).await;
     let client = client.expect("connected");
     let written = client.map("/written").await.expect("opens");
@@ -265,7 +265,7 @@ async fn a_service_goes_through_outages() {
 /// Waits until the service is a member, and the only one.
 async fn is_member(members: &Members<()>) {
     let lives = |member: &GroupMember| member.id() == SERVICE && member.status() == Status::Alive;
-    while !matches!(&members.all()[..], [member] if lives(member)) {
+    while !matches!(members.all().as_deref(), Ok([member]) if lives(member)) {
         sleep(PAUSE).await;
     }
 }
@@ -323,8 +323,7 @@ async fn many_clients_recover() {
     let timeout = Duration::from_secs(2);
     let mut clients = Vec::new();
     for _ in 0..count {
-        let builder =
-            cluster.client_builder().transport(Arc::new(cable.clone())).recover().session_timeout(timeout);
+        let builder = cluster.client_builder().transport(Arc::new(cable.clone())).session_timeout(timeout);
         clients.push(builder.connect(cluster.addresses()).await.expect("connected"));
     }
     let first = sessions(&clients, &[]).await;

@@ -28,7 +28,7 @@ async fn connected_after(client: &Atomix, before: Option<SessionId>) -> SessionI
 async fn handles_go_on_after_the_network_was_gone() {
     let cluster = Cluster::dev(3).await.expect("the cluster starts");
     let cable = Cable::new(cluster.transport());
-    let builder = cluster.client_builder().transport(Arc::new(cable.clone())).recover();
+    let builder = cluster.client_builder().transport(Arc::new(cable.clone()));
     let client = builder.session_timeout(Duration::from_secs(1)).connect(cluster.addresses()).await;
     let client = client.expect("connected");
     let first = connected_after(&client, None).await;

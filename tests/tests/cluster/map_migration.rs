@@ -34,7 +34,7 @@ async fn write(place: Arc<RwLock<Numbers>>, key: u64, last: Arc<AtomicU64>) {
 async fn no_write_is_lost_when_a_map_of_the_first_release_moves() {
     let mut cluster = Cluster::dev(3).await.expect("the cluster starts");
     let cable = Cable::new(cluster.transport()).with_latency(Duration::from_millis(1));
-    let client = cluster.client_builder().transport(Arc::new(cable)).recover();
+    let client = cluster.client_builder().transport(Arc::new(cable));
     let client = client.connect(cluster.addresses()).await.expect("connected");
     let session = client.session().await.expect("open");
     let old = Handle::<MapState>::open(&session, "/old", &(), Sharing::Shared).await.expect("created");

@@ -30,7 +30,8 @@ async fn clients_that_have_seen_more_learn_it_and_no_lock_has_two_holders() {
         .data_dir(folder.path())
         .configure(|_, server| server.segment_bytes(1 << 20).longest_session_timeout(Duration::from_secs(5)));
     let mut cluster = builder.await.expect("the cluster starts");
-    let old = cluster.client().await.expect("connected");
+    let old =
+        cluster.client_builder().end_with_session().connect(cluster.addresses()).await.expect("connected");
     let map: DistributedMap<String, u32> = old.map("/map").await.expect("opens");
     let mut changes = map.watch().await.expect("watches");
     map.put("first", &1).await.expect("done");

@@ -24,7 +24,7 @@ const PAUSE: Duration = Duration::from_millis(10);
 /// to cut its network, and when to stop.
 async fn serve(name: &str, servers: &str) {
     let cable = Cable::new(Arc::new(TcpTransport::default())).only_to(servers.split(','));
-    let builder = Atomix::builder().transport(Arc::new(cable.clone())).recover();
+    let builder = Atomix::builder().transport(Arc::new(cable.clone()));
     let client = builder.session_timeout(Duration::from_secs(1)).connect(servers.split(',')).await;
     let client = client.expect("connected");
     let bus = client.bus("/requests").await.expect("opens");
@@ -56,7 +56,7 @@ async fn serve(name: &str, servers: &str) {
     let mut asked = JoinSet::new();
     let mut number = 0;
     while !stops.load(Ordering::Relaxed) {
-        for peer in peers.all().iter().filter(|peer| peer.id() != name) {
+        for peer in peers.all().expect("the view works").iter().filter(|peer| peer.id() != name) {
             number += 1;
             println!("asked {number}");
             let request =

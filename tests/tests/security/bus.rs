@@ -48,7 +48,7 @@ async fn a9_a_client_that_loses_write_neither_sends_nor_receives() -> Test {
         permissions.add("write", &[Right::Own], "/c").await?;
         let files = cluster.authority.client("write", Validity::days(1))?.files();
         let builder = cluster.cluster.client_builder().tls(files);
-        let client = if recovers { builder.recover() } else { builder }.connect([SERVER]).await?;
+        let client = if recovers { builder } else { builder.end_with_session() }.connect([SERVER]).await?;
         let (shop, _) = serving(&cluster.superuser(), "shop").await?;
         let (web, consumer) = serving(&client, "web").await?;
         assert_eq!((call(&web, "shop").await, call(&shop, "web").await), (Ok(1), Ok(1)));
@@ -103,6 +103,28 @@ async fn a9_other_changes_to_the_rules_end_no_session() -> Test {
     Ok(())
 }
 
+#[tokio::test(start_paused = true)]
+async fn a9_a_watcher_that_loses_write_learns_no_more_identities_and_keeps_its_session() -> Test {
+    let cluster = TlsServer::start(1 << 30).await?;
+    let permissions = cluster.superuser().permissions().await?;
+    permissions.add("write", &[Right::Read], "/a").await?;
+    let (former, writer) = (cluster.client("write").await?, cluster.client("manage").await?);
+    let (ended, continued) = (places(&former).await?, places(&writer).await?);
+    let _old = serving(&writer, "old").await?;
+
+    permissions.remove("write", &[Right::Write], "/a").await?;
+    let _new = serving(&cluster.superuser(), "new").await?;
+    sleep(Duration::from_secs(15)).await;
+    assert_eq!((ended.last_known().len(), continued.values()?.len()), (1, 2));
+    assert!(ended.values().is_err_and(|error| error.is_denied()));
+    assert_eq!(former.session_end(), None);
+    Ok(())
+}
+
+async fn places(client: &Atomix) -> Test<View<Bus>> {
+    Ok(View::new(Handle::open(&client.session().await?, PATH, &(), Sharing::Own).await?).await?)
+}
+
 /// Returns whether the consumer at `shop:1` welcomes a caller who asks for this identity.
 async fn is_welcomed(transport: &dyn Transport, identity: u64) -> Test<bool> {
     let mut connection = transport.connect("shop:1").await?;
@@ -119,13 +141,10 @@ async fn a9_a_certificate_alone_reaches_no_consumer() -> Test {
     cluster.superuser().permissions().await?.add("stranger", &[Right::Manage], "/b").await?;
     let writer = cluster.client("write").await?;
     let _shop = serving(&writer, "shop").await?;
-    let places = async |client: &Atomix| -> Test<View<Bus>> {
-        Ok(View::new(Handle::open(&client.session().await?, PATH, &(), Sharing::Own).await?).await?)
-    };
     for name in ["stranger", "read"] {
         forbidden(places(&cluster.client(name).await?).await);
     }
-    let identity = places(&writer).await?.values().values().next().ok_or("no place")?.identity;
+    let identity = places(&writer).await?.values()?.values().next().ok_or("no place")?.identity;
 
     let plain: Arc<dyn Transport> = cluster.cluster.transport();
     let tls = |name| -> Test<Arc<dyn Transport>> {

@@ -54,7 +54,7 @@ impl TlsServer {
     }
 
     pub(super) fn builder(&self, files: TlsFiles) -> AtomixBuilder {
-        self.cluster.client_builder().tls(files).recover()
+        self.cluster.client_builder().tls(files)
     }
 
     pub(super) async fn client(&self, name: &str) -> Test<Atomix> {

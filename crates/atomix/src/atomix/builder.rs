@@ -16,9 +16,8 @@ use crate::{AccessToken, Atomix, Credentials, Error, Host, IntoAddresses};
 
 /// Configures and connects a client, including its timeouts, credentials and session recovery.
 ///
-/// Create a builder with [`Atomix::builder`], and finish by calling [`connect`](AtomixBuilder::connect). A
-/// long-running service should also call [`recover`](AtomixBuilder::recover). The other defaults work for
-/// most applications.
+/// Create a builder with [`Atomix::builder`], and finish by calling [`connect`](AtomixBuilder::connect). The
+/// defaults work for most applications.
 #[derive(Clone)]
 #[must_use]
 pub struct AtomixBuilder {
@@ -29,49 +28,6 @@ pub struct AtomixBuilder {
 
 /// # Common settings
 impl AtomixBuilder {
-    /// Makes the client open a new session automatically when its session is lost, for example after a long
-    /// network outage.
-    ///
-    /// You should enable this in every long-running service. Your existing handles keep working in the new
-    /// session, and [`Atomix::states`] reports the progress of the recovery.
-    ///
-    /// Losing a session has the following consequences:
-    ///
-    /// - **Pending operations fail** as *not done* or *unknown*. The client never sends them again in the new
-    ///   session.
-    /// - **New calls fail** as *not done* until the new session is open, unless you enable
-    ///   [`wait_for_recovery`](AtomixBuilder::wait_for_recovery).
-    /// - **Guards are lost**, including those of locks. The client opens the new session only after you drop
-    ///   them, unless you enable [`recover_despite_guards`](AtomixBuilder::recover_despite_guards). The log
-    ///   and the errors of failed calls identify the guards that you still have to drop.
-    /// - **Streams end**, unless you made them `resubscribing()`. Views catch up automatically.
-    /// - **Election candidates lose their position.** They register again, behind the other candidates.
-    ///
-    /// If the client finds a different cluster at the servers' addresses for five seconds, it stops trying to
-    /// recover and reports [`SessionEnd::ClusterReplaced`](crate::SessionEnd::ClusterReplaced).
-    ///
-    /// ```no_run
-    /// # async fn example() -> Result<(), atomix::Error> {
-    /// use atomix::{Atomix, ClientState};
-    ///
-    /// let atomix = Atomix::builder().recover().connect(["127.0.0.1:8701"]).await?;
-    /// let mut states = atomix.states();
-    /// loop {
-    ///     match *states.borrow_and_update() {
-    ///         ClientState::Recovering { guards } => println!("{guards} lost guards are to be dropped"),
-    ///         ClientState::Ended => break,
-    ///         _ => {}
-    ///     }
-    ///     let _ = states.changed().await;
-    /// }
-    /// # Ok(())
-    /// # }
-    /// ```
-    pub fn recover(mut self) -> Self {
-        self.options.recover = true;
-        self
-    }
-
     /// Makes the client connect only to a cluster with the given name.
     ///
     /// This protects you from mistakes such as a staging client that writes to production because of a stale
@@ -214,8 +170,71 @@ impl AtomixBuilder {
 
 /// # Recovery options
 impl AtomixBuilder {
-    /// Enables [session recovery](AtomixBuilder::recover), and makes calls wait for the new session instead
-    /// of failing.
+    /// Makes the client open a new session automatically when its session is lost, for example after a long
+    /// network outage.
+    ///
+    /// This is the default, so you only need this method to undo
+    /// [`end_with_session`](AtomixBuilder::end_with_session). Your existing handles keep working in the new
+    /// session, and [`Atomix::states`] reports the progress of the recovery.
+    ///
+    /// Losing a session has the following consequences:
+    ///
+    /// - **Pending operations fail** as *not done* or *unknown*. The client never sends them again in the new
+    ///   session.
+    /// - **New calls fail** as *not done* until the new session is open, unless you enable
+    ///   [`wait_for_recovery`](AtomixBuilder::wait_for_recovery).
+    /// - **Guards are lost**, including those of locks. The client opens the new session only after you drop
+    ///   them, unless you enable [`recover_despite_guards`](AtomixBuilder::recover_despite_guards). The log
+    ///   and the errors of failed calls identify the guards that you still have to drop.
+    /// - **Streams end**, unless you made them `resubscribing()`. Views catch up automatically, and fail
+    ///   only while a lost guard blocks the recovery.
+    /// - **Election candidates lose their position.** They register again, behind the other candidates.
+    ///
+    /// If the client finds a different cluster at the servers' addresses for five seconds, it stops trying to
+    /// recover and reports [`SessionEnd::ClusterReplaced`](crate::SessionEnd::ClusterReplaced).
+    ///
+    /// ```no_run
+    /// # async fn example() -> Result<(), atomix::Error> {
+    /// use atomix::{Atomix, ClientState};
+    ///
+    /// let atomix = Atomix::connect(["127.0.0.1:8701"]).await?;
+    /// let mut states = atomix.states();
+    /// loop {
+    ///     match *states.borrow_and_update() {
+    ///         ClientState::Recovering { guards } => println!("{guards} lost guards are to be dropped"),
+    ///         ClientState::Ended => break,
+    ///         _ => {}
+    ///     }
+    ///     let _ = states.changed().await;
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn recover(mut self) -> Self {
+        self.options.recover = true;
+        self
+    }
+
+    /// Makes the client end when its session is lost, instead of [opening a new one](AtomixBuilder::recover).
+    ///
+    /// Use this if your program exits and is restarted when it loses its session. The client then reports
+    /// [`ClientState::Ended`](crate::ClientState::Ended), and all of its calls and views fail.
+    ///
+    /// ```no_run
+    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+    /// use atomix::{Atomix, ClientState};
+    ///
+    /// let atomix = Atomix::builder().end_with_session().connect(["127.0.0.1:8701"]).await?;
+    /// atomix.states().wait_for(|state| *state == ClientState::Ended).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn end_with_session(mut self) -> Self {
+        self.options.recover = false;
+        self
+    }
+
+    /// Makes calls wait for the new session during a [recovery](AtomixBuilder::recover) instead of failing.
     ///
     /// Waiting is useful in a batch job, for example. A call that you make between two sessions waits for up
     /// to the [operation timeout](AtomixBuilder::operation_timeout). So does a call that the client hadn't
@@ -239,8 +258,7 @@ impl AtomixBuilder {
         self.recover()
     }
 
-    /// Enables [session recovery](AtomixBuilder::recover), and opens the new session without waiting for you
-    /// to drop lost guards.
+    /// Makes the client [recover](AtomixBuilder::recover) without waiting for you to drop lost guards.
     ///
     /// Use this if a task that holds on to a lost guard, such as a long download, must not block the rest of
     /// your service.

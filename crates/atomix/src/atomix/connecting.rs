@@ -9,15 +9,12 @@ use crate::{Atomix, AtomixBuilder, Error, IntoAddresses};
 impl Atomix {
     /// Returns a builder for configuring and connecting a client.
     ///
-    /// A long-running service should enable [`recover`](AtomixBuilder::recover), so that its client keeps
-    /// working after an outage in which the session expired.
-    ///
     /// ```no_run
     /// # async fn example() -> Result<(), atomix::Error> {
     /// use atomix::Atomix;
     ///
     /// let servers = ["db1:8701", "db2:8701", "db3:8701"];
-    /// let atomix = Atomix::builder().recover().connect(servers).await?;
+    /// let atomix = Atomix::builder().label("invoices").connect(servers).await?;
     /// # Ok(())
     /// # }
     /// ```
@@ -30,9 +27,8 @@ impl Atomix {
     ///
     /// `servers` can be a single address or a list of addresses.
     ///
-    /// The client stops working if its session is lost, which is fine for a script or a short job. A
-    /// long-running service should use [`Atomix::builder`] and enable [`recover`](AtomixBuilder::recover)
-    /// instead.
+    /// If the session is lost, for example in a long outage, the client [opens a new
+    /// one](AtomixBuilder::recover) automatically.
     ///
     /// ```no_run
     /// # async fn example() -> Result<(), atomix::Error> {
@@ -57,6 +53,9 @@ impl Atomix {
     /// The client first waits for the responses to operations that were already submitted, and rejects any
     /// new ones. If the cluster makes no progress for one session timeout, this method stops waiting and
     /// leaves the session to expire.
+    ///
+    /// After the locks are released, this method waits until the client's message buses have delivered their
+    /// one-way messages, for up to the timeout of those messages.
     ///
     /// # Errors
     /// Fails if the session already ended for another reason, for example because it expired.

@@ -51,8 +51,7 @@ impl Atomix {
     /// If the other client is connected, it is notified immediately with
     /// [`SessionEnd::EndedByOperator`](crate::SessionEnd). The cluster still waits for one session timeout
     /// before it releases the session's locks and everything else that it holds, because a client that can't
-    /// be reached may rely on them for that long. If the other client has session recovery enabled, it opens
-    /// a new session.
+    /// be reached may rely on them for that long. The other client normally opens a new session.
     ///
     /// This method requires the `manage` permission at `/`.
     ///

@@ -9,7 +9,7 @@ use atomix_session::{ClientState, Session, SessionEnd};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use crate::{Atomix, Error};
+use crate::{Atomix, Error, NotDone};
 
 /// # This client's session
 impl Atomix {
@@ -60,11 +60,12 @@ impl Atomix {
 
     /// Returns the client's session, connecting first if necessary.
     ///
-    /// If session recovery is enabled, this method waits until a session is open. The returned object then
+    /// During a recovery, this method waits until the new session is open. The returned object
     /// always refers to the current session, even after later recoveries.
     ///
     /// # Errors
-    /// Fails if no session can be opened within the connect timeout.
+    /// Fails if no session can be opened within the connect timeout, or if the client has ended instead of
+    /// recovering.
     pub async fn session(&self) -> Result<Arc<dyn Session>, Error> {
         let session = self.client().await?.session();
         let ClientOptions { servers, connect_timeout, .. } = &self.inner.options;
@@ -80,7 +81,7 @@ impl Atomix {
             Ok(true) if !client.is_overdue() => Ok(session),
             Ok(false) => Err(match self.session_end() {
                 Some(end @ SessionEnd::ClusterReplaced) => unreachable(end.to_string()),
-                _ => Error::SessionEnded,
+                _ => NotDone::SessionEnded.into(),
             }),
             _ => Err(unreachable(match client.guard_names() {
                 Some(guards) => format!(

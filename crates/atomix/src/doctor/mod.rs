@@ -118,6 +118,7 @@ impl Doctor {
         let servers = servers.into_addresses();
         let mut options = ClientOptions::new(servers.clone());
         options.label = "doctor".into();
+        options.recover = false;
         Doctor {
             options,
             transport: with_relays(transport.clone(), servers),

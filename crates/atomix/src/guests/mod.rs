@@ -223,6 +223,9 @@ impl Reception {
 
     /// Returns a builder for a client with the permissions of `guest`. Connect it to [`Reception::servers`].
     ///
+    /// The client [ends with its session](AtomixBuilder::end_with_session), because a gateway reports the
+    /// loss to its guest, and connects again for the guest's next request.
+    ///
     /// The client doesn't report the gateway's host and process ID to the cluster. To report the guest's
     /// instead, call [`AtomixBuilder::on_behalf_of`].
     ///
@@ -253,6 +256,7 @@ impl From<&Atomix> for Reception {
         // Start from fresh options instead of cloning the gateway's. If a guest inherited the gateway's
         // client ID, its session would replace the gateway's session.
         let mut options = ClientOptions::new(own.servers.clone());
+        options.recover = false;
         options.cluster = own.cluster;
         options.own_server.clone_from(&own.own_server);
         options.host = own.host.clone();

@@ -88,8 +88,7 @@ impl ReplicaBuilder {
     ///
     /// This method returns once the server has loaded its data and is listening. Call [`Replica::ready`] to
     /// wait until it can serve requests. The leader chooses the server's role and maintains the configured
-    /// number of [voters](Self::voters). The replica's own client has [session recovery](Self::recover)
-    /// enabled.
+    /// number of [voters](Self::voters).
     ///
     /// ```no_run
     /// # async fn example() -> Result<(), atomix::Error> {
@@ -121,7 +120,7 @@ impl ReplicaBuilder {
         if self.server.seeds.is_empty() {
             return Err(no_seeds());
         }
-        Box::pin(self.recover().launch()).await
+        Box::pin(self.launch()).await
     }
 
     /// Sets the address at which other servers and clients reach this server, if it differs from the
@@ -473,11 +472,15 @@ impl ReplicaBuilder {
 
     /// Makes the replica's own client open a new session automatically when its session is lost.
     ///
-    /// You only need this with [`bootstrap`](Self::bootstrap) or [`join`](Self::join), because
-    /// [`start`](Self::start) always enables it. See
-    /// [`AtomixBuilder::recover`](crate::AtomixBuilder::recover) for details.
+    /// This is the default. See [`AtomixBuilder::recover`](crate::AtomixBuilder::recover) for details.
     pub fn recover(mut self) -> Self {
         self.client.recover = true;
+        self
+    }
+
+    /// Makes the replica's own client [end with its session](crate::AtomixBuilder::end_with_session).
+    pub fn end_with_session(mut self) -> Self {
+        self.client.recover = false;
         self
     }
 }

@@ -118,7 +118,7 @@ async fn a_client_ends_with_the_reason_if_its_cluster_was_made_anew() -> Test {
     };
     let directories = [tempfile::tempdir()?, tempfile::tempdir()?];
     let first = start(directories[0].path()).await?;
-    let plain = Atomix::builder().transport(network.clone()).connect(["server"]).await?;
+    let plain = Atomix::builder().end_with_session().transport(network.clone()).connect(["server"]).await?;
     let patient =
         Atomix::builder().transport(network.clone()).wait_for_recovery().connect(["server"]).await?;
     let count = patient.long("/count").await?;

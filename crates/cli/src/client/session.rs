@@ -132,9 +132,11 @@ pub(crate) async fn connect(cluster: &Cluster, session_timeout: Duration, recove
     connect_with(if recovers { builder.recover() } else { builder }, cluster).await
 }
 
-/// Returns a client builder that is configured from the command-line options.
+/// Returns a client builder that is configured from the command-line options. The client ends with its
+/// session, because most commands report a lost session and exit.
 pub(crate) fn builder(cluster: &Cluster, session_timeout: Duration) -> Result<AtomixBuilder> {
     Ok(Atomix::builder()
+        .end_with_session()
         .transport(cluster.identity.transport()?)
         .connect_timeout(cluster.timeout)
         .operation_timeout(cluster.timeout)

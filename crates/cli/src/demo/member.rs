@@ -80,7 +80,7 @@ async fn call(group: &DistributedMembershipGroup<String>, caller: &str) -> Resul
     let members = group.view().await?;
     let mut numbers: BTreeMap<String, u64> = BTreeMap::new();
     loop {
-        for member in members.all() {
+        for member in members.all()? {
             let name = member.data().unwrap_or_default();
             if name == caller {
                 continue;

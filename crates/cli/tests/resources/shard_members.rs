@@ -50,7 +50,7 @@ impl Drop for Reliance<'_> {
 
 async fn be_member(servers: &str, name: &str, log: &str) {
     let log = File::options().append(true).create(true).open(log).expect("a log");
-    let atomix = Atomix::builder().recover().connect(servers.split(',')).await.expect("a client");
+    let atomix = Atomix::connect(servers.split(',')).await.expect("a client");
     let shards = atomix.shards::<()>("/s", SHARDS).await.expect("shards");
     let stop = async {
         interrupted().await.expect("signals");
@@ -86,7 +86,7 @@ async fn at_rest(shards: &DistributedShards, members: &[&str]) -> Vec<(String, u
     let counts = Vec::from_iter(found.members.iter().map(|member| member.owned));
     println!("{members:?} own {counts:?}");
     assert!(counts.iter().all(|count| counts.iter().all(|other| count.abs_diff(*other) <= 1)));
-    let owners = shards.table().await.expect("a table").owners();
+    let owners = shards.table().await.expect("a table").owners().expect("the owners");
     owners.iter().map(|owner| (owner.member().to_owned(), owner.token().into())).collect()
 }
 
@@ -123,7 +123,7 @@ async fn a_thousand_shards_never_have_two_owners() {
         command.env(MEMBER, format!("{all} {name} {}", log.display()));
         spawn(command)
     };
-    let atomix = Atomix::builder().recover().connect(all.split(',')).await.expect("a client");
+    let atomix = Atomix::connect(all.split(',')).await.expect("a client");
     let shards = atomix.shards::<()>("/s", SHARDS).await.expect("shards");
 
     let names = ["a", "b", "c", "d", "e", "f", "g"];

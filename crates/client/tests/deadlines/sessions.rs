@@ -80,7 +80,7 @@ async fn arrange(kind: CallKind, stage: Stage, operation_timeout: Option<Duratio
     let server = Server::start(&network, "server", Script::Silent).await;
     let mut options = paused_options();
     options.operation_timeout = operation_timeout;
-    (options.recover, options.wait_for_recovery, options.window) = (true, true, 1);
+    (options.wait_for_recovery, options.window) = (true, 1);
     let client = Client::connect(options, Arc::new(network)).await.expect("connected");
     let recovering = client.session().client().expect("recovery is enabled");
     if stage == Stage::Queued {

@@ -50,7 +50,7 @@ let member = shards.member("web-1", &"10.0.0.7:80".to_owned());
 let stop = async {
     // Any client can find the owner of a key.
     let table = shards.table().await.expect("the cluster answers");
-    while table.owner_of("order-4711").is_none() {
+    while table.owner_of("order-4711").expect("the shards exist").is_none() {
         table.changed().await.expect("the shards exist");
     }
     Departure::HandOver

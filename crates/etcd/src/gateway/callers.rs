@@ -130,7 +130,7 @@ type CachedReadPermission = Arc<Mutex<Option<(Result<()>, Instant)>>>;
 
 impl Caller {
     fn new(builder: AtomixBuilder, servers: Vec<Address>, local: Local, is_anonymous: bool) -> Self {
-        let builder = builder.label("etcd gateway").command_bytes(COMMAND_BYTES);
+        let builder = builder.end_with_session().label("etcd gateway").command_bytes(COMMAND_BYTES);
         let builder = builder.connect_timeout(CALL_TIMEOUT).operation_timeout(CALL_TIMEOUT);
         let (reads, waiting) = mpsc::unbounded_channel();
         let verdict = CachedReadPermission::default();

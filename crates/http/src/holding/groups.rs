@@ -126,7 +126,9 @@ async fn watch_group(caller: Caller, At(path): At, _: NoParams, resume: Resume) 
         let group: Group = caller.client().await?.atomix.get(&path).await?;
         Ok(unfold((group.view().await?, true), |(members, is_first): (Members<Any>, bool)| async move {
             let changed = if is_first { Ok(()) } else { members.changed().await.map_err(events::end_of) };
-            let event = changed.and_then(|()| Event::new("members", &GroupMembers::of(&members.all())));
+            let event = changed
+                .and_then(|()| members.all().map_err(events::end_of))
+                .and_then(|all| Event::new("members", &GroupMembers::of(&all)));
             Some((event, (members, false)))
         }))
     };

@@ -6,7 +6,7 @@
 //! use atomix_http::server::Server;
 //!
 //! # async fn example(signal: impl Future<Output = ()>) -> Result<(), Box<dyn std::error::Error>> {
-//! let atomix = Atomix::builder().recover().connect("127.0.0.1:8701").await?;
+//! let atomix = Atomix::connect("127.0.0.1:8701").await?;
 //! let gateway = Gateway::builder(&atomix).build();
 //! let listener = std::net::TcpListener::bind("127.0.0.1:8080")?;
 //! let server = Server::builder(listener).gateway(&gateway).start(gateway.router())?;

@@ -36,8 +36,7 @@
 //! # When a session ends
 //!
 //! If the client recovers, it registers its address and names again in the new session. Its consumers keep
-//! working, and requests aren't affected. If the client doesn't recover, it closes the bus when its session
-//! ends.
+//! working, and requests aren't affected. The bus closes when the client ends.
 //!
 //! # Security
 //!
@@ -53,7 +52,8 @@
 //!
 //! - If you drop the future without ever polling it, the request becomes *one-way*. It keeps its position in
 //!   the queue and is handled like any other request, even after its timeout or if the sending client then
-//!   goes away. However, it is lost if the bus closes before a connection to a consumer has been established.
+//!   goes away. If you drop the bus or close the client, the bus keeps trying to deliver the request until
+//!   its timeout, and closing the client waits for that.
 //! - If you drop the future after polling it, the request is *abandoned*. The same happens if the request
 //!   times out or the sending client goes away. An abandoned request may still be handled, but only when no
 //!   other request is waiting.

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
+use tokio::sync::watch;
+
 /// The minimum table size at which entries for dropped values are swept out.
 const FIRST_SWEEP: usize = 16;
 
@@ -19,6 +21,8 @@ struct LocalTable {
     values: BTreeMap<(Arc<str>, TypeId), Weak<dyn Any + Send + Sync>>,
     /// The number of entries that remained after the last sweep. The next sweep runs when this has doubled.
     swept: usize,
+    /// Has one receiver for each task that closing the client must wait for.
+    unfinished: watch::Sender<()>,
 }
 
 impl Locals {
@@ -53,6 +57,26 @@ impl Locals {
         drop(table);
         drop(found);
         value
+    }
+
+    /// Makes closing the client wait until the returned value is dropped.
+    ///
+    /// This is for a task that has work to finish outside the cluster, such as delivering a bus's messages.
+    /// The session closes first, and the task must then finish within a limited time.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn delay_closing(&self) -> impl Send + use<> {
+        self.unfinished().subscribe()
+    }
+
+    /// Waits until all values from [`Locals::delay_closing`] have been dropped.
+    #[doc(hidden)]
+    pub async fn finished(&self) {
+        self.unfinished().closed().await;
+    }
+
+    fn unfinished(&self) -> watch::Sender<()> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).unfinished.clone()
     }
 }
 

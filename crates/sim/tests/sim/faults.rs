@@ -146,7 +146,7 @@ fn a_session_ends_and_a_leader_changes_on_request() {
         let sessions = Rc::new(RefCell::new(Vec::<SessionId>::new()));
         let opened = sessions.clone();
         world.processes(["alice"], async move |process| {
-            let atomix = process.atomix().await?;
+            let atomix = process.client().end_with_session().connect(process.servers()).await?;
             let session = atomix.session().await?;
             opened.borrow_mut().push(session.id());
             atomix.states().wait_for(|state| *state == atomix::ClientState::Ended).await?;

@@ -31,7 +31,7 @@ fn check(expected: &[(&str, &[&str])], scenario: impl FnOnce(&mut World) + Send)
 /// Starts a process with idle clients.
 fn clients(world: &mut World, name: &str, count: usize, recovers: bool) {
     world.processes([name], async move |process| {
-        let builder = if recovers { process.client().recover() } else { process.client() };
+        let builder = if recovers { process.client() } else { process.client().end_with_session() };
         let mut clients = Vec::new();
         while clients.len() < count {
             clients.push(builder.clone().connect(process.servers()).await?);

@@ -28,7 +28,7 @@ fn a_view_of_a_cleared_map() {
     ready(map.put(&1, &1)).unwrap();
     let view = ready(map.view()).unwrap();
     ready(other.clear()).unwrap();
-    assert_eq!(view.len(), 0, "the view is cleared");
+    assert_eq!(view.len(), Ok(0), "the view is cleared");
 }
 
 /// A handle of a deleted map must not reach the new one at its path.

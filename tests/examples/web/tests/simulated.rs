@@ -17,7 +17,7 @@ fn start(world: &mut World) {
     world.cluster(3);
     world.processes(["web-1", "web-2"], async |process| {
         let listener = process.bind("0.0.0.0:80")?;
-        let atomix = process.client().recover().connect(process.servers()).await?;
+        let atomix = process.atomix().await?;
         Ok(axum::serve(listener, example_web::routes(&atomix).await?).await?)
     });
 }

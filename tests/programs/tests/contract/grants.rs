@@ -192,7 +192,7 @@ impl Holders {
         let all = Vec::from_iter(ways.into_iter().map(|way| (way, Arc::<Progress>::default())));
         for (way, progress) in all.clone() {
             world.processes([way.machine()], async move |process| {
-                let atomix = process.atomix().await?;
+                let atomix = process.client().end_with_session().connect(process.servers()).await?;
                 let session = atomix.session().await?;
                 let path = format!("/{}", way.machine());
                 let program = Program {

@@ -114,7 +114,7 @@ impl Client {
 
     /// Connects again within this start of the program. The new client does not recover.
     pub(crate) async fn reconnect(&self) -> Result<Client> {
-        let atomix = self.process.atomix().await?;
+        let atomix = self.process.client().end_with_session().connect(self.process.servers()).await?;
         let all_sessions = atomix.session().await?;
         Ok(Client { process: self.process, atomix, all_sessions, recovers: false, run: self.run.clone() })
     }

@@ -141,7 +141,7 @@ async fn rest(client: &Client, model: &Model, group: &Group) -> Result {
     let member = group.join().await?;
     let view = group.view().await?;
     loop {
-        let report = (member.id().into(), listing(&view.all()));
+        let report = (member.id().into(), listing(&view.all()?));
         model.resting.borrow_mut().insert(client.process.name(), report);
         sleep(Duration::from_millis(250)).await;
     }
@@ -230,7 +230,7 @@ async fn join(client: &Client, model: &Model, group: &Group) -> Result<(Member, 
         0 => return Ok((group.join().await.inspect(|_| mark("group.join"))?, 0)),
         1 | 2 => return Ok((group.join_with(&version).await.inspect(|_| mark("group.join_with"))?, version)),
         3 | 4 => format!("seat-{version}"),
-        _ => contest(client, model, group.view().await?.all()).unwrap_or_else(|| format!("seat-{version}")),
+        _ => contest(client, model, group.view().await?.all()?).unwrap_or_else(|| format!("seat-{version}")),
     };
     Ok((group.join_as(&id, &version).await.inspect(|_| mark("group.join_as"))?, version))
 }
@@ -264,7 +264,7 @@ async fn follow(client: &Client, model: &Model, group: &Group) -> Result {
     let mut joined = group.on_join().await?;
     let mut left = group.on_leave().await?;
     let mut status = group.on_status().await?;
-    let mut copy = listing(&view.all());
+    let mut copy = listing(&view.all()?);
     let end = now() + client.reading_time();
     while now() < end {
         sleep(client.millis(0..100)).await;
@@ -289,9 +289,9 @@ async fn follow(client: &Client, model: &Model, group: &Group) -> Result {
             copy.extend(now.as_ref().map(entry));
             mark("group.on_change");
         }
-        assert_eq!(copy, listing(&view.all()), "the changes do not lead to the view");
+        assert_eq!(copy, listing(&view.all()?), "the changes do not lead to the view");
         if view.is_confirmed() {
-            model.check(&model.promises.borrow(), |id| view.get(id));
+            model.check(&model.promises.borrow(), |id| view.get(id).expect("the view is confirmed"));
             mark("group.view");
         }
     }
@@ -349,7 +349,7 @@ async fn serve(client: &Client, model: &Model, group: &Group) {
 
 /// Has a drawn member run tasks, now or later.
 async fn ask(client: &Client, model: &Model, group: &Group) -> Result {
-    let member = client.choose(group.view().await?.all()).ok_or("the group has no member")?;
+    let member = client.choose(group.view().await?.all()?).ok_or("the group has no member")?;
     if client.one_in(3) {
         return schedule(client, &model.ledger, &member).await;
     }

@@ -46,7 +46,8 @@ fn the_most_shards_move_without_ending_a_session() {
             let second = clients[1].shards::<()>("/shards", MOST_SHARDS).await?;
             let table = second.table().await?;
             let until_owns = async |member: &str, count: u32| {
-                while table.owners().iter().filter(|owner| owner.member() == member).count() != count as usize
+                while table.owners().unwrap().iter().filter(|owner| owner.member() == member).count()
+                    != count as usize
                 {
                     sleep(SECOND / 2).await;
                 }
@@ -74,7 +75,7 @@ fn a_member_stops_although_the_cluster_is_out_of_reach() {
         let shared = phase.clone();
         world.cluster(1);
         world.processes(["member"], async move |process| {
-            let atomix = process.client().recover().connect(process.servers()).await?;
+            let atomix = process.atomix().await?;
             let stop = async {
                 while shared.get() != "cut off" {
                     sleep(SECOND / 4).await;
@@ -269,7 +270,7 @@ fn freeze_long(world: &mut World, model: &Model, member: usize, before: &[usize]
 /// Is a member while the scenario wants that.
 async fn program(process: Process, model: &Model, recovers: bool) -> Result {
     let machine = MACHINES.iter().position(|name| *name == process.name()).expect("a machine");
-    let client = if recovers { process.client().recover() } else { process.client() };
+    let client = if recovers { process.client() } else { process.client().end_with_session() };
     let atomix = client.connect(process.servers()).await?;
     let shards = atomix.shards::<usize>("/shards", model.count).await?;
     let progress = atomix.map::<String, u64>("/progress").await?;

@@ -100,7 +100,7 @@ async fn delete_in_use(program: &Program, path: &str) -> Step {
 
 /// A second client closes its session. Its submitted writes come first, and later ones are not done.
 async fn close(program: &Program, path: &str) -> Step {
-    let second = program.process.atomix().await?;
+    let second = program.process.client().end_with_session().connect(program.process.servers()).await?;
     let long = second.long(path).await?;
     program.beat().await;
     let additions: Vec<_> = (0..5).map(|_| long.increment_and_get()).collect();
@@ -128,7 +128,7 @@ async fn close(program: &Program, path: &str) -> Step {
 async fn close_with_item(program: &Program, path: &str) -> Step {
     let queue: DistributedQueue<i64> = program.atomix.queue(path).await?;
     queue.push(&1).await?;
-    let second = program.process.atomix().await?;
+    let second = program.process.client().end_with_session().connect(program.process.servers()).await?;
     let lost = second.queue::<i64>(path).await?.take().await?;
     second.close().await?;
     let taken = queue.take().await?;

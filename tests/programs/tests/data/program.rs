@@ -102,7 +102,7 @@ pub(crate) fn excuse(error: &Error) {
 async fn impatient_client(process: &Process) -> Step<Atomix> {
     let servers = process.servers();
     let reader = servers[process.random(0..servers.len() as u64) as usize].clone();
-    let client = process.client().recover().operation_timeout(Duration::from_millis(500));
+    let client = process.client().operation_timeout(Duration::from_millis(500));
     client.read_from(reader).connect(servers).await
 }
 

@@ -23,7 +23,7 @@ fn start<T: 'static>(world: &mut World, setup: impl AsyncFn(Process) -> Result<T
 }
 
 async fn recovering(process: Process) -> Result<Atomix> {
-    Ok(process.client().recover().connect(process.servers()).await?)
+    Ok(process.atomix().await?)
 }
 
 fn is_connected(atomix: &Atomix) -> bool {
@@ -88,7 +88,7 @@ fn a_replica_keeps_its_client_while_that_recovers() {
         let is_waiting = Rc::new(Cell::new(false));
         let shared = is_waiting.clone();
         world.replicas(["alice", "bob", "carol"], async move |process| {
-            let replica = process.replica().recover().bootstrap(process.servers()).await?;
+            let replica = process.replica().bootstrap(process.servers()).await?;
             replica.ready().await?;
             if process.name() != "alice" {
                 return pending().await;

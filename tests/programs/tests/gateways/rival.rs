@@ -15,7 +15,7 @@ const FASTEST: f64 = 1.05;
 const PATIENCE: Duration = Duration::from_secs(4);
 
 pub(crate) async fn run(process: &Process, model: &Model) -> Result {
-    let atomix = process.client().recover().connect(process.servers()).await?;
+    let atomix = process.atomix().await?;
     let settings = QueueSettings::default().patience(PATIENCE).backoff(Duration::ZERO, Duration::ZERO);
     let tasks = atomix.task_queue::<u64>(TASKS, settings).await?;
     let pause = || sleep(Duration::from_millis(process.random(0..1_500)));

@@ -148,7 +148,8 @@ impl Instance {
     }
 
     async fn serve(&self, process: &Process, plan: Plan, release: u32, timeout: Duration) -> Result {
-        let atomix = process.client().session_timeout(timeout).connect(process.servers()).await?;
+        let atomix =
+            process.client().end_with_session().session_timeout(timeout).connect(process.servers()).await?;
         let shards = atomix.shards::<()>("/orders", plan.shards as u32).await?;
         let name = format!("{}-{}", process.name(), process.restarts() / plan.starts_per_name);
         let stop = async {

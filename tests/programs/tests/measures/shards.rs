@@ -54,7 +54,7 @@ pub(super) fn run(world: &mut World, rules: Rules, situation: &Situation, load: 
 }
 
 async fn serve(instance: &Instance, rules: Rules, count: u32, ledger: &RefCell<Ledger>) -> Result {
-    let atomix = instance.process.atomix().await?;
+    let atomix = instance.process.client().end_with_session().connect(instance.process.servers()).await?;
     let shards = if matches!(rules, Rules::V0_1_2) {
         let session: Arc<dyn Session> = Arc::new(WithoutTerms(atomix.session().await?));
         DistributedShards::<()>::open(&session, "/orders", count).await?

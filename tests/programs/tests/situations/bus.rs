@@ -341,7 +341,7 @@ fn a_consumer_that_is_added_between_two_sessions_is_known_to_its_own_client() {
     Simulation::seeds(test_sizes::seeds(0..3)).must_reach(["answered"]).check(|world| {
         world.cluster(1);
         world.processes(["one"], async |process| {
-            let client = process.client().recover().wait_for_recovery().connect(process.servers()).await?;
+            let client = process.client().wait_for_recovery().connect(process.servers()).await?;
             let bus = client.bus("/bus").await?;
             bus.open("one:9000").await?;
             let mut states = client.session().await?.client().ok_or("it recovers")?.current().states();
@@ -363,7 +363,7 @@ fn clients_dial_the_advertised_address_also_after_a_recovery() {
         world.coarse_timers();
         world.cluster(1);
         world.processes(["shop"], async |process| {
-            let atomix = process.client().recover().connect(process.servers()).await?;
+            let atomix = process.atomix().await?;
             for (name, listen, advertise) in [
                 ("fixed", "0.0.0.0:9000", "shop:9000"),
                 ("chosen", "0.0.0.0:0", "shop:0"),

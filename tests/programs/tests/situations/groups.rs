@@ -64,7 +64,7 @@ fn a_recovery_undoes_nothing_that_a_second_handle_has_done() {
     Simulation::seeds(0..1).check(|world| {
         world.cluster(1);
         world.processes(["service"], async |process| {
-            let atomix = process.client().recover().connect(process.servers()).await?;
+            let atomix = process.atomix().await?;
             let mut handles = Vec::new();
             for path in ["/dropped", "/left", "/changed"] {
                 let group = atomix.group::<String>(path).await?;
@@ -108,7 +108,7 @@ fn a_member_that_serves_before_it_joins_gets_its_first_task_also_after_a_recover
         world.run_for(3 * SECOND);
         let workers = ["a", "b", "c"];
         world.processes(workers, async |process| {
-            work(&process.client().recover().connect(process.servers()).await?).await?;
+            work(&process.atomix().await?).await?;
             pending().await
         });
         world.run_until(10 * SECOND, || greeted.get() == 3);

@@ -6,6 +6,8 @@
 
 mod bus;
 mod clients;
+mod closing;
+mod defaults;
 mod elections;
 mod groups;
 mod guide;

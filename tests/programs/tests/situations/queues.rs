@@ -162,7 +162,7 @@ fn a_watch_goes_on_and_a_late_report_ends_no_item_of_the_next_session() {
     Simulation::seeds(0..1).must_reach(["checked"]).check(|world| {
         world.cluster(1);
         world.processes(["alice"], async |process| {
-            let client = process.client().recover().recover_despite_guards().wait_for_recovery();
+            let client = process.client().recover_despite_guards().wait_for_recovery();
             let queue = client.connect(process.servers()).await?.queue::<u32>("/items").await?;
             let mut changes = queue.watch().await?.resubscribing();
             queue.push(&1).await?;

@@ -77,7 +77,7 @@ type Beliefs = Rc<RefCell<BTreeMap<&'static str, i64>>>;
 
 /// None of the readers has a sleep, a retry or a second subscription of its own.
 async fn read(process: atomix_sim::Process, beliefs: Beliefs) -> Result {
-    let atomix = process.client().recover().wait_for_recovery().connect(process.servers()).await?;
+    let atomix = process.client().wait_for_recovery().connect(process.servers()).await?;
     let believe = |reader, value| beliefs.borrow_mut().insert(reader, value);
     let map = atomix.map::<u32, i64>("/map").await?;
     let view = map.view().await?;
@@ -116,7 +116,7 @@ fn readers_outlast_lost_sessions() {
         let noted = beliefs.clone();
         world.processes(["reader"], async move |process| read(process, noted.clone()).await);
         world.processes(["writer"], async |process| {
-            let atomix = process.client().recover().connect(process.servers()).await?;
+            let atomix = process.atomix().await?;
             let map = atomix.map::<u32, i64>("/map").await?;
             let long = atomix.long("/long").await?;
             loop {
@@ -147,7 +147,7 @@ fn a_view_of_a_map_with_rising_keys_completes() {
         });
         world.run_for(SECOND / 10);
         world.complete("reader", SECOND, async |process| {
-            assert!(!process.atomix().await?.map::<u32, u32>("/log").await?.view().await?.is_empty());
+            assert!(!process.atomix().await?.map::<u32, u32>("/log").await?.view().await?.is_empty()?);
             Ok(())
         });
     });

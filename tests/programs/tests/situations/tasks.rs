@@ -136,7 +136,7 @@ fn a_clock_that_was_a_year_ahead_does_not_stop_a_schedule() {
         let ticks = Rc::new(RefCell::new(Vec::new()));
         let seen = ticks.clone();
         world.processes(["service"], async move |process| {
-            let atomix = process.client().recover().connect(process.servers()).await?;
+            let atomix = process.atomix().await?;
             let tasks = atomix.task_queue::<()>("/tasks", QueueSettings::default()).await?;
             let worker = tasks.worker().run(async |(), attempt| {
                 seen.borrow_mut()

@@ -236,7 +236,7 @@ async fn group(ada: Atomix, bob: Atomix, run: u64) -> Result {
     let _changes = ours.on_change().await?;
     let members = ours.view().await?;
     let id = theirs.join_with(&run).await?.id().to_owned();
-    let member = members.get(&id).ok_or("a view lacks a member whose join has completed")?;
+    let member = members.get(&id)?.ok_or("a view lacks a member whose join has completed")?;
     let serving = theirs.serve(Tasks::new().on(async |Double(number)| 2 * number));
     let execution = async {
         // The servers answer this after they know which tasks the member serves.

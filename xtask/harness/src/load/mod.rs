@@ -45,7 +45,7 @@ impl Clients {
 
     /// Opens a session of its own. If a server is named, that server answers the sequential reads.
     pub async fn open(&self, read_from: Option<&str>) -> Result<(Atomix, Map)> {
-        let mut builder = Atomix::builder().connect_timeout(WAIT).operation_timeout(WAIT);
+        let mut builder = Atomix::builder().end_with_session().connect_timeout(WAIT).operation_timeout(WAIT);
         if let Some(transport) = &self.transport {
             builder = builder.transport(transport.clone());
         }

@@ -58,7 +58,8 @@ assert_eq!(view.get("a")?, Some(1)); // The view includes this client's complete
 /// Until the reload completes, the view returns stale data and [`MapView::is_confirmed`] returns `false`.
 ///
 /// If the view can never catch up, for example because the map was deleted, [`MapView::end`] returns the
-/// reason, and [`MapView::get`] and [`MapView::entries`] fail.
+/// reason, and all reads fail. Reads also fail while a lost guard blocks the client's recovery, until you
+/// drop that guard.
 ///
 /// Clones share the same copy, but each clone separately tracks which changes [`MapView::changed`] has
 /// reported. You should therefore give each task its own clone.
@@ -83,8 +84,8 @@ impl<K: DeserializeOwned, V: DeserializeOwned> MapView<K, V> {
     /// # Errors
     /// Fails with [`MapError::Unreadable`] if the value can't be decoded.
     ///
-    /// If the view has [stopped updating](MapView::end), this method fails with the reason. The exception is
-    /// when you closed the client yourself, in which case it returns the last known value.
+    /// If the view has [stopped updating](MapView::end), this method fails with the reason. It also fails
+    /// while a lost guard blocks the client's recovery.
     pub fn get<Q>(&self, key: &Q) -> Result<Option<V>, MapError>
     where
         K: Borrow<Q>,
@@ -108,8 +109,8 @@ impl<K: DeserializeOwned, V: DeserializeOwned> MapView<K, V> {
     /// If an entry can't be decoded, for example because a newer release of your application wrote it, the
     /// iterator yields a [`MapError::Unreadable`] and continues with the next entry.
     ///
-    /// If the view has [stopped updating](MapView::end) and [`MapView::get`] would fail, the iterator yields
-    /// only that error.
+    /// If the view has [stopped updating](MapView::end), or a lost guard blocks the client's recovery, the
+    /// iterator yields only that error.
     ///
     #[doc = example!(r#"
 map.put("a", &1).await?;
@@ -129,25 +130,33 @@ assert_eq!(readable, [("a".to_owned(), 1)]);
 
 impl<K, V> MapView<K, V> {
     /// Returns `true` if the local copy contains `key`. Returns `false` for a key that can't be encoded.
-    #[must_use]
-    pub fn contains_key<Q>(&self, key: &Q) -> bool
+    ///
+    /// # Errors
+    /// Fails if the view has [stopped updating](MapView::end), and while a lost guard blocks the client's
+    /// recovery.
+    pub fn contains_key<Q>(&self, key: &Q) -> Result<bool, MapError>
     where
         K: Borrow<Q>,
         Q: Serialize + ?Sized,
     {
-        self.encoding.key(key).is_ok_and(|key| self.held().contains_key(&key))
+        let entries = self.readable()?;
+        Ok(self.encoding.key(key).is_ok_and(|key| entries.contains_key(&key)))
     }
 
     /// Returns the number of entries in the local copy.
-    #[must_use]
-    pub fn len(&self) -> usize {
-        self.held().len()
+    ///
+    /// # Errors
+    /// Fails for the same reasons as [`MapView::contains_key`].
+    pub fn len(&self) -> Result<usize, MapError> {
+        Ok(self.readable()?.len())
     }
 
     /// Returns `true` if the local copy has no entries.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.held().is_empty()
+    ///
+    /// # Errors
+    /// Fails for the same reasons as [`MapView::contains_key`].
+    pub fn is_empty(&self) -> Result<bool, MapError> {
+        Ok(self.readable()?.is_empty())
     }
 
     /// Returns `true` if the client is in contact with the cluster and the local copy is keeping up with the
@@ -185,8 +194,8 @@ assert_eq!(view.allowing_old().get("a")?, Some(1));
         }
     }
 
-    /// Returns a clone of this view that you can still read after it has [stopped updating](MapView::end).
-    /// Reads then return the last known entries instead of failing.
+    /// Returns a clone of this view that you can still read after it has [stopped updating](MapView::end),
+    /// and while a lost guard blocks the client's recovery. Reads then return the last known entries.
     pub fn allowing_old(&self) -> Self {
         MapView { allows_old: true, ..self.clone() }
     }
@@ -252,16 +261,16 @@ assert!(!view.has_changed());
     fn readable(&self) -> Result<OrdMap<Bytes, Entry>, ResourceError> {
         match &self.copy {
             _ if self.allows_old => Ok(self.held()),
-            ViewBackend::Table(view) => view.try_values(),
-            ViewBackend::Legacy(view) => view.try_values(),
+            ViewBackend::Table(view) => view.values(),
+            ViewBackend::Legacy(view) => view.values(),
         }
     }
 
     /// Returns the encoded entries, even if the view stopped updating.
     pub(super) fn held(&self) -> OrdMap<Bytes, Entry> {
         match &self.copy {
-            ViewBackend::Table(view) => view.values(),
-            ViewBackend::Legacy(view) => view.values(),
+            ViewBackend::Table(view) => view.last_known(),
+            ViewBackend::Legacy(view) => view.last_known(),
         }
     }
 }

@@ -44,7 +44,9 @@ fn a_view_that_can_not_catch_up_says_so() {
             _ => loopback.close(session.id()),
         }
         assert_eq!(view.end(), Some(end.clone()), "{event}");
-        assert_eq!(view.get("a"), if event == "close" { Ok(Some(1)) } else { Err(end.into()) }, "{event}");
+        let errors =
+            [view.get("a").err(), view.contains_key("a").err(), view.len().err(), view.is_empty().err()];
+        assert_eq!(errors, [(); 4].map(|()| Some(end.clone().into())), "{event}");
         assert_eq!(view.allowing_old().get("a"), Ok(Some(1)));
         assert_eq!(
             (ready(view.changed()), ready(view.changed())),
@@ -68,8 +70,26 @@ fn a_recovery_is_a_change_only_if_the_entries_differ() {
             ready(writer.remove("a")).unwrap();
         }
         loopback.recover(&client);
-        assert_eq!((view.has_changed(), view.is_empty(), view.is_confirmed()), (writes, writes, true));
+        assert_eq!((view.has_changed(), view.is_empty(), view.is_confirmed()), (writes, Ok(writes), true));
     }
+}
+
+#[test]
+fn a_view_fails_only_while_a_lost_guard_blocks_the_recovery() {
+    let loopback = loopback();
+    let client = loopback.recovering();
+    ready(table::<u8>(&loopback.session()).put("a", &1)).unwrap();
+    let view = ready(table::<u8>(&(client.clone() as Arc<dyn Session>)).view()).unwrap();
+    let guard = client.guard();
+    assert_eq!(view.contains_key("a"), Ok(true));
+    loopback.expire(client.id());
+    let blocked = ResourceError::NotDone(NotDone::SessionEnded);
+    assert_eq!((view.contains_key("a"), view.end()), (Err(blocked.into()), None));
+    assert_eq!(view.allowing_old().contains_key("a"), Ok(true));
+    drop(guard);
+    assert_eq!(view.contains_key("a"), Ok(true), "the client only waits for the cluster now");
+    loopback.recover(&client);
+    assert!(view.is_confirmed());
 }
 
 #[tokio::test]
@@ -84,9 +104,9 @@ async fn a_view_that_has_missed_events_catches_up_although_no_task_waits() {
     }
     writer.put("last", "small").await.unwrap();
     loopback.unmute(slow.id());
-    assert!(!view.contains_key("last") && !view.is_confirmed());
+    assert!(!view.contains_key("last").unwrap() && !view.is_confirmed());
     tokio::task::yield_now().await;
-    assert!(view.contains_key("last") && view.is_confirmed());
+    assert!(view.contains_key("last").unwrap() && view.is_confirmed());
 
     let session = Arc::downgrade(&slow);
     drop((view, slow));

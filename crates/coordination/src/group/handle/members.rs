@@ -106,17 +106,22 @@ impl<M> Members<M> {
     }
 
     /// Returns all members, sorted by ID.
-    #[must_use]
-    pub fn all(&self) -> Vec<GroupMember<M>> {
-        let members = self.view.values();
-        members.into_iter().map(|(id, member)| GroupMember::new(self.group.clone(), id, member)).collect()
+    ///
+    /// # Errors
+    /// Fails if the view has [stopped updating](Members::end), and while a lost guard blocks the client's
+    /// recovery.
+    pub fn all(&self) -> Result<Vec<GroupMember<M>>, GroupError> {
+        let members = self.view.values()?;
+        Ok(members.into_iter().map(|(id, member)| GroupMember::new(self.group.clone(), id, member)).collect())
     }
 
     /// Returns the member with the given ID, or `None` if there is no such member.
-    #[must_use]
-    pub fn get(&self, id: &str) -> Option<GroupMember<M>> {
-        let member = self.view.values().get(id).cloned()?;
-        Some(GroupMember::new(self.group.clone(), id.into(), member))
+    ///
+    /// # Errors
+    /// Fails for the same reasons as [`Members::all`].
+    pub fn get(&self, id: &str) -> Result<Option<GroupMember<M>>, GroupError> {
+        let member = self.view.values()?.get(id).cloned();
+        Ok(member.map(|member| GroupMember::new(self.group.clone(), id.into(), member)))
     }
 
     /// Returns `true` if the local copy is known to be up to date, meaning that it includes every member that
@@ -147,7 +152,7 @@ let group: DistributedMembershipGroup = DistributedMembershipGroup::open(&sessio
 let members = group.view().await?;
 let _member = group.join().await?;
 members.changed().await?;
-assert_eq!((members.all().len(), members.has_changed()), (1, false));
+assert_eq!((members.all()?.len(), members.has_changed()), (1, false));
 "#)]
     /// # Errors
     /// Returns [`StreamEnd::Ended`] once the view has [stopped updating](Members::end) and all changes have
@@ -165,7 +170,7 @@ assert_eq!((members.all().len(), members.has_changed()), (1, false));
     /// Returns the reason why the view permanently stopped updating, or `None` if it hasn't stopped.
     ///
     /// A view stops when the group is deleted, the client shuts down, or the client isn't allowed to read the
-    /// group. The view then keeps the last known members.
+    /// group. Reading the view then fails.
     #[must_use]
     pub fn end(&self) -> Option<GroupError> {
         self.view.end().map(GroupError::from)
@@ -186,7 +191,7 @@ impl<M> Clone for Members<M> {
 
 impl<M> fmt::Debug for Members<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_list().entries(self.view.values().keys()).finish()
+        f.debug_list().entries(self.view.last_known().keys()).finish()
     }
 }
 

@@ -170,7 +170,7 @@ impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
         // the group at different times.
         let members = self.view().await?;
         members.refresh().await?;
-        Ok(members.all())
+        members.all()
     }
 
     /// Returns a local copy of the member list, which the client keeps up to date.

@@ -107,7 +107,7 @@ fn a_silent_client_that_does_not_follow_the_members_delays_nothing() {
     let looks: [Look; 5] = [
         |_| Vec::new(),
         |group| ready(group.members()).unwrap(),
-        |group| ready(group.view()).unwrap().all(),
+        |group| ready(group.view()).unwrap().all().unwrap(),
         |group| ready(group.on_change()).map(|_| Vec::new()).unwrap(),
         |group| vec![ready(group.join()).unwrap()],
     ];

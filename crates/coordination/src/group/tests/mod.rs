@@ -43,7 +43,7 @@ fn poll<T>(future: &mut Pin<&mut impl Future<Output = T>>) -> Poll<T> {
 }
 
 fn ids<M>(members: &Members<M>) -> Vec<String> {
-    members.all().iter().map(|member| member.id().to_owned()).collect()
+    members.all().unwrap().iter().map(|member| member.id().to_owned()).collect()
 }
 
 /// Runs `Double`, and counts how often.
@@ -196,7 +196,7 @@ fn a_scheduled_task_runs_after_10_seconds_and_waits_for_a_dead_member() {
     let caller = open(&loopback.session());
     let worker = open(&session);
     let member = ready(worker.join_as("w", &String::new())).unwrap();
-    let target = ready(caller.view()).unwrap().get("w").unwrap();
+    let target = ready(caller.view()).unwrap().get("w").unwrap().unwrap();
     let runs = Arc::default();
     let mut serving = Box::pin(worker.serve(doubling(&runs)));
     let scheduled = ready(target.schedule(Duration::from_secs(10), &Double(1))).unwrap();
@@ -419,7 +419,11 @@ fn a_dropped_join_leaves_a_persistent_member_as_it_was() {
     let joining = open(&bob);
     _ = ready(open(&loopback.session()).join_as("b", &"1".into())).unwrap();
     let members = ready(watching.view()).unwrap();
-    assert_eq!(members.get("b").unwrap().status(), Status::Dead, "its client has dropped its handle");
+    assert_eq!(
+        members.get("b").unwrap().unwrap().status(),
+        Status::Dead,
+        "its client has dropped its handle"
+    );
     loopback.mute(ada.id());
     for id in ["b", "new"] {
         let data = "2".into();
@@ -427,7 +431,7 @@ fn a_dropped_join_leaves_a_persistent_member_as_it_was() {
         assert!(poll(&mut join).is_pending());
     }
     loopback.unmute(ada.id());
-    assert_eq!((ids(&members), members.all()[0].status()), (vec!["b".to_owned()], Status::Dead));
+    assert_eq!((ids(&members), members.all().unwrap()[0].status()), (vec!["b".to_owned()], Status::Dead));
 }
 
 #[test]
@@ -471,7 +475,7 @@ fn a_caller_that_has_missed_changes_still_hears_of_its_task() {
     let mut serving = pin!(group.serve(doubling(&runs)));
     assert!(poll(&mut serving).is_pending());
     let members = ready(calling.view()).unwrap();
-    let mut result = pin!(members.all()[0].execute(&Double(4)));
+    let mut result = pin!(members.all().unwrap()[0].execute(&Double(4)));
     assert!(poll(&mut result).is_pending());
     loopback.mute(ada.id());
     let changing = open(&loopback.session());
@@ -564,7 +568,7 @@ proptest! {
                 }
             }
             loopback.snapshot_and_restore(crate::register(Registry::new()));
-            let found = members.all();
+            let found = members.all().unwrap();
             let found: Vec<_> = found.iter().map(|member| (member.id(), member.data().unwrap(), member.status())).collect();
             let status = |of: &Option<usize>| if of.is_some() { Status::Alive } else { Status::Dead };
             let expected: Vec<_> = model.iter().map(|(id, (data, of, _))| (id.as_str(), *data, status(of))).collect();

@@ -54,8 +54,8 @@ guard.unlock().await?;
     /// another task is keeping a guard that it knows is lost, the client logs a warning that says where that
     /// guard was acquired.
     ///
-    /// If the guard was lost because the session ended, the request needs a new session. A client built with
-    /// `recover()` opens one only after all of its guards are dropped, so you must drop the guard first. If
+    /// If the guard was lost because the session ended, the request needs a new session. The client
+    /// opens one only after all of its guards are dropped, so you must drop the guard first. If
     /// the client was built with `recover_despite_guards()`, it opens the new session even if you keep the
     /// guard.
     ///

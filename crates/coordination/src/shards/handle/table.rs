@@ -19,7 +19,7 @@ use crate::shards::state::Shards;
 #[doc = example!(r#"
 let shards = DistributedShards::<String>::open(&session, "/orders", 16).await?;
 let table = shards.table().await?;
-match table.owner_of("order-4711") {
+match table.owner_of("order-4711")? {
     Some(owner) => println!("send it to {}", owner.data()?),
     None => println!("retry after `table.changed()`"),
 }
@@ -37,27 +37,34 @@ impl<M> ShardTable<M> {
 
     /// Returns the owner of the [shard](crate::shards::Layout::shard_of) that `key` belongs to. Returns
     /// `None` if that shard currently has no owner, or if there is no such shard.
-    #[must_use]
-    pub fn owner_of(&self, key: impl AsRef<[u8]>) -> Option<ShardOwner<M>> {
-        let rows = self.rows();
-        let Row::Count(count) = rows.get(&Key::Count)? else { return None };
-        owner_in(&rows, locate(*count, key.as_ref())?)
+    ///
+    /// # Errors
+    /// Fails if the table has [stopped updating](ShardTable::end), and while a lost guard blocks the client's
+    /// recovery.
+    pub fn owner_of(&self, key: impl AsRef<[u8]>) -> Result<Option<ShardOwner<M>>, ShardsError> {
+        let rows = self.view.values()?;
+        let Some(Row::Count(count)) = rows.get(&Key::Count) else { return Ok(None) };
+        Ok(locate(*count, key.as_ref()).and_then(|shard| owner_in(&rows, shard)))
     }
 
     /// Returns the owner of the shard with the given number or name, or `None` if the shard currently has no
     /// owner.
-    #[must_use]
-    pub fn owner(&self, shard: impl Into<ShardId>) -> Option<ShardOwner<M>> {
-        owner_in(&self.rows(), shard.into())
+    ///
+    /// # Errors
+    /// Fails for the same reasons as [`ShardTable::owner_of`].
+    pub fn owner(&self, shard: impl Into<ShardId>) -> Result<Option<ShardOwner<M>>, ShardsError> {
+        Ok(owner_in(&self.view.values()?, shard.into()))
     }
 
     /// Returns the owner of every shard that has one, sorted by shard.
-    #[must_use]
-    pub fn owners(&self) -> Vec<ShardOwner<M>> {
-        let rows = self.rows();
+    ///
+    /// # Errors
+    /// Fails for the same reasons as [`ShardTable::owner_of`].
+    pub fn owners(&self) -> Result<Vec<ShardOwner<M>>, ShardsError> {
+        let rows = self.view.values()?;
         let owner =
             |key: &Key| if let Key::Grant(shard) = key { owner_in(&rows, shard.clone()) } else { None };
-        rows.keys().filter_map(owner).collect()
+        Ok(rows.keys().filter_map(owner).collect())
     }
 
     /// Waits until the table changes. Returns immediately if there is a change that this clone of the table
@@ -92,14 +99,10 @@ impl<M> ShardTable<M> {
     /// Returns the reason why the table permanently stopped updating, or `None` if it hasn't stopped.
     ///
     /// A table stops when the shards are deleted, the client shuts down, or the client isn't allowed to read
-    /// the shards. From then on, the table reports no owners.
+    /// the shards. From then on, lookups fail.
     #[must_use]
     pub fn end(&self) -> Option<ResourceError> {
         self.view.end()
-    }
-
-    fn rows(&self) -> OrdMap<Key, Row> {
-        if self.end().is_some() { OrdMap::new() } else { self.view.values() }
     }
 }
 

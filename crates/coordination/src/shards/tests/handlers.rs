@@ -163,7 +163,7 @@ fn a_forced_deletion_waits_for_the_handlers_and_tokens_go_on_growing() {
     ready(delete(&team.operator, PATH, true)).unwrap();
     team.settle();
     assert_eq!((guard.loss(), table.end()), (Some(Loss::Withdrawn), Some(ResourceError::Deleted)));
-    assert!(ready(exists(&team.operator, PATH)).unwrap().is_some() && table.owners().is_empty());
+    assert!(ready(exists(&team.operator, PATH)).unwrap().is_some() && table.owners().is_err());
     may_return.send_replace(true);
     team.settle();
     assert_eq!(team.outcome(process), Some(Err(ResourceError::Deleted.into())));

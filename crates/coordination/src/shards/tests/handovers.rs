@@ -174,13 +174,16 @@ fn l23_no_key_has_two_owners_while_the_number_of_shards_changes() {
     ready(team.shards.set_layout(8)).unwrap();
     team.settle();
     assert_eq!((team.counts(), team.inspect().is_resizing), (vec![2, 0], true));
-    assert_eq!(table.owner_of(&key).unwrap().shard(), &kept[0]);
+    assert_eq!(table.owner_of(&key).unwrap().unwrap().shard(), &kept[0]);
 
     team.freeze(slow, false);
     assert_eq!((team.counts(), &team.owned(slow)[..2]), (vec![4, 4], &kept[..]));
     assert!(team.guards(quick).iter().all(|guard| guard.count() == Some(8)));
-    assert_eq!(table.owner_of(&key).map(|owner| owner.shard().clone()), Layout::from(8).shard_of(&key));
-    assert_eq!(table.owner_of(&key), ready(team.shards.owner_of(&key)).unwrap());
+    assert_eq!(
+        table.owner_of(&key).unwrap().map(|owner| owner.shard().clone()),
+        Layout::from(8).shard_of(&key)
+    );
+    assert_eq!(table.owner_of(&key).unwrap(), ready(team.shards.owner_of(&key)).unwrap());
 }
 
 #[test]
@@ -212,7 +215,7 @@ fn a_table_that_begins_late_has_all_pages_and_follows_a_dead_member() {
     let first = team.start_with("a", |member| member.grace(Duration::ZERO), obedient);
     team.start("b");
     let table = ready(team.shards.table()).unwrap();
-    let owned_by = |name| table.owners().iter().filter(|owner| owner.member() == name).count();
+    let owned_by = |name| table.owners().unwrap().iter().filter(|owner| owner.member() == name).count();
     assert_eq!([owned_by("a"), owned_by("b")], [600, 600]);
     team.expire(first);
     ready(table.refresh()).unwrap();

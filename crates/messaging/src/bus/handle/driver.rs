@@ -13,7 +13,7 @@ use atomix_resource::{Bytes, Session, SessionEnd, View, ViewChanges};
 use atomix_transport::{LinkEvent, Links};
 use imbl::OrdMap;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::consumer::Consumers;
 use super::core::{Asker, Core, Output};
@@ -66,7 +66,6 @@ impl PendingRequest {
 pub(super) struct Driver {
     pub(super) links: Links,
     pub(super) core: Core,
-    pub(super) view: View<Bus>,
     pub(super) consumers: Arc<Consumers>,
     pub(super) begin: Instant,
     /// The registrations that were last passed to the core.
@@ -74,7 +73,8 @@ pub(super) struct Driver {
     pub(super) answers: BTreeMap<u64, PendingRequest>,
     /// The time when we wake all consumers if some requests still haven't been picked up.
     pub(super) pickup_deadline: Option<Duration>,
-    pub(super) is_closing: bool,
+    /// Whether the client has lost its permission to use the bus.
+    pub(super) is_denied: bool,
 }
 
 enum Event {
@@ -84,17 +84,38 @@ enum Event {
 
 impl Driver {
     /// Runs until the application drops the bus, the client stops or loses its permission, or the bus is
-    /// deleted.
-    pub(super) async fn run(
+    /// deleted. The returned future then closes the bus, and closing the client waits for that.
+    pub(super) fn run(
         mut self,
         session: Arc<dyn Session>,
+        view: View<Bus>,
         mut instructions: mpsc::UnboundedReceiver<Instruction>,
+    ) -> impl Future<Output = ()> + Send {
+        let delay = session.locals().map(|locals| locals.delay_closing());
+        async move {
+            self.serve(&session, &view, &mut instructions).await;
+            self.refresh_places(&view);
+            let is_forbidden = self.is_denied
+                || session.end() == Some(SessionEnd::Denied)
+                || view.end().is_some_and(|end| end.is_denied());
+            // Don't keep the session open, and with it the client's locks, just to deliver messages.
+            drop((session, view));
+            self.close(instructions, !is_forbidden).await;
+            drop(delay);
+        }
+    }
+
+    async fn serve(
+        &mut self,
+        session: &Arc<dyn Session>,
+        view: &View<Bus>,
+        instructions: &mut mpsc::UnboundedReceiver<Instruction>,
     ) {
-        let mut denial = pin!(denied(session));
-        let mut change = pin!(next(self.view.clone(), self.view.changes()));
+        let mut denial = pin!(denied(session.clone()));
+        let mut change = pin!(next(view.clone(), view.changes()));
         let mut alarm = pin!(sleep_until(self.begin));
         let mut events = Vec::new();
-        while !self.is_closing {
+        while !self.is_denied {
             let limit = self.core.next_limit().into_iter().chain(self.pickup_deadline).min();
             let limit = limit.map(|at| self.begin + at);
             // Most deadlines are canceled before they are due, so never postpone a pending timer. An
@@ -112,9 +133,12 @@ impl Driver {
                 },
                 changes = &mut change => {
                     let Ok(changes) = changes else { break };
-                    change.set(next(self.view.clone(), changes));
+                    change.set(next(view.clone(), changes));
                 }
-                () = &mut denial => break,
+                () = &mut denial => {
+                    self.is_denied = true;
+                    break;
+                }
                 () = &mut alarm, if limit.is_some() => {}
             };
             while events.len() < EVENTS_PER_BATCH {
@@ -124,7 +148,7 @@ impl Driver {
                 };
                 events.push(more);
             }
-            self.refresh_places();
+            self.refresh_places(view);
             let now = self.begin.elapsed();
             for event in events.drain(..) {
                 self.take(now, event);
@@ -133,21 +157,40 @@ impl Driver {
             self.process_outputs();
             self.check_pickup_deadline(now);
         }
-        self.close(instructions).await;
     }
 
-    async fn close(mut self, mut instructions: mpsc::UnboundedReceiver<Instruction>) {
+    async fn close(mut self, mut instructions: mpsc::UnboundedReceiver<Instruction>, delivers: bool) {
         instructions.close();
-        self.consumers.with(Inbox::end);
         let now = self.begin.elapsed();
         // Process the remaining instructions, because the application may have sent a one-way request just
         // before it closed the client.
         while let Ok(instruction) = instructions.try_recv() {
             self.take(now, Event::Instruction(instruction));
         }
-        self.core.end_all(now);
+        self.core.begin_closing(now);
+        self.process_outputs();
+        self.consumers.with(Inbox::end);
+        if delivers {
+            // Free the address, which the application may want to open again.
+            self.links.stop_listening();
+            self.deliver_one_way().await;
+        }
+        self.core.end_all(self.begin.elapsed());
         self.process_outputs();
         self.links.close_all().await;
+    }
+
+    async fn deliver_one_way(&mut self) {
+        loop {
+            let now = self.begin.elapsed();
+            self.core.tick(now);
+            self.process_outputs();
+            let Some(until) = self.core.delivers_until(now) else { return };
+            let wake = self.core.next_limit().map_or(until, |limit| limit.min(until));
+            if let Ok(event) = timeout_at(self.begin + wake, self.links.next()).await {
+                self.take(self.begin.elapsed(), Event::Link(event));
+            }
+        }
     }
 
     fn check_pickup_deadline(&mut self, now: Duration) {
@@ -163,8 +206,8 @@ impl Driver {
     /// This must run after a batch of events is received and before it is processed. Registering a consumer
     /// completes only once every client's view contains it, so the core then knows about that consumer for
     /// any request that was sent afterward.
-    fn refresh_places(&mut self) {
-        let places = self.view.values();
+    fn refresh_places(&mut self, view: &View<Bus>) {
+        let places = view.last_known();
         if !places.ptr_eq(&self.places) {
             self.core.set_places(places.values());
             self.places = places;
@@ -197,7 +240,7 @@ impl Driver {
             }
             Event::Instruction(Instruction::Ready(caller, name)) => self.core.ready(caller, &name),
             Event::Instruction(Instruction::Answer(asker, end)) => self.core.answer(now, asker, end),
-            Event::Instruction(Instruction::Close) => self.is_closing = true,
+            Event::Instruction(Instruction::Close) => self.is_denied = true,
         }
     }
 

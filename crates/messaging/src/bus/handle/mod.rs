@@ -215,15 +215,14 @@ impl DistributedMessageBus {
         let driver = Driver {
             links,
             core: Core::new(identity),
-            view,
             consumers,
             begin: Instant::now(),
             places: OrdMap::new(),
             answers: BTreeMap::new(),
             pickup_deadline: None,
-            is_closing: false,
+            is_denied: false,
         };
-        tokio::spawn(driver.run(handle.session().clone(), received));
+        tokio::spawn(driver.run(handle.session().clone(), view, received));
         let address = attachment.address.clone();
         self.0.attach(attachment, true);
         self.0.siblings.share(None);

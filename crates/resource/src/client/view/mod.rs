@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use atomix_protocol::Sequence;
-use atomix_session::{SessionEnd, Subscription};
+use atomix_session::Subscription;
 use imbl::OrdMap;
 use serde::de::DeserializeOwned;
 
@@ -90,7 +90,8 @@ pub struct ViewChange<K, V> {
 ///
 /// If the client falls behind or recovers from a lost session, a background task reads the contents again,
 /// and change streams receive the differences. Until that read completes, the copy is stale and
-/// [`View::is_confirmed`] returns `false`. If the copy can never catch up, [`View::end`] returns the reason.
+/// [`View::is_confirmed`] returns `false`. If the copy can never catch up, [`View::end`] returns the reason,
+/// and [`View::values`] fails.
 ///
 /// Clones of a view share the same copy, but each clone separately tracks which changes [`View::changed`] has
 /// reported.
@@ -116,24 +117,22 @@ impl<R: Content> View<R> {
 
     /// Returns a snapshot of the view's current contents, without contacting the cluster.
     ///
-    /// If the view has [ended](View::end), this method returns the last known contents.
-    #[must_use]
-    pub fn values(&self) -> OrdMap<R::Key, R::Value> {
-        self.updater.copy().values.clone()
-    }
-
-    /// Returns a snapshot of the view's current contents, or an error if the view is no longer being updated.
-    ///
-    /// As an exception, this method still returns the last known contents if your application closed the
-    /// client itself.
+    /// While the client waits out an outage, this method returns the last known contents.
     ///
     /// # Errors
-    /// Returns the same error as [`View::end`], for example if the resource was deleted.
-    pub fn try_values(&self) -> Result<OrdMap<R::Key, R::Value>, ResourceError> {
-        match self.end() {
-            Some(end) if self.updater.handle.session().end() != Some(SessionEnd::Closed) => Err(end),
-            _ => Ok(self.values()),
-        }
+    /// Fails with the reason if the view has [ended](View::end), for example because the resource was
+    /// deleted.
+    ///
+    /// Also fails with [`NotDone::SessionEnded`](atomix_session::NotDone::SessionEnded) while a lost guard
+    /// blocks the client's recovery. The view works again once you drop that guard.
+    pub fn values(&self) -> Result<OrdMap<R::Key, R::Value>, ResourceError> {
+        self.updater.obstacle().map_or_else(|| Ok(self.last_known()), Err)
+    }
+
+    /// Returns a snapshot of the last known contents, even if the view is no longer being updated.
+    #[must_use]
+    pub fn last_known(&self) -> OrdMap<R::Key, R::Value> {
+        self.updater.copy().values.clone()
     }
 
     /// Returns the reason why the view is no longer being updated, or `None` if it still is.

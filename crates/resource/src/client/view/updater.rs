@@ -195,15 +195,23 @@ impl<R: Content> Updater<R> {
     /// This method checks the session itself, because the background task may not have noticed yet that the
     /// client has ended.
     pub(super) fn end(&self) -> Option<ResourceError> {
-        match self.freshness() {
-            Freshness::Exact => None,
-            Freshness::Ended(reason) => Some(reason),
-            Freshness::Old => {
-                let session = self.handle.session();
-                let recovers = session.client().is_some_and(|client| *client.goes_on().borrow());
-                (!recovers && session.state().is_final()).then_some(CLIENT_ENDED)
-            }
+        if let Freshness::Ended(reason) = self.freshness() {
+            return Some(reason);
         }
+        let session = self.handle.session();
+        let recovers = || session.client().is_some_and(|client| *client.goes_on().borrow());
+        (session.state().is_final() && !recovers()).then_some(CLIENT_ENDED)
+    }
+
+    /// Returns the reason why the copy won't catch up by itself, if any. In addition to the reasons for
+    /// [`Updater::end`], a lost guard may block the client's recovery for any length of time.
+    pub(super) fn obstacle(&self) -> Option<ResourceError> {
+        if let Freshness::Ended(reason) = self.freshness() {
+            return Some(reason);
+        }
+        let session = self.handle.session();
+        let recovers = || session.client().is_some_and(|client| client.refusal() == NotDone::Recovering);
+        (session.state().is_final() && !recovers()).then_some(CLIENT_ENDED)
     }
 
     pub(super) fn copy(&self) -> MutexGuard<'_, LocalCopy<R>> {

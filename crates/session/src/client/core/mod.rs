@@ -46,7 +46,7 @@ mod window;
 use std::time::Duration;
 
 use atomix_protocol::access::Denial;
-use atomix_protocol::client::{Consistency, Leadership, Servers};
+use atomix_protocol::client::{Consistency, Leadership};
 use atomix_protocol::envelope::Envelope;
 use atomix_protocol::missing_right::MissingRight;
 use atomix_protocol::{Address, ClusterId, Index, LocalTime, Sequence, SessionId};
@@ -64,6 +64,8 @@ use self::outputs::Outputs;
 use self::queries::{Queries, QueryRequest};
 use self::relay::SideLinks;
 use self::router::Router;
+#[doc(hidden)]
+pub use self::router::Whereabouts;
 use self::sending::ReaderUse;
 use self::spares::Spares;
 use self::window::Window;
@@ -426,12 +428,20 @@ impl Core {
         self.router.servers()
     }
 
-    /// Sets the addresses of cluster members that are known before the first connection.
-    ///
-    /// Unlike the configured addresses, these are forgotten once the cluster reports its current members.
+    /// Returns what this session learned about where its cluster is.
     #[doc(hidden)]
-    pub fn begin_with_members(&mut self, addresses: Vec<Address>) {
-        self.router.learn(Servers { configuration: Index::ZERO, addresses });
+    #[must_use]
+    pub fn whereabouts(&self) -> Whereabouts {
+        self.router.whereabouts()
+    }
+
+    /// Sets what is known about the cluster before the first connection.
+    ///
+    /// Unlike the configured addresses, these members are forgotten once the cluster reports its current
+    /// ones.
+    #[doc(hidden)]
+    pub fn begin_with(&mut self, whereabouts: Whereabouts) {
+        self.router.begin_with(whereabouts);
     }
 
     /// Returns `true` if the client abandoned the session by itself, in which case the session may still

@@ -122,7 +122,7 @@ async fn hold(
 }
 
 async fn connect(process: Process, transport: Arc<dyn Transport>, timeout: Duration) -> Result<Atomix> {
-    let builder = process.client().transport(transport).session_timeout(timeout);
+    let builder = process.client().end_with_session().transport(transport).session_timeout(timeout);
     Ok(builder.connect(process.servers()).await?)
 }
 

@@ -88,7 +88,7 @@ async fn clone(process: Process, settings: Settings) -> Result {
 
 /// Writes at a clone's address, without knowing any name.
 async fn rehearse(process: Process, address: &str) -> Result {
-    let builder = process.client().session_timeout(2 * SECOND).recover();
+    let builder = process.client().session_timeout(2 * SECOND);
     let client = builder.connect(address).await?;
     loop {
         let mark = async || -> Result { Ok(client.set::<u64>(MARK).await?.add(&1).await.map(drop)?) };

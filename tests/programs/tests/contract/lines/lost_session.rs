@@ -32,8 +32,8 @@ impl Client {
     fn set(self, builder: AtomixBuilder) -> AtomixBuilder {
         let builder = builder.session_timeout(Duration::from_secs(1));
         match self {
-            Client::Ends => builder,
-            Client::Recovers => builder.recover(),
+            Client::Ends => builder.end_with_session(),
+            Client::Recovers => builder,
             Client::WaitsForRecovery => builder.wait_for_recovery(),
         }
     }

@@ -101,8 +101,8 @@ pub(super) fn member() -> Table {
             calls on_change: { let mut changes = group.on_change().await?; group.set_data(&x.value()).await?; changes.next().await? };
         }
         Members {
-            calls all: assert_eq!(group.view().await?.all().len(), 1);
-            calls get: assert!(group.view().await?.get(ID).is_some());
+            calls all: assert_eq!(group.view().await?.all()?.len(), 1);
+            calls get: assert!(group.view().await?.get(ID)?.is_some());
             calls is_confirmed: group.view().await?.is_confirmed();
             calls has_changed: { let view = group.view().await?; group.set_data(&x.value()).await?; assert!(view.has_changed()) };
             calls changed: { let view = group.view().await?; group.set_data(&x.value()).await?; view.changed().await? };
@@ -124,7 +124,7 @@ pub(super) fn hanging_member() -> Table {
 }
 
 async fn ada(group: &Group) -> Step<GroupMember<Item>> {
-    group.view().await?.get(ID).ok_or(ResourceError::Declined("the member is gone".into()).into())
+    group.view().await?.get(ID)?.ok_or(ResourceError::Declined("the member is gone".into()).into())
 }
 
 /// Serves a group of this call's own, because a client serves each group only once.

@@ -99,7 +99,7 @@ pub(super) fn streams_and_views() -> Table {
             calls get: assert!(written_view(map, x).await?.get(&x.key())?.is_some_and(|value| value.number() > 0));
             calls entries: assert_eq!(map.view().await?.entries()?.len(), 1);
             calls iter: assert_eq!(map.view().await?.iter().collect::<Result<Vec<_>, _>>()?.len(), 1);
-            calls contains_key: assert!(map.view().await?.contains_key(&x.key()));
+            calls contains_key: assert!(map.view().await?.contains_key(&x.key())?);
             calls is_confirmed: map.view().await?.is_confirmed();
             calls allowing_old: map.view().await?.allowing_old().get(&x.key())?;
             calls has_changed: assert!(written_view(map, x).await?.has_changed());

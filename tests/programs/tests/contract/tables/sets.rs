@@ -41,7 +41,7 @@ pub(super) fn set() -> Table {
             calls with_consistency: set.with_consistency(Consistency::Sequential).len().await?;
             calls range: set.range(x.key()..).all().await?;
             calls watch: set.watch().await?;
-            calls view: assert!(set.view().await?.contains_key(&x.key()));
+            calls view: assert!(set.view().await?.contains_key(&x.key())?);
         }
         SetStream {
             calls next: { let mut changes = set.watch().await?; set.add(&x.new_key()).await?; changes.next().await? };

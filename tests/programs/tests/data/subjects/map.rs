@@ -173,8 +173,8 @@ impl Map {
                 client.linearizable().read("view.refresh", refresh, |table| table.entries(..)).await.map(drop)
             }
             _ if view.is_confirmed() => {
-                let copy = (view.entries()?, view.get(&key)?, view.contains_key(&key), view.len() as u64);
-                assert_eq!(view.is_empty(), copy.0.is_empty());
+                let copy = (view.entries()?, view.get(&key)?, view.contains_key(&key)?, view.len()? as u64);
+                assert_eq!(view.is_empty()?, copy.0.is_empty());
                 let model =
                     move |table: &Table| (table.entries(..), table.get(key), table.has(key), table.len());
                 client.read_copy("view.read", copy, model).await

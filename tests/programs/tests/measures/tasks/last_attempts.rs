@@ -112,8 +112,12 @@ struct Service {
 
 impl Service {
     async fn work(&self, process: Process, worker: Worker) -> Result {
-        let atomix =
-            process.client().session_timeout(worker.session_timeout).connect(process.servers()).await?;
+        let atomix = process
+            .client()
+            .end_with_session()
+            .session_timeout(worker.session_timeout)
+            .connect(process.servers())
+            .await?;
         let jobs: DistributedTaskQueue<u32> = atomix.task_queue("/jobs", self.plan.settings).await?;
         let session = atomix.session().await?;
         let new_tasks = Cell::new(0);

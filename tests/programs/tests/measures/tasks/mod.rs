@@ -65,7 +65,7 @@ async fn submit(process: Process, load: Load) -> Result {
 }
 
 async fn work(instance: &Instance, load: Load, done: &RefCell<BTreeSet<u32>>) -> Result {
-    let atomix = instance.process.atomix().await?;
+    let atomix = instance.process.client().end_with_session().connect(instance.process.servers()).await?;
     let jobs: DistributedTaskQueue<u32> = atomix.task_queue("/jobs", load.settings()).await?;
     let worker = jobs.worker().concurrency(load.concurrency as usize).run(async |task: u32, _| {
         instance.work(task == BAD, load.task_time).await?;

@@ -45,7 +45,7 @@ fn the_mail_sender_retries_and_sends_one_digest_each_night() {
                 outbox.push(to);
                 if outbox.len() <= 2 { Err(io::ErrorKind::ConnectionRefused.into()) } else { Ok(()) }
             };
-            let atomix = process.client().recover().connect(process.servers()).await?;
+            let atomix = process.atomix().await?;
             Ok(mailer::serve(&atomix, send, pending::<()>()).await?)
         });
         world.run_for(3 * SECOND);

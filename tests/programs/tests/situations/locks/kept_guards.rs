@@ -23,7 +23,7 @@ async fn outage(cluster: &mut Cluster) -> Result {
 
 async fn server_and_client() -> Result<(Cluster, Atomix)> {
     let cluster = atomix_sim::cluster(1).await?;
-    let atomix = cluster.client_builder().recover().connect(cluster.addresses()).await?;
+    let atomix = cluster.client_builder().connect(cluster.addresses()).await?;
     Ok((cluster, atomix))
 }
 
@@ -88,7 +88,7 @@ fn a_kept_leadership_holds_up_no_recovery() {
         let counted = terms.clone();
         world.cluster(1);
         world.processes(["alice"], async move |process| {
-            let atomix = process.client().recover().connect(process.servers()).await?;
+            let atomix = process.atomix().await?;
             let ended = lead(atomix.election("/scheduler").await?, ask, &counted).await;
             panic!("the candidacy has ended: {ended:?}");
         });
@@ -207,7 +207,7 @@ fn errors_name_the_line_that_took_a_kept_guard() {
         let counted = steps.clone();
         world.cluster(1);
         world.processes(["alice"], async move |process| {
-            let atomix = process.client().recover().connect(process.servers()).await?;
+            let atomix = process.atomix().await?;
             let lock = atomix.lock("/job").await?;
             let slots = atomix.semaphore("/slots", 1).await?;
             let mut elections = atomix.election("/scheduler").await?.on_election().await?;

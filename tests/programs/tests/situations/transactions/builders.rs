@@ -207,7 +207,7 @@ async fn m7_a_view_whose_events_end_within_a_transaction_shows_none_of_it() -> R
     (0..6).for_each(|key| _ = map.within(&txn).remove(&key));
     let commit = txn.commit();
     view.changed().await?;
-    assert_eq!(view.len(), 0);
+    assert_eq!(view.len()?, 0);
     commit.await?;
     Ok(())
 }

@@ -4,9 +4,11 @@
 //! reported that no consumer saw it. A request is therefore handled at most once.
 //!
 //! This file manages connections. `routing` tracks the requests that this client sends, `shares` chooses
-//! their consumers, and `callers` handles connections from other clients.
+//! their consumers, `callers` handles connections from other clients, and `closing` delivers the last
+//! one-way requests.
 
 mod callers;
+mod closing;
 mod routing;
 mod shares;
 
@@ -18,6 +20,7 @@ use std::time::Duration;
 use atomix_resource::Bytes;
 
 use self::callers::Caller;
+use self::closing::Closing;
 use self::routing::Request;
 use self::shares::{Peer, Service, Share};
 use super::frame::{End, Frame, VERSION};
@@ -206,6 +209,7 @@ pub struct Core {
     own_unanswered_names: BTreeSet<Arc<str>>,
     limits: BTreeSet<(Duration, Limit)>,
     outputs: Vec<Output>,
+    closing: Option<Closing>,
 }
 
 impl Core {
@@ -396,22 +400,6 @@ impl Core {
             }
         }
         self.dispatch_changed(now);
-    }
-
-    /// Finishes all outstanding requests because the bus is closing. Any responses and one-way requests that
-    /// are still waiting are sent first.
-    pub fn end_all(&mut self, now: Duration) {
-        self.dispatch_changed(now);
-        self.flush_one_way(now);
-        for (link, state) in &mut self.connections.links {
-            if let Link::Caller(caller) = state {
-                caller.flush(*link, &mut self.outputs);
-            }
-        }
-        for (number, request) in mem::take(&mut self.requests) {
-            let error = if request.is_sent() { BusError::Disconnected } else { BusError::NotOpen };
-            self.outputs.push(Output::Ended(number, Err(error)));
-        }
     }
 
     /// Applies `change` to the `Share` (load and health record) for `name` of the client whose identity is

@@ -8,7 +8,7 @@ use std::time::Duration;
 use atomix_resource::Bytes;
 use atomix_resource::text::brief;
 
-use super::shares::{Choice, Peer, Share};
+use super::shares::{Choice, Share};
 use super::{Asker, Core, Limit, Link, Notice, OWN, Output};
 use crate::bus::error::BusError;
 use crate::bus::handle::frame::{Body, End, Frame};
@@ -26,20 +26,20 @@ const EXTENSION: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
 pub(super) struct Request {
-    name: Arc<str>,
-    message: Bytes,
+    pub(super) name: Arc<str>,
+    pub(super) message: Bytes,
     asked_at: Duration,
-    until: Duration,
+    pub(super) until: Duration,
     /// [`OVERDUE_AFTER`], or a quarter of the request's timeout if that is shorter.
     overdue_after: Duration,
     /// The clients to skip for this request, because they couldn't be reached or no longer had a consumer.
-    tried: BTreeSet<u64>,
-    is_one_way: bool,
-    stage: RequestStage,
+    pub(super) tried: BTreeSet<u64>,
+    pub(super) is_one_way: bool,
+    pub(super) stage: RequestStage,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum RequestStage {
+pub(super) enum RequestStage {
     /// The request is waiting for a consumer with capacity.
     Waiting,
     /// The request is waiting for a connection's handshake to complete.
@@ -141,7 +141,7 @@ impl Core {
 
     /// Sends a notification to the consumer that received request `number`. Uses `notice` if the consumer is
     /// in this client, and `frame` if it is in another client that supports that frame.
-    fn notify(&mut self, number: u64, notice: fn(Asker) -> Notice, frame: Frame<'_>) {
+    pub(super) fn notify(&mut self, number: u64, notice: fn(Asker) -> Notice, frame: Frame<'_>) {
         match self.requests.get(&number).map(|request| request.stage) {
             Some(RequestStage::Sent { link: None, .. }) => {
                 self.outputs.push(Output::Notify(notice(Asker::Own(number))))
@@ -218,6 +218,8 @@ impl Core {
             let link = self.connections.dialled.get(&place).copied().unwrap_or(OWN);
             match self.connections.links.get(&link) {
                 Some(Link::Open(open)) if open.is_current => {
+                    // A closing bus might be gone before the recalled requests come back.
+                    let recall = if self.closing.is_some() { 0 } else { recall };
                     self.outputs.push(Output::Send(link, Frame::Probe { name, recall }.encode()));
                 }
                 Some(Link::Greeting { waiting, .. }) if recall > 0 => {
@@ -301,24 +303,6 @@ impl Core {
         self.outputs.push(Output::Send(link, frame.encode()));
         if request.is_one_way {
             self.detach(number);
-        }
-    }
-
-    /// Sends all unsent one-way requests to other clients that are already connected, ignoring their
-    /// capacity. Called when the bus closes.
-    pub(super) fn flush_one_way(&mut self, now: Duration) {
-        let is_due = |request: &Request| request.is_one_way && !request.is_sent();
-        let due = self.requests.iter().filter(|(_, request)| is_due(request));
-        for (number, name) in due.map(|(number, request)| (*number, request.name.clone())).collect::<Vec<_>>()
-        {
-            let is_connected = |place: u64| {
-                place != self.connections.own
-                    && matches!(self.connections.peer(now, place), Peer::Current | Peer::BeforeOffer)
-            };
-            let place = self.names.get(&name).and_then(|service| service.healthiest(now, is_connected));
-            if let Some(&link) = place.and_then(|place| self.connections.dialled.get(&place)) {
-                self.send(now, number, link);
-            }
         }
     }
 

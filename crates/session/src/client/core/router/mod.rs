@@ -37,9 +37,15 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(250);
 const TIMEOUT_FACTOR: u32 = 4;
 const MAX_ADAPTIVE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How many responses from a different cluster the client tolerates if its only reported address may not be
-/// the whole cluster. With `MAX_PAUSE` between attempts, that takes a few seconds.
-const DOUBTED_RESPONSES: u32 = 20;
+/// What a session learned about where its cluster is. The client's next session starts from this knowledge.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default)]
+pub struct Whereabouts {
+    /// The addresses of the cluster's members.
+    pub members: Vec<Address>,
+    /// The address through which the client reached the cluster, if it never reached a member's own address.
+    pub alias: Option<Address>,
+}
 
 /// The state of the search for the leader.
 ///
@@ -56,8 +62,6 @@ pub(super) struct Router {
     reported: usize,
     /// The log index of the cluster configuration that the reported addresses came from.
     configuration: Index,
-    /// How many more times [`Router::is_lost`] gives the cluster the benefit of the doubt.
-    doubts: u32,
     /// The position in `servers` of the next server in the rotation.
     cursor: usize,
     hint: Option<Address>,
@@ -81,6 +85,8 @@ pub(super) struct Router {
     left_leader: Option<Address>,
     /// The addresses whose most recent response in the current search came from a different cluster.
     foreign: BTreeSet<Address>,
+    /// The configured addresses that were tried in the current search.
+    tried: BTreeSet<Address>,
     /// The cluster of the most recent server that accepted the client's handshake.
     cluster: Option<ClusterId>,
     pub(super) reach: Reach,
@@ -99,7 +105,6 @@ impl Router {
             servers,
             reported: 0,
             configuration: Index::ZERO,
-            doubts: 0,
             cursor,
             hint: None,
             free_hint: true,
@@ -109,6 +114,7 @@ impl Router {
             lost_leader: None,
             left_leader: None,
             foreign: BTreeSet::new(),
+            tried: BTreeSet::new(),
             cluster: None,
             reach: Reach::default(),
             side_link_cursor: cursor,
@@ -123,20 +129,21 @@ impl Router {
     pub(super) fn learn(&mut self, told: Servers) {
         let Servers { configuration, mut addresses } = told;
         addresses.truncate(limits::MEMBERS);
+        // A server that has just moved may report only itself (U8), so two servers that each report a
+        // different single address have both named a member.
+        if let ([known], [other]) = (self.reported(), &addresses[..])
+            && known != other
+            && configuration == self.configuration
+        {
+            addresses.insert(0, known.clone());
+        }
         // Ignore an older configuration, which a lagging server may report. For the same configuration,
         // accept only a longer list. The previous list may have left out addresses that led to a different
         // cluster at the time.
         let is_outdated = (configuration, addresses.len()) <= (self.configuration, self.reported);
         if addresses.is_empty() || is_outdated {
-            let has_unknown = addresses.iter().any(|server| !self.reported().contains(server));
-            if has_unknown && self.reported == 1 && configuration == self.configuration {
-                // A server that has just moved may report only itself (U8), so two different addresses
-                // suggest that the cluster has more than one server.
-                self.doubts = DOUBTED_RESPONSES;
-            }
             return;
         }
-        self.doubts = 0;
         self.reported = addresses.len();
         self.configuration = configuration;
         let others = self.named.iter().filter(|server| !addresses.contains(server));
@@ -148,6 +155,19 @@ impl Router {
         &self.servers
     }
 
+    pub(super) fn whereabouts(&self) -> Whereabouts {
+        let alias = self.reach.gateway().filter(|_| self.reach.knows_only_alias(self.reported()));
+        Whereabouts { members: self.reported().to_vec(), alias: alias.cloned() }
+    }
+
+    /// Starts from earlier knowledge, which the first report from a server replaces.
+    pub(super) fn begin_with(&mut self, Whereabouts { members, alias }: Whereabouts) {
+        self.learn(Servers { configuration: Index::ZERO, addresses: members });
+        if let Some(alias) = alias {
+            self.reach.answered(&alias, true);
+        }
+    }
+
     /// Returns how many of `servers`, counting from the start, are currently in the rotation.
     fn rotation_len(&self) -> usize {
         // Make two passes over the reported addresses before including the configured ones.
@@ -157,6 +177,14 @@ impl Router {
 
     /// Returns the server to try next, or `None` if no server is known.
     pub(super) fn pick(&mut self) -> Option<Address> {
+        let server = self.choose()?;
+        if self.named.contains(&server) {
+            self.tried.insert(server.clone());
+        }
+        Some(server)
+    }
+
+    fn choose(&mut self) -> Option<Address> {
         let avoided = self.avoided.take();
         if let Some((server, picks)) = &avoided
             && *picks > 1
@@ -318,6 +346,7 @@ impl Router {
         self.left_leader = None;
         self.free_hint = true;
         self.foreign.clear();
+        self.tried.clear();
     }
 
     /// Records a failed attempt or a lost connection, and returns when to try again.
@@ -353,7 +382,8 @@ impl Router {
     /// Records that `server` belongs to a different cluster.
     ///
     /// Returns `true` if that is now the case for most servers, which means that the client's cluster is
-    /// gone. A single such address isn't enough, because it may have been reassigned or mistyped.
+    /// gone. A single such address isn't enough, because it may have been reassigned or mistyped. The client
+    /// also tries each configured address first, because the cluster may have moved there.
     pub(super) fn is_lost(&mut self, server: &Address) -> bool {
         self.foreign.insert(server.clone());
         self.reach.met_foreign(server);
@@ -367,12 +397,8 @@ impl Router {
         // server.
         let current = if self.reported > 0 { &self.servers[..self.reported] } else { &self.servers[..] };
         let foreign = current.iter().filter(|server| self.foreign.contains(server)).count();
-        let is_mostly_foreign = foreign * 2 > current.len();
-        if is_mostly_foreign && self.doubts > 0 {
-            self.doubts -= 1;
-            return false;
-        }
-        is_mostly_foreign
+        let was_tried = |server| self.tried.contains(server) || self.foreign.contains(server);
+        foreign * 2 > current.len() && self.servers[current.len()..].iter().all(was_tried)
     }
 
     /// Records how long an attempt waited for a server that may just be busy.

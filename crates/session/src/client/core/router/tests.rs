@@ -151,13 +151,28 @@ fn report(router: &mut Router, configuration: u64, addresses: &[&str]) {
     router.learn(Servers { configuration: Index(configuration), addresses });
 }
 
+/// Searches while `foreign` lead to another cluster and all other addresses are dead. Returns the addresses
+/// that the router tried before it gave up the cluster, or `None` if it keeps searching.
+fn search_until_lost(router: &mut Router, foreign: &[&str]) -> Option<BTreeSet<String>> {
+    let mut tried = BTreeSet::new();
+    for _ in 0..30 {
+        let server = router.pick()?;
+        tried.insert(server.to_string());
+        if foreign.contains(&server.as_str()) && router.is_lost(&server) {
+            return Some(tried);
+        }
+        router.failed(LocalTime::ZERO);
+    }
+    None
+}
+
 #[test]
-fn a_server_that_reported_only_itself_is_doubted_but_not_forever() {
+fn servers_that_reported_only_themselves_all_count() {
     let mut router = router();
     report(&mut router, 7, &["a"]);
     report(&mut router, 7, &["b"]);
-    assert!((0..DOUBTED_RESPONSES).all(|_| !router.is_lost(&"a".into())));
-    assert!(router.is_lost(&"a".into()));
+    assert_eq!(search_until_lost(&mut router, &["a"]), None);
+    assert!(search_until_lost(&mut router, &["a", "b"]).is_some());
 }
 
 #[test]
@@ -166,18 +181,39 @@ fn a_cluster_that_shrank_to_one_server_is_lost_with_that_server() {
     report(&mut router, 7, &["a"]);
     report(&mut router, 7, &["b"]);
     report(&mut router, 9, &["a"]);
-    // Neither a lagging server nor a repetition makes the list partial.
+    // Neither a lagging server nor a repetition adds a member.
     report(&mut router, 7, &["a", "b", "c"]);
+    report(&mut router, 7, &["b"]);
     report(&mut router, 9, &["a"]);
-    assert!(router.is_lost(&"a".into()));
+    assert!(search_until_lost(&mut router, &["a"]).is_some());
 }
 
 #[test]
-fn a_longer_list_is_not_doubted_after_a_move() {
+fn a_longer_list_gains_no_member_from_a_move() {
     let mut router = router();
     report(&mut router, 7, &["d", "e", "f"]);
     report(&mut router, 7, &["moved", "e", "f"]);
-    assert!(!router.is_lost(&"e".into()) && router.is_lost(&"f".into()));
+    assert_eq!(search_until_lost(&mut router, &["e"]), None);
+    assert!(search_until_lost(&mut router, &["e", "f"]).is_some());
+}
+
+#[test]
+fn the_next_session_tries_dead_addresses_but_does_not_count_them() {
+    let mut first = router();
+    report(&mut first, 7, &["a"]);
+    let mut next = router();
+    next.begin_with(first.whereabouts());
+    assert_eq!(search_until_lost(&mut next, &["a"]), Some(["a", "b", "c"].map(String::from).into()));
+}
+
+#[test]
+fn the_next_session_remembers_that_only_an_alias_led_to_the_cluster() {
+    let mut first = router();
+    first.answered(&"a".into(), None, true);
+    report(&mut first, 7, &["inside"]);
+    let mut next = router();
+    next.begin_with(first.whereabouts());
+    assert_eq!(search_until_lost(&mut next, &["inside"]), None);
 }
 
 /// Found by a test of the binary: another cluster at former addresses of this one ended the session.

@@ -12,7 +12,7 @@ mod time_limits;
 
 use atomix_protocol::client::{
     AnswerHeader, Attach, Attached, ClientRequest, ClientResponse, EndReason, EventHeader, NotAnswered,
-    NotLogged, Opened, ReplyHeader, ReplyOutcome,
+    NotLogged, Opened, ReplyHeader, ReplyOutcome, Servers,
 };
 use atomix_protocol::codec::Frame;
 use atomix_protocol::envelope::{Envelope, Operation};

@@ -32,14 +32,14 @@ impl User {
             peer.names = NAMES.into_iter().filter(|_| self.random.chance(0.6)).map(String::from).collect();
             let place = Place { address: identity.to_string(), identity, names: peer.names.clone() };
             let Ok((_, true)) = bus.command_delivered(&Show { place: place.clone() }).await else { break };
-            let is_known = view.values().get(&own) == Some(&place) || !view.is_confirmed();
+            let is_known = view.last_known().get(&own) == Some(&place) || !view.is_confirmed();
             check!(Invariant::ResourceGuarantees, is_known, "a client does not see its own place {own:?}")?;
             self.call(&mut peer, &view).await?;
             self.think().await?;
         }
         bus.command(&Leave {}).await?;
         view.refresh().await?;
-        let stays = view.values().contains_key(&own) && view.is_confirmed();
+        let stays = view.last_known().contains_key(&own) && view.is_confirmed();
         Ok(check!(Invariant::ResourceGuarantees, !stays, "a place stays after its client has left {own:?}")?)
     }
 

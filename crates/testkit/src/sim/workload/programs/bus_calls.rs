@@ -95,7 +95,7 @@ impl Peer {
 
     /// Handles arrived events and due deadlines.
     pub(super) fn step(&mut self, now: Duration, random: &mut Random, view: &View<Bus>) -> Check {
-        self.core.set_places(view.values().values());
+        self.core.set_places(view.last_known().values());
         let results = self.results.clone();
         let network = &mut results.lock().bus;
         if random.chance(0.01)

@@ -51,7 +51,7 @@ impl User {
         let members = group.view().await?;
         for _ in 0..ROUNDS {
             self.think().await?;
-            let all = members.all();
+            let all = members.all()?;
             let task = self.random.next();
             let Some(member) = self.random.pick(&all.iter().collect::<Vec<_>>()) else { continue };
             let patience = self.patience();

@@ -76,7 +76,7 @@ impl User {
         // No other client writes this key.
         let own = self.random.next() | 1 << 63;
         // Other clients may clear the map.
-        if map.put(&own, &1).await.is_ok() && view.is_confirmed() && view.contains_key(&own) {
+        if map.put(&own, &1).await.is_ok() && view.is_confirmed() && view.contains_key(&own) == Ok(true) {
             let held = view.get(&own);
             check!(Invariant::EventDelivery, held == Ok(Some(1)), "a view has {held:?}, not its own write")?;
         }

@@ -86,7 +86,7 @@ impl User {
             let has_own_data = owner.data().is_ok_and(|data| data == owner.member());
             check!(Invariant::ResourceGuarantees, has_own_data, "{owner:?} has the data of another member")?;
             table.refresh().await?;
-            for later in [table.owner(owner.shard().clone()), shards.owner(owner.shard().clone()).await?] {
+            for later in [table.owner(owner.shard().clone())?, shards.owner(owner.shard().clone()).await?] {
                 let ascends =
                     later.as_ref().is_none_or(|later| *later == owner || later.token() > owner.token());
                 check!(Invariant::ResourceGuarantees, ascends, "{later:?} follows {owner:?}")?;
