@@ -2,14 +2,15 @@
 //!
 //! A command is queued while a state machine call is running, or while its session already has enough work in
 //! the log. Entries are applied in order, so one session's expensive commands would delay everyone else's.
-//! The leader therefore allows each session only a few milliseconds of unapplied work.
+//! The leader therefore allows each session only a few milliseconds of unapplied work. The same limit applies
+//! to each operation of a custom resource, because a crowd of sessions could fill the log with one call each.
 //!
 //! A command's *cost* is the time that it takes to apply. The leader estimates it from the session's recent
 //! commands and from recent calls to the same operation, and uses the higher estimate. A session that is new
 //! or was idle has no recent commands, so it gets a cautious estimate, called a *slow start*.
 
 use core::time::Duration;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 
 use atomix_protocol::client::{ClientResponse, NotLogged};
 use atomix_protocol::session::CommandHeader;
@@ -21,8 +22,8 @@ use crate::admission::conditions::Conditions;
 use crate::admission::limits;
 use crate::node::Node;
 
-/// The maximum estimated time to apply one session's unapplied commands in the log. If the state machine is
-/// otherwise idle, the limit is extended by the time that two commits take.
+/// The maximum estimated time to apply the unapplied commands of one session, or of one timed operation. If the
+/// state machine is otherwise idle, the limit is extended by the time that two commits take.
 const WORK_AHEAD: Duration = Duration::from_millis(10);
 /// The assumed cost of a timed operation that this leader hasn't measured yet.
 const UNKNOWN_COST: Duration = Duration::from_millis(4);
@@ -75,14 +76,18 @@ pub(super) struct CommandQueue {
 /// The queueing state and cost estimates that all sessions share.
 #[derive(Debug, Default)]
 pub(super) struct Queueing {
-    /// Invariant: contains every session that has queued commands.
-    sessions: BTreeSet<SessionId>,
+    /// The sessions that have queued commands, each with its place in line. A session goes to the back of the
+    /// line when one of its commands is logged, so sessions that wait for the same operation take turns.
+    sessions: BTreeMap<SessionId, u64>,
+    last_place: u64,
     /// Invariant: equals the sum of [`CommandQueue::bytes`] over all sessions.
     bytes: usize,
     /// The moving average of the cost of each timed operation.
     costs: BTreeMap<Operation, Duration>,
     /// The unapplied entries that contain timed operations.
     logged: VecDeque<(Index, Operation)>,
+    /// Invariant: the number of entries in `logged` for each operation.
+    unapplied: BTreeMap<Operation, u64>,
     /// The entry that is being used to measure the commit time, and when it was proposed.
     sample: Option<(Index, LocalTime)>,
     /// How long the last measured commit took. If the state machine had other work when that commit
@@ -104,8 +109,8 @@ fn timed_operation(node: &Node, command: &Command) -> Option<Operation> {
 }
 
 impl Queueing {
-    /// Returns whether the session's unapplied work is small enough to log this command now. `typical` is the
-    /// session's average cost per command.
+    /// Returns whether the unapplied work of the session and of the operation is small enough to log this command
+    /// now. `typical` is the session's average cost per command.
     fn has_room(
         &self,
         node: &Node,
@@ -114,8 +119,13 @@ impl Queueing {
         operation: Option<Operation>,
     ) -> bool {
         let of_operation = operation.map(|it| self.costs.get(&it).copied().unwrap_or(UNKNOWN_COST));
-        let cost = typical.max(of_operation.unwrap_or_default()).as_nanos();
+        let of_operation = of_operation.unwrap_or_default();
         let max = WORK_AHEAD.as_nanos() + self.commit_time.as_nanos() * 2;
+        let calls = operation.and_then(|it| self.unapplied.get(&it)).copied().unwrap_or(0);
+        if of_operation.as_nanos().saturating_mul(calls.into()) > max {
+            return false;
+        }
+        let cost = typical.max(of_operation).as_nanos();
         let fits = |ahead: u64| cost.saturating_mul(ahead.into()) <= max;
         // Usually, even the maximum number of commands in flight would fit. Checking that first saves a
         // lookup in the session table.
@@ -124,6 +134,19 @@ impl Queueing {
                 .table
                 .session(header.session)
                 .is_none_or(|info| fits(header.sequence.0.saturating_sub(info.last_sequence.next().0)))
+    }
+
+    /// Puts a session at the back of the line, unless it is already in line.
+    fn line_up(&mut self, session: SessionId) {
+        self.last_place += 1;
+        self.sessions.entry(session).or_insert(self.last_place);
+    }
+
+    /// Removes and returns the oldest entry of `logged`, if it is no later than the index `applied`.
+    fn pop_applied(&mut self, applied: Index) -> Option<(Index, Operation)> {
+        let (index, operation) = self.logged.pop_front_if(|(index, _)| *index <= applied)?;
+        self.unapplied.entry(operation).and_modify(|calls| *calls -= 1);
+        Some((index, operation))
     }
 }
 
@@ -153,14 +176,21 @@ impl Leader {
         queue.bytes += size;
         queue.commands.push_back(command);
         self.queueing.bytes += size;
-        self.queueing.sessions.insert(session);
+        self.queueing.line_up(session);
     }
 
     /// Logs as many queued commands as each session's limit allows.
     pub(super) fn log_queued(&mut self, node: &mut Node) {
-        for session in core::mem::take(&mut self.queueing.sessions) {
-            if !self.log_queue(node, session, false) {
-                self.queueing.sessions.insert(session);
+        // An entry has no measured cost if its session ended first, but it must not hold up its operation.
+        while self.queueing.pop_applied(node.table.applied().0).is_some() {}
+        let mut line =
+            Vec::from_iter(self.queueing.sessions.iter().map(|(session, place)| (*place, *session)));
+        line.sort_unstable();
+        for (_, session) in line {
+            if self.log_queue(node, session, false) {
+                self.queueing.sessions.remove(&session);
+            } else {
+                self.queueing.line_up(session);
             }
         }
     }
@@ -187,6 +217,8 @@ impl Leader {
             let Some(command) = queue.commands.pop_front() else { break };
             queue.bytes -= command.size();
             self.queueing.bytes -= command.size();
+            // The session has had its turn.
+            self.queueing.sessions.remove(&session);
             self.log_timed(node, &Conditions::of(node, id), command, operation);
         }
         true
@@ -214,7 +246,10 @@ impl Leader {
         let index = last(node);
         if index > before {
             self.queueing.sample.get_or_insert((index, node.now));
-            self.queueing.logged.extend(operation.map(|operation| (index, operation)));
+            if let Some(operation) = operation {
+                self.queueing.logged.push_back((index, operation));
+                *self.queueing.unapplied.entry(operation).or_default() += 1;
+            }
         }
     }
 
@@ -233,7 +268,7 @@ impl Leader {
         if let Some(attachment) = self.attachments.get_mut(&session) {
             attachment.queue.cost = smoothed(attachment.queue.cost, took);
         }
-        while let Some((entry, operation)) = self.queueing.logged.pop_front_if(|(entry, _)| *entry <= index) {
+        while let Some((entry, operation)) = self.queueing.pop_applied(index) {
             if entry == index {
                 let cost = self.queueing.costs.entry(operation).or_insert(took);
                 *cost = smoothed(*cost, took);

@@ -186,6 +186,31 @@ fn w3_a_write_waits_for_few_of_the_expensive_commands_of_another_client() {
     assert_eq!(world.write(modest, "a"), "207");
 }
 
+/// For example, a rush of refused commands, each of which clones a large state (M9).
+#[test]
+fn w3_a_crowd_takes_turns_at_an_expensive_operation_and_delays_other_writes_by_few_calls() {
+    let (mut world, leader) = formed();
+    let term = world.status(leader).term;
+    let [modest, crowd @ ..] = [(); 21].map(|()| client(&mut world));
+    // Without custom resource types, the leader times only large commands.
+    let expensive = format!("{:4096}", "work 50");
+    for member in crowd {
+        (0..3).for_each(|_| _ = world.submit(member, &expensive));
+    }
+    let done = |world: &World| crowd.map(|member| world.clients[member].endings.len());
+    let total = |world: &World| done(world).iter().sum::<usize>();
+    for _ in 0..5 {
+        let before = total(&world);
+        world.write(modest, "a");
+        let passed = total(&world) - before;
+        assert!(passed <= 5 && before < 40, "{passed} commands have passed, after {before}");
+    }
+    world.until("half of the replies", |world| total(world) >= 30);
+    assert!(!done(&world).contains(&0), "a session got no turn: {:?}", done(&world));
+    world.until("all replies", |world| total(world) == 60);
+    assert_eq!((world.leader(), world.status(leader).term, expired(&world)), (Some(leader), term, 0));
+}
+
 #[test]
 fn w3_the_share_of_the_log_does_not_shrink_with_the_number_of_readers() {
     let (mut world, _) = formed();

@@ -40,7 +40,7 @@ impl Journal {
 
 fn take_time(request: &[u8]) {
     if let Some(millis) = request.strip_prefix(b"work ") {
-        let millis = String::from_utf8_lossy(millis).parse().expect("a number");
+        let millis = String::from_utf8_lossy(millis).trim_end().parse().expect("a number");
         super::turns::work(std::time::Duration::from_millis(millis));
     }
 }
@@ -106,6 +106,10 @@ impl StateMachine for Journal {
 
     fn kinds(&self) -> Vec<KindLevel> {
         self.kinds.clone()
+    }
+
+    fn timed_operation(&self, _session: SessionId, command: &Bytes) -> Option<(&'static str, u16)> {
+        command.starts_with(b"work ").then_some(("work", 1))
     }
 
     fn snapshot(&self) -> Box<dyn SnapshotSource> {
