@@ -19,7 +19,7 @@ pub(crate) async fn run(args: Permit) -> Result {
                     .map_err(|why| Failure::new(Exit::Usage, format!("--and {client} {written}: {why}")))?;
                 added.extend(rights.iter().map(|right| Rule::new(client, *right, prefix)));
             }
-            added.iter().try_for_each(|rule| check_prefix(&rule.prefix))?;
+            added.iter().try_for_each(check_prefix)?;
             with(&rules.guarded.cluster, async |atomix, all| add(atomix, &all, &rules, added).await).await
         }
         Permit::Remove(rules) => {
@@ -67,26 +67,10 @@ pub(crate) async fn run(args: Permit) -> Result {
     }
 }
 
-/// Rejects a prefix with characters that were almost certainly copied by accident, because the rule would then
-/// match nothing. `permit remove` accepts such a prefix, so that existing rules can be cleaned up.
-fn check_prefix(prefix: &str) -> Result {
-    let is_invisible = |c: char| {
-        c.is_control()
-            || matches!(c, '\u{ad}' | '\u{200b}' | '\u{200e}' | '\u{200f}' | '\u{2060}' | '\u{feff}')
-            || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{61c}')
-    };
-    let problem = if prefix.contains(is_invisible) {
-        "contains an invisible character, such as the carriage return in a file that was saved on Windows"
-    } else if prefix.split('/').any(|name| name != name.trim()) {
-        "has whitespace at the start or end of a name"
-    } else if ['"', '\''].into_iter().any(|quote| {
-        prefix.strip_prefix('/').is_some_and(|rest| rest.starts_with(quote) && rest.ends_with(quote))
-    }) {
-        "includes the quotes around it"
-    } else {
-        return Ok(());
-    };
-    bail!(Usage, "the prefix {prefix:?} {problem}: remove that and try again; nothing was changed")
+/// Rejects a prefix with stray characters before connecting, and says what is wrong with it.
+fn check_prefix(rule: &Rule) -> Result {
+    let Some(problem) = rule.stray_characters() else { return Ok(()) };
+    bail!(Usage, "the prefix {:?} {problem}: remove that and try again; nothing was changed", rule.prefix)
 }
 
 async fn with<T>(

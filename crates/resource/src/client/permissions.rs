@@ -75,8 +75,12 @@ impl DistributedPermissions {
         &self,
         rules: Vec<Rule>,
     ) -> impl Future<Output = Result<bool, CallError<PermissionRefusal>>> + Send + use<> {
-        let call = self.handle.command(&Add { rules });
-        async move { call.await?.1.map_err(CallError::Refused) }
+        let call = if rules.iter().any(|rule| rule.stray_characters().is_some()) {
+            Err(CallError::Refused(PermissionRefusal::BadPrefix))
+        } else {
+            Ok(self.handle.command(&Add { rules }))
+        };
+        async move { call?.await?.1.map_err(CallError::Refused) }
     }
 
     /// Removes the listed permissions that `client` has at exactly this prefix. Returns `true` if the client

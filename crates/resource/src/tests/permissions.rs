@@ -56,6 +56,27 @@ fn names_and_prefixes_are_read_as_people_write_them() {
     }
 }
 
+#[test]
+fn a_prefix_with_stray_characters_is_never_submitted_but_can_be_removed() {
+    let (cluster, permissions) = open();
+    ready(permissions.add("operator", &[Right::Manage], "/")).expect("done");
+    let unchecked = ready(Handle::<Permissions>::open(&cluster.session(), PATH, &(), Sharing::Shared));
+    let unchecked = unchecked.expect("open");
+    for prefix in ["/shop\r", "/shop ", " /shop", "/shop /", "\u{feff}/shop", "'/shop'", "\"/shop\""] {
+        let rule = Rule::new("team", Right::Read, prefix);
+        let before = cluster.applied();
+        assert_eq!(ready(permissions.add("team", &[Right::Read], prefix)), Err(Refused(BadPrefix)));
+        let both = vec![Rule::new("team", Right::Read, "/fine"), rule.clone()];
+        assert_eq!(ready(permissions.add_all(both)), Err(Refused(BadPrefix)), "{prefix:?}");
+        assert_eq!(cluster.applied(), before);
+
+        // An older client could add the rule.
+        assert_eq!(ready(unchecked.command(&Add { rules: vec![rule] })).expect("done").1, Ok(true));
+        assert_eq!(ready(permissions.remove("team", &[Right::Read], prefix)), Ok(true), "{prefix:?}");
+    }
+    assert_eq!(ready(permissions.add("team", &[Right::Read], "/ada's café/")), Ok(true));
+}
+
 // Threat: Errors or logs reveal data.
 #[test]
 fn a_token_has_one_client_and_is_never_printed() {

@@ -56,6 +56,34 @@ impl Rule {
         let prefix = prefix.strip_suffix('/').filter(|rest| rest.len() > 1).unwrap_or(&prefix);
         Rule { client: client.into(), prefix: prefix.into(), right }
     }
+
+    /// Describes the characters in the prefix that were almost certainly copied by accident, if there are any.
+    /// Such a rule would match nothing.
+    ///
+    /// Only clients check this. The servers must keep accepting these rules, because old logs may have them.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn stray_characters(&self) -> Option<&'static str> {
+        let is_invisible = |c: char| {
+            c.is_control()
+                || matches!(c, '\u{ad}' | '\u{200b}' | '\u{200e}' | '\u{200f}' | '\u{2060}' | '\u{feff}')
+                || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{61c}')
+        };
+        let is_quoted = |quote: char| {
+            self.prefix.strip_prefix('/').is_some_and(|rest| rest.starts_with(quote) && rest.ends_with(quote))
+        };
+        if self.prefix.contains(is_invisible) {
+            Some(
+                "contains an invisible character, such as the carriage return in a file that was saved on Windows",
+            )
+        } else if self.prefix.split('/').any(|name| name != name.trim()) {
+            Some("has whitespace at the start or end of a name")
+        } else if is_quoted('"') || is_quoted('\'') {
+            Some("includes the quotes around it")
+        } else {
+            None
+        }
+    }
 }
 
 /// The ID and owner of an access token. The secret itself is not included.
@@ -87,10 +115,11 @@ pub enum PermissionRefusal {
          letter or a digit"
     )]
     BadName,
-    /// The prefix is invalid. A prefix is either `/` or a path such as `/jobs`, and can't contain `*`.
+    /// The prefix is invalid. A prefix is either `/` or a path such as `/jobs`, and can't contain `*`. It also
+    /// can't have surrounding quotes, invisible characters, or whitespace at the start or end of a name.
     #[error(
-        "a prefix must be `/` or a path such as `/jobs`; leave out `*`, because a prefix already covers all \
-         paths below it"
+        "a prefix must be `/` or a path such as `/jobs`, without quotes, invisible characters or whitespace \
+         around a name; leave out `*`, because a prefix already covers all paths below it"
     )]
     BadPrefix,
     /// The change would leave no client with the `manage` permission at `/`, so nobody could change the rules
