@@ -1,4 +1,4 @@
-//! Implements a custom resource: a ledger with accounts, transfers, and an event for each overdraft attempt.
+//! Implements a custom resource: a ledger with accounts, transfers, and an event for each payment.
 //!
 //! Run it with `cargo run --example state_machine`.
 
@@ -18,7 +18,7 @@ pub struct LedgerState {
     watchers: Watchers<()>,
 }
 
-/// The reason why the ledger rejected an operation. A rejected operation doesn't change any balance.
+/// The reason why the ledger rejected an operation. The servers roll back a rejected operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum Refusal {
     /// The account doesn't have enough money for the transfer.
@@ -35,19 +35,19 @@ pub enum Refusal {
     Full,
 }
 
-/// The event that is published when a transfer is rejected for insufficient funds.
+/// The event that is published when money moves from one account to another.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Overdraft {
-    /// The account that the money would have come from.
-    pub account: String,
-    /// The account's balance, in cents.
-    pub balance: u64,
-    /// The amount of the rejected transfer, in cents.
-    pub wanted: u64,
+pub struct Payment {
+    /// The account that the money came from.
+    pub from: String,
+    /// The account that received the money.
+    pub to: String,
+    /// The amount, in cents.
+    pub cents: u64,
 }
 
 /// A set of accounts that is shared by all clients that open the same path.
-#[resource(kind = "example/ledger", handle = Ledger, event = Overdraft)]
+#[resource(kind = "example/ledger", handle = Ledger, event = Payment)]
 impl LedgerState {
     /// Adds money to an account, creating the account if it doesn't exist. Returns the new balance.
     #[command(1)]
@@ -71,19 +71,20 @@ impl LedgerState {
         cents: u64,
     ) -> Result<u64, Refusal> {
         let balance = self.accounts.get(&from).copied().unwrap_or(0);
-        let Some(left) = balance.checked_sub(cents) else {
-            self.watchers.tell(cx, [()], &Overdraft { account: from, balance, wanted: cents });
-            return Err(Refusal::Overdrawn { balance });
-        };
+        let left = balance.checked_sub(cents).ok_or(Refusal::Overdrawn { balance })?;
         if from == to {
             return Ok(balance);
         }
-        self.deposit(to, cents)?;
-        self.accounts.insert(from, left);
+        if let Some(account) = self.accounts.get_mut(&from) {
+            *account = left;
+        }
+        // If the deposit fails, the servers undo the withdrawal.
+        self.deposit(to.clone(), cents)?;
+        self.watchers.tell(cx, [()], &Payment { from, to, cents });
         Ok(left)
     }
 
-    /// Subscribes the calling client to overdraft events.
+    /// Subscribes the calling client to payment events.
     #[command(3)]
     fn watch(&mut self, cx: &mut CommandContext<'_>) {
         if self.watchers.len() < MAX_WATCHES {
@@ -108,15 +109,15 @@ async fn main() -> anyhow::Result<()> {
     // Start three servers in this process, and register the custom resource type on each of them.
     let mut cluster = Cluster::dev(3).registry(|kinds| kinds.with::<LedgerState>()).await?;
     let bank: Ledger = cluster.client().await?.get("/ledger").await?;
-    let mut overdrafts = bank.events();
+    let mut payments = bank.events();
     bank.watch().await?;
     println!("ada has {} cents", bank.deposit("ada".into(), 500).await?);
 
     let till: Ledger = cluster.client().await?.get("/ledger").await?;
     println!("ada pays 120, and has {} left", till.transfer("ada".into(), "shop".into(), 120).await?);
+    println!("the bank hears of {:?}", payments.next().await?);
     let refused = till.transfer("ada".into(), "shop".into(), 1_000).await;
     assert_eq!(refused, Err(CallError::Refused(Refusal::Overdrawn { balance: 380 })));
-    println!("the bank hears of {:?}", overdrafts.next().await?);
 
     let leader = cluster.leader().await?;
     cluster.kill(leader).await?;

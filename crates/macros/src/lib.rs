@@ -48,7 +48,7 @@ use crate::definition::Definition;
 ///
 /// | Marker | When the method is called |
 /// |---|---|
-/// | `#[command(1)]` | On every server, when a client sends this command. A command may change the state. |
+/// | `#[command(1)]` | On every server, when a client sends this command. A command may change the state. If it returns `Err`, the servers roll back everything that it did. |
 /// | `#[query(2)]` | On one server, when a client sends this query. A query only reads the state. |
 /// | `#[timer_fired]` | When one of the resource's timers fires. |
 /// | `#[session_ended]` | When a session that had the resource open closes or expires. |
@@ -67,7 +67,7 @@ use crate::definition::Definition;
 /// | Flag | Meaning |
 /// |---|---|
 /// | `repeatable` | The command may appear several times in one transaction. |
-/// | `checks_first` | You promise that the command has changed nothing when it returns `Err`, so a transaction doesn't have to undo it. |
+/// | `checks_first` | You promise that the command has changed nothing when it returns `Err`, so the servers skip the rollback, which would clone the state. |
 /// | `for_readers` | The command requires only read permission. Use this for a command that starts a watch, for example. |
 /// | `frees` | The command only removes data or releases something, so the cluster accepts it even when the quota is exceeded or the disks are full. |
 ///

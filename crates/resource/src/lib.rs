@@ -84,8 +84,8 @@
 //!
 //! ## Designing the operations
 //!
-//! - If the resource can reject a command, make that part of the response type, for example by returning a
-//!   `Result`.
+//! - If the resource can reject a command, make the response type a `Result`. The servers roll back a command
+//!   that returns `Err`.
 //! - A command that cancels a request can arrive after the request was already granted. It should therefore
 //!   identify the request by its [`Sequence`] number, and handle both cases.
 //! - The default encoding is [`Encoding::Postcard`], which stores neither field names nor types. You can't

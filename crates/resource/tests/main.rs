@@ -10,3 +10,4 @@ mod events;
 mod fencing;
 mod levels;
 mod panics;
+mod rollback;

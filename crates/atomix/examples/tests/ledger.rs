@@ -50,10 +50,21 @@ fn the_ledger_does_what_a_naive_model_does() {
 fn a_client_that_watches_gets_events() {
     let cluster = Loopback::new(registry());
     let [bank, till] = [ledger(&cluster), ledger(&cluster)];
-    let mut overdrafts = bank.events();
+    let mut payments = bank.events();
     ready(bank.watch()).expect("a watch");
-    assert!(ready(till.transfer("ada".into(), "shop".into(), 1)).is_err());
-    assert_eq!(ready(overdrafts.next()).expect("an event").wanted, 1);
+    ready(till.deposit("ada".into(), 5)).expect("a deposit");
+    assert_eq!(ready(till.transfer("ada".into(), "shop".into(), 2)), Ok(3));
+    assert_eq!(ready(payments.next()).expect("an event").cents, 2);
+}
+
+#[test]
+fn a_transfer_that_fails_halfway_loses_no_money() {
+    let bank = ledger(&Loopback::new(registry()));
+    ready(bank.deposit("ada".into(), 5)).expect("a deposit");
+    ready(bank.deposit("shop".into(), u64::MAX)).expect("a deposit");
+    let refused = ready(bank.transfer("ada".into(), "shop".into(), 2));
+    assert_eq!(refused, Err(CallError::Refused(Refusal::TooMuch)));
+    assert_eq!(ready(bank.balance("ada".into())), Ok(Some(5)));
 }
 
 #[test]

@@ -35,6 +35,11 @@ pub struct Fenced<O> {
 impl<O: Fenceable> Operation for Fenced<O> {
     const NUMBER: u16 = O::FENCED_NUMBER;
     type Reply = Result<O::Reply, FenceRefusal>;
+
+    /// A rejected token needs no rollback, because the command itself didn't run.
+    fn is_refusal(reply: &Self::Reply) -> bool {
+        reply.as_ref().is_ok_and(O::is_refusal)
+    }
 }
 
 /// Implemented by a resource's state to support [`Fenced`] commands.

@@ -20,8 +20,7 @@ pub enum Flag {
     /// The command may appear several times in one transaction. See
     /// [`Resource::REPEATABLE_COMMANDS`](crate::Resource::REPEATABLE_COMMANDS).
     repeatable,
-    /// The command never changes anything if it returns `Err`. If the error aborts a transaction, the command
-    /// therefore doesn't have to be undone.
+    /// The command never changes anything if it returns `Err`. The servers therefore don't roll it back.
     checks_first,
     /// This operation of a built-in resource type is allowed in transactions.
     ///

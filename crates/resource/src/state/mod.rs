@@ -21,6 +21,7 @@ pub(crate) mod permissions;
 pub(crate) mod pieces;
 pub(crate) mod receipts;
 pub(crate) mod recorder;
+mod refusal;
 pub(crate) mod required;
 pub(crate) mod resource;
 pub(crate) mod size;

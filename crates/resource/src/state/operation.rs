@@ -23,6 +23,8 @@ use serde::de::DeserializeOwned;
 use super::context::{CommandContext, QueryContext};
 #[doc(hidden)]
 pub use super::flags::{Flag, Flagged, count, select};
+#[doc(hidden)]
+pub use super::refusal::{NeverRefuses, ReplyType};
 use crate::encoding::compact::Bounds;
 use crate::encoding::{self, Codec, Encoding};
 
@@ -36,9 +38,15 @@ pub trait Operation: Serialize + DeserializeOwned {
     /// The number that identifies the operation. It must be unique among the commands and queries of the
     /// resource type.
     const NUMBER: u16;
-    /// The type of the response. If the resource can reject the operation, this type must be able to express
-    /// that, for example by being a `Result`.
+    /// The type of the response. If the resource can reject the operation, this type should be a `Result`.
+    /// The servers roll back a command of a custom resource that returns `Err`.
     type Reply: Serialize + DeserializeOwned;
+
+    /// Returns whether a response is the `Err` of a `Result`.
+    #[doc(hidden)]
+    fn is_refusal(_reply: &Self::Reply) -> bool {
+        false
+    }
 }
 
 /// Implemented by a resource's state for each command `O` that it supports.
@@ -118,9 +126,17 @@ pub trait Operations<S> {
 ///
 /// The bytes start with an [`OperationStatus`]. If the status is `Ok`, the operation's own response follows.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Reply(Bytes);
+pub struct Reply {
+    bytes: Bytes,
+    /// Whether the command returned `Err` and may have changed something first.
+    pub(crate) needs_rollback: bool,
+}
 
 impl Reply {
+    fn new(bytes: Bytes) -> Self {
+        Reply { bytes, needs_rollback: false }
+    }
+
     /// Encodes the response to an operation that was carried out.
     ///
     /// # Panics
@@ -128,7 +144,7 @@ impl Reply {
     /// already been applied at that point.
     #[must_use]
     pub fn ok<T: Serialize + ?Sized>(reply: &T) -> Self {
-        Reply(codec::to_bytes(&(OperationStatus::Ok, reply)))
+        Reply::new(codec::to_bytes(&(OperationStatus::Ok, reply)))
     }
 
     /// Like [`Reply::ok`], but uses the resource type's encoding. If `has_any_depth` is set, a
@@ -138,35 +154,35 @@ impl Reply {
             Reply::ok(reply)
         } else {
             let reply = L::ENCODING.encode(reply, has_any_depth).expect("the type of a reply can be encoded");
-            Reply([codec::to_bytes(&OperationStatus::Ok), reply].concat().into())
+            Reply::new([codec::to_bytes(&OperationStatus::Ok), reply].concat().into())
         }
     }
 
     /// Encodes the response to an operation that was rejected without changing the state.
     #[must_use]
     pub fn refused(status: OperationStatus) -> Self {
-        Reply(codec::to_bytes(&status))
+        Reply::new(codec::to_bytes(&status))
     }
 
     /// Creates the response that a stopped resource returns for every operation.
     pub(crate) fn stopped(reason: &str) -> Self {
-        Reply(stopped_reply(reason))
+        Reply::new(stopped_reply(reason))
     }
 
     pub(crate) fn as_bytes(&self) -> &[u8] {
-        &self.0
+        &self.bytes
     }
 
     /// Returns the bytes of the encoded response.
     #[must_use]
     pub fn into_bytes(self) -> Bytes {
-        self.0
+        self.bytes
     }
 }
 
 impl fmt::Debug for Reply {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Reply({} bytes)", self.0.len())
+        write!(f, "Reply({} bytes)", self.bytes.len())
     }
 }
 
@@ -182,7 +198,11 @@ pub fn apply<L: Operations<S>, S: Apply<O>, O: Operation>(
         return reply;
     }
     match Codec::<L, S>::decode_request(body, Bounds::STORED) {
-        Ok(command) => Reply::encoded::<L, S>(&state.apply(cx, command), cx.allows_oversize),
+        Ok(command) => {
+            let reply = state.apply(cx, command);
+            let needs_rollback = O::is_refusal(&reply) && !L::FLAGGED.checks_first.contains(&O::NUMBER);
+            Reply { needs_rollback, ..Reply::encoded::<L, S>(&reply, cx.allows_oversize) }
+        }
         Err(_) => Reply::refused(OperationStatus::Malformed),
     }
 }
@@ -275,7 +295,7 @@ pub const fn level(numbers: &[u16]) -> u16 {
 /// | `for_readers` | The command requires only read permission, because it starts or stops a watch, or releases something. |
 /// | `frees` | The command only removes data or releases something, so the cluster accepts it even at the quota or when the disks are full. |
 /// | `repeatable` | The command may appear several times in one transaction. |
-/// | `checks_first` | The command returns a `Result` and has changed nothing when it returns `Err`, so a transaction doesn't have to undo it. |
+/// | `checks_first` | You promise that the command has changed nothing when it returns `Err`, so the servers skip the rollback, which would clone the state. |
 ///
 /// # Examples
 ///
@@ -364,6 +384,12 @@ macro_rules! operations {
             impl $crate::Operation for $command {
                 const NUMBER: u16 = $command_number;
                 type Reply = $command_reply;
+
+                fn is_refusal(reply: &Self::Reply) -> bool {
+                    #[allow(unused_imports, reason = "only a response that isn't a `Result` needs it")]
+                    use $crate::operation::NeverRefuses as _;
+                    $crate::operation::ReplyType::<Self::Reply>::is_refusal(reply)
+                }
             }
         )*
         $(

@@ -31,13 +31,16 @@ use crate::encoding::Codec;
 /// The servers compare their copies to detect divergence. If they find three or more different states, and
 /// none of those states can be shared by a majority of the voters, they stop the resource.
 ///
-/// # Panics
+/// # Errors and panics
+///
+/// If a command of a custom resource returns `Err`, the servers roll back its changes, events and timers,
+/// unless it has the `checks_first` [flag](crate::operations).
 ///
 /// If a command or callback of a custom resource panics, the resource stops on all servers, and nothing else
 /// is affected. See [`Resource::REVISION`] for how to resume a stopped resource.
 ///
-/// To be able to undo a call that panics, each server clones the state from time to time, and replays the
-/// later calls on that clone. A clone therefore must not share mutable data with the original.
+/// To be able to roll back a call, each server clones the state from time to time, and replays the later
+/// calls on that clone. A clone therefore must not share mutable data with the original.
 ///
 /// # Snapshots
 ///

@@ -57,8 +57,8 @@ impl Rule {
         Rule { client: client.into(), prefix: prefix.into(), right }
     }
 
-    /// Describes the characters in the prefix that were almost certainly copied by accident, if there are any.
-    /// Such a rule would match nothing.
+    /// Describes the characters in the prefix that were almost certainly copied by accident, if there are
+    /// any. Such a rule would match nothing.
     ///
     /// Only clients check this. The servers must keep accepting these rules, because old logs may have them.
     #[doc(hidden)]
@@ -74,7 +74,8 @@ impl Rule {
         };
         if self.prefix.contains(is_invisible) {
             Some(
-                "contains an invisible character, such as the carriage return in a file that was saved on Windows",
+                "contains an invisible character, such as the carriage return in a file that was saved on \
+                 Windows",
             )
         } else if self.prefix.split('/').any(|name| name != name.trim()) {
             Some("has whitespace at the start or end of a name")
@@ -115,8 +116,8 @@ pub enum PermissionRefusal {
          letter or a digit"
     )]
     BadName,
-    /// The prefix is invalid. A prefix is either `/` or a path such as `/jobs`, and can't contain `*`. It also
-    /// can't have surrounding quotes, invisible characters, or whitespace at the start or end of a name.
+    /// The prefix is invalid. A prefix is either `/` or a path such as `/jobs`, and can't contain `*`. It
+    /// also can't have surrounding quotes, invisible characters, or whitespace at the start or end of a name.
     #[error(
         "a prefix must be `/` or a path such as `/jobs`, without quotes, invisible characters or whitespace \
          around a name; leave out `*`, because a prefix already covers all paths below it"

@@ -1,12 +1,13 @@
-//! Makes the calls that can change a resource. If a custom resource panics, the call is undone and the
-//! resource is stopped (M5).
+//! Makes the calls that can change a resource. If a command of a custom resource returns `Err`, it is rolled
+//! back (M9). If a custom resource panics, the call is undone and the resource is stopped (M5).
 
+use atomix_protocol::feature::Feature;
 use atomix_protocol::oversize::OVERSIZE;
 use atomix_protocol::{Index, ResourceId, SessionId};
 use atomix_session::Context as EntryContext;
 
 use super::digest::has_digests;
-use super::journal::{Command, Journal, Record, RecordedCall};
+use super::journal::{Command, Record, RecordedCall};
 use super::machine::{Machine, unshared};
 use super::state::State;
 use super::stopped::{CallOutcome, NOT_REPEATABLE, guarded, reason};
@@ -14,6 +15,7 @@ use crate::state::context::{Context, Work, with_query_revision};
 use crate::state::operation::Reply;
 use crate::state::recorder::Recorder;
 use crate::state::resource::is_user_defined;
+use crate::wire::transaction::Expectation;
 
 /// The additional context for a call to a custom resource.
 struct OwnCall<'a> {
@@ -36,14 +38,22 @@ struct Returned<T> {
 impl State {
     /// Applies a command to a resource. Unlike [`State::change`], this records the call if the resource has a
     /// journal, which only custom resources do.
+    ///
+    /// A response other than `expected` fails the enclosing transaction. The transaction then undoes all of
+    /// its commands in one step, so this command isn't rolled back separately.
     pub(crate) fn apply_command(
         &mut self,
         entry: &mut EntryContext<'_>,
         resource: ResourceId,
         command: &Command,
+        expected: Option<&Expectation>,
     ) -> CallOutcome<Reply> {
+        let apply = |machine: &mut dyn Machine, context: Context<'_>| command.apply(machine, context);
+        let is_refused = |reply: &Reply| {
+            reply.needs_rollback && expected.is_none_or(|expected| expected.is_met_by(reply.as_bytes()))
+        };
         let record = |reply: &Reply| Some(RecordedCall::of_command(command, reply));
-        self.change_recorded(entry, resource, |machine, context| command.apply(machine, context), record)
+        self.change_recorded(entry, resource, apply, is_refused, record)
     }
 
     /// Calls `change` on a resource, if the resource exists and isn't stopped.
@@ -59,15 +69,17 @@ impl State {
         resource: ResourceId,
         change: impl FnOnce(&mut dyn Machine, Context<'_>) -> T,
     ) -> CallOutcome<T> {
-        self.change_recorded(entry, resource, change, |_| None)
+        self.change_recorded(entry, resource, change, |_| false, |_| None)
     }
 
-    /// Like [`State::change`], but `record` can describe the call so that the journal can replay it.
+    /// Like [`State::change`], but `is_refused` can have a custom resource's call rolled back, and `record`
+    /// can describe the call so that the journal can replay it.
     pub(super) fn change_recorded<T>(
         &mut self,
         entry: &mut EntryContext<'_>,
         resource: ResourceId,
         change: impl FnOnce(&mut dyn Machine, Context<'_>) -> T,
+        is_refused: impl Fn(&T) -> bool,
         record: impl FnOnce(&T) -> Option<RecordedCall>,
     ) -> CallOutcome<T> {
         let Some(slot) = self.resources.get(&resource) else { return CallOutcome::Missing };
@@ -78,7 +90,7 @@ impl State {
             return CallOutcome::Stopped(stopped.reason.clone());
         }
         let returned = if is_user_defined(slot.kind) {
-            match self.call_guarded(entry, resource, change, record) {
+            match self.call_guarded(entry, resource, change, is_refused, record) {
                 Ok(returned) => returned,
                 Err(reason) => return CallOutcome::Stopped(reason),
             }
@@ -137,13 +149,14 @@ impl State {
         Returned { result, has_granted, is_finished, overdue }
     }
 
-    /// Calls a custom resource. If the resource panics, undoes the call, stops the resource and returns the
-    /// reason as an error.
+    /// Calls a custom resource, and undoes the call if it is refused or panics. Returns the reason as an
+    /// error if the resource was stopped.
     fn call_guarded<T>(
         &mut self,
         entry: &mut EntryContext<'_>,
         resource: ResourceId,
         change: impl FnOnce(&mut dyn Machine, Context<'_>) -> T,
+        is_refused: impl Fn(&T) -> bool,
         record: impl FnOnce(&T) -> Option<RecordedCall>,
     ) -> Result<Returned<T>, String> {
         let index = entry.index();
@@ -152,8 +165,7 @@ impl State {
             self.resources.get(&resource).expect("the caller should have checked that the resource exists");
         let is_digested = has_digests(entry, slot.kind);
         let revision = self.releases.note(entry, slot);
-        let state_bytes =
-            slot.size.bytes.max(self.digester.size(resource)) + self.totals.unmeasured(resource);
+        let state_bytes = self.estimated_bytes(resource, slot);
         let journal = self.journals.take(resource, &slot.machine, &mut self.garbage);
         let timers = self.timers.clone();
         let savepoint = entry.savepoint();
@@ -161,6 +173,14 @@ impl State {
         let recorder = Recorder::default();
         let own = OwnCall { revision, allows_oversize, recorder: &recorder };
         match with_query_revision(revision, || guarded(|| self.call(entry, resource, Some(&own), change))) {
+            Ok(Returned { result, .. })
+                if is_refused(&result) && entry.level(Feature::Rollback.name()) > 0 =>
+            {
+                self.timers = timers;
+                entry.undo(savepoint);
+                self.roll_back(entry, resource, journal)?;
+                Ok(Returned { result, has_granted: false, is_finished: false, overdue: Vec::new() })
+            }
             Ok(returned) => {
                 if allows_oversize {
                     entry.empty_oversized_events(&savepoint);
@@ -195,19 +215,5 @@ impl State {
                 Err(reason)
             }
         }
-    }
-
-    /// Resets a resource to the state that `journal` describes.
-    ///
-    /// Returns `false` if the replay fails. The resource then keeps its current state, because a partial
-    /// replay would lose commands that clients already saw succeed.
-    pub(super) fn restore(&mut self, resource: ResourceId, journal: Journal) -> bool {
-        self.journals.forget(resource);
-        let Ok(machine) = journal.replay(resource) else { return false };
-        if let Some(slot) = self.resources.get_mut(&resource) {
-            self.garbage.add(slot.size.bytes, std::mem::replace(&mut slot.machine, machine));
-            self.totals.update(resource, slot);
-        }
-        true
     }
 }

@@ -2,7 +2,8 @@
 //!
 //! Cloning the state before every call would make the cost of each command proportional to the size of the
 //! state. Instead, a server keeps an occasional clone, called the *base*, and records the calls made since.
-//! After a panic or a failed transaction, it rebuilds the earlier state by replaying those calls on the base.
+//! After a refused command, a failed transaction or a panic, it rebuilds the earlier state by replaying those
+//! calls on the base.
 //!
 //! Journals aren't replicated, so different servers may take a new base at different log entries.
 
@@ -161,11 +162,13 @@ pub(crate) struct Journal {
     records: Vector<Arc<Record>>,
     /// The size of `records`. Invariant: the sum of [`Record::bytes`].
     bytes: u64,
-    /// The size of the state at the most recent call.
+    /// The size of the state at the most recent call. Zero until the journal is first kept between calls.
     state_bytes: u64,
+    /// The time of the most recent call, even if that call was rolled back.
+    used: ClusterTime,
     /// How long it took to apply the log entry that cloned the state. `None` until the server reports that
     /// time.
-    clone_time: Option<Duration>,
+    pub(super) clone_time: Option<Duration>,
     /// The total time that it took to apply the later log entries in this journal.
     call_time: Duration,
 }
@@ -179,6 +182,7 @@ impl Journal {
             records: Vector::new(),
             bytes: 0,
             state_bytes: 0,
+            used: ClusterTime::ZERO,
             clone_time: None,
             call_time: Duration::ZERO,
         }
@@ -193,7 +197,7 @@ impl Journal {
 
     fn is_idle(&self, time: ClusterTime) -> bool {
         let idle = MIN_IDLE.max(self.state_bytes / BYTES_PER_MILLISECOND);
-        self.records.back().is_none_or(|last| last.time.0 + idle <= time.0)
+        self.used.0 + idle <= time.0
     }
 
     /// Rebuilds the state that the journal describes.
@@ -255,7 +259,7 @@ impl Journals {
         record: impl FnOnce() -> Option<Record>,
     ) {
         let Some(record) = (state_bytes > SMALL).then(record).flatten() else { return };
-        if journal.records.is_empty() {
+        if journal.state_bytes == 0 {
             self.base_bytes = self.base_bytes.saturating_add(state_bytes);
         }
         let (index, extended) = &mut self.extended;
@@ -266,9 +270,35 @@ impl Journals {
             extended.push(resource);
         }
         journal.state_bytes = state_bytes;
+        journal.used = record.time;
         journal.bytes += record.bytes();
         journal.records.push_back(Arc::new(record));
         self.all.insert(resource, journal);
+    }
+
+    /// Starts a new journal after a rollback, which used up the old base. Does nothing if the state is small.
+    ///
+    /// This clones the state immediately. If we left that to the next call, a successful command would pay
+    /// for the refusal before it, and the leader would slow down the wrong client (W3).
+    pub(super) fn restart(
+        &mut self,
+        resource: ResourceId,
+        machine: &mut AnyMachine,
+        state_bytes: u64,
+        used: ClusterTime,
+        clone_time: Option<Duration>,
+    ) {
+        if state_bytes <= SMALL {
+            return;
+        }
+        let journal = Journal { state_bytes, used, clone_time, ..Journal::at(machine) };
+        // If cloning panics, it will panic again in the next call, which stops the resource.
+        if guarded(|| _ = unshared(machine)).is_ok() {
+            // The time of this log entry says nothing about the new journal, so don't charge it.
+            self.extended.1.retain(|extended| *extended != resource);
+            self.base_bytes = self.base_bytes.saturating_add(state_bytes);
+            self.all.insert(resource, journal);
+        }
     }
 
     /// Adds the time that the last log entry took to each journal that the entry extended.
@@ -366,5 +396,11 @@ mod tests {
         let (mut journals, _) = after_calls(2 << 20, 1, Duration::ZERO, Duration::ZERO);
         assert!(journals.drop_idle(ClusterTime(14_000)) && journals.all.len() == 1);
         assert!(!journals.drop_idle(ClusterTime(15_000)) && journals.all.is_empty());
+
+        // A rollback counts as a use, although it leaves no call in the journal.
+        let Ok(mut machine) = (Kind::of::<Bell>().create)(&Bytes::new()) else { panic!("it has a default") };
+        journals.restart(RESOURCE, &mut machine, 2 << 20, ClusterTime(20_000), None);
+        assert!(journals.drop_idle(ClusterTime(29_000)) && journals.all.len() == 1);
+        assert!(!journals.drop_idle(ClusterTime(30_000)) && journals.all.is_empty());
     }
 }

@@ -16,7 +16,7 @@ mod checksums;
 mod comparison;
 pub(crate) mod digest;
 mod growth;
-mod journal;
+pub(crate) mod journal;
 mod levels;
 pub(crate) mod local;
 pub(crate) mod machine;
@@ -59,6 +59,7 @@ use crate::state::operation::Reply;
 use crate::state::resource::{Deletion, Resource, is_user_defined};
 use crate::state::size::StateSize;
 use crate::wire::path::is_valid_path;
+use crate::wire::transaction::Expectation;
 
 /// The prefix of the error message for a query that panicked.
 ///
@@ -187,19 +188,18 @@ impl Registry {
         checked: Option<TokenCheck>,
     ) -> Reply {
         let caller = Caller { session, instance: operation.instance, sequence: cx.sequence() };
-        self.command_of(cx, caller, operation.number, body, checked)
+        self.run_command(cx, &Command { caller, number: operation.number, body: body.clone(), checked }, None)
     }
 
-    /// Applies a command as if `caller` had sent it.
-    pub(crate) fn command_of(
+    /// Applies a command. If it is part of a transaction, `expected` is the response that the transaction
+    /// needs in order to commit.
+    pub(crate) fn run_command(
         &mut self,
         cx: &mut EntryContext<'_>,
-        caller: Caller,
-        number: u16,
-        body: &Bytes,
-        checked: Option<TokenCheck>,
+        command: &Command,
+        expected: Option<&Expectation>,
     ) -> Reply {
-        let Caller { session, instance, .. } = caller;
+        let Command { caller: Caller { session, instance, .. }, number, .. } = *command;
         let Some(resource) = self.state.instance_of(session, instance) else {
             return Reply::refused(OperationStatus::UnknownInstance);
         };
@@ -228,13 +228,12 @@ impl Registry {
                 return Reply::ok(&());
             }
         }
-        let command = Command { caller, number, body: body.clone(), checked };
-        let reply = match self.state.apply_command(cx, resource, &command) {
+        let reply = match self.state.apply_command(cx, resource, command, expected) {
             CallOutcome::Done(reply) => reply,
             CallOutcome::Stopped(reason) => Reply::stopped(&reason),
             CallOutcome::Missing => return Reply::refused(OperationStatus::Deleted),
         };
-        self.state.totals.note_command(resource, body.len());
+        self.state.totals.note_command(resource, command.body.len());
         // The command may have removed the resource.
         let is_first_write = self.state.unwritten.contains(resource)
             && self.state.resources.get(&resource).is_some_and(|slot| slot.machine.has_written(number));

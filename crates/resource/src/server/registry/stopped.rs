@@ -91,6 +91,7 @@ impl State {
             entry,
             resource,
             |machine, mut context| machine.notify(&mut context, notification),
+            |_| false,
             |slice| Some(RecordedCall::Notification(notification, *slice)),
         );
         match outcome {

@@ -16,6 +16,7 @@ use bytes::Bytes;
 use self::delegated::Actors;
 use crate::encoding::Encoding;
 use crate::server::registry::digest::has_digests;
+use crate::server::registry::journal::Command;
 use crate::server::registry::state::Slot;
 use crate::server::registry::stopped::{guarded, reason};
 use crate::server::registry::{QUERY_PANICKED, Registry};
@@ -318,7 +319,9 @@ impl Registry {
         let slot = if held.is_empty() { None } else { self.slot_of(session, call) };
         let token = slot.and_then(|slot| token_in(slot.machine.encoding(), &call.body));
         let checked = token.filter(|token| held.contains(token)).map(TokenCheck::passed);
-        let reply = self.command(cx, session, call.operation, &call.body, checked).into_bytes();
+        let caller = Caller { session, instance: call.operation.instance, sequence: cx.sequence() };
+        let command = Command { caller, number: call.operation.number, body: call.body.clone(), checked };
+        let reply = self.run_command(cx, &command, Some(expectation)).into_bytes();
         if !expectation.is_met_by(&reply) {
             return Err(unexpected(reply));
         }

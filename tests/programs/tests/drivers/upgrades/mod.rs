@@ -3,6 +3,7 @@
 mod fleet;
 mod limiter;
 mod panics;
+mod refusals;
 
 use atomix::admin::{Change, ManageAction, manage_over};
 use atomix::{ReplicaBuilder, ResourceError, Resumed};

@@ -13,6 +13,7 @@ use bytes::Bytes;
 
 use super::session::{Delegate, Lost, Promised, Stage};
 use crate::server::registry::Registry;
+use crate::server::registry::journal::Command;
 use crate::server::registry::state::Slot;
 use crate::state::context::Caller;
 use crate::state::delegation::{Commands, Standing};
@@ -210,7 +211,8 @@ impl Agent<'_, '_> {
             return Reply::refused(OperationStatus::UnknownOperation).into_bytes();
         }
         let caller = self.caller(instance);
-        self.registry.command_of(self.cx, caller, *number, body, None).into_bytes()
+        let command = Command { caller, number: *number, body: body.clone(), checked: None };
+        self.registry.run_command(self.cx, &command, None).into_bytes()
     }
 
     /// Applies the command that ends a request or grant, and then removes its instance. Returns `None` on
