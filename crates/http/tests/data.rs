@@ -130,6 +130,28 @@ async fn a_time_to_live_is_set_read_and_ends() {
 }
 
 #[tokio::test]
+async fn a_write_keeps_the_time_to_live_only_on_request() {
+    let world = World::new(1).await;
+    let http = &world.http;
+    for (value, ttl) in
+        [("/v1/maps/entry/m?key=k", "/v1/maps/ttl/m?key=k"), ("/v1/values/value/v?", "/v1/values/ttl/v")]
+    {
+        for (options, hours) in [
+            ("&keep_ttl=true&ttl_ms=3500000", Some(1)),
+            ("&keep_ttl=true", Some(1)),
+            ("&keep_ttl=true&ttl_ms=7000000", Some(1)),
+            ("&keep_ttl=false&ttl_ms=7000000", Some(2)),
+            ("", None),
+            ("&keep_ttl=true&ttl_ms=3500000", None),
+        ] {
+            http.put(&format!("{value}{options}"), 1).await.ok();
+            let left = http.get(ttl).await.ok()["ttl_ms"].as_u64();
+            assert_eq!(left.map(|left| left.div_ceil(3_600_000)), hours, "{value}{options}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn a_number_adds_and_compares() {
     let world = World::new(1).await;
     let http = &world.http;

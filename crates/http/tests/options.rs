@@ -31,7 +31,8 @@ impl Request {
 
     /// Returns the URI of the entry or value that the request writes.
     fn entry(&self) -> String {
-        let write_options = ["&ttl_ms=600000", "&keep_types=true", "&keep_types=false"];
+        let write_options =
+            ["&ttl_ms=600000", "&keep_ttl=true", "&keep_ttl=false", "&keep_types=true", "&keep_types=false"];
         write_options.iter().fold(self.uri.clone(), |uri, option| uri.replace(option, ""))
     }
 }

@@ -201,8 +201,6 @@ pub use imbl::{OrdMap, OrdSet, Vector};
 pub use crate::client::call::Call;
 pub use crate::client::configuration::{open_checked, open_configured};
 #[doc(hidden)]
-pub use crate::client::erased_fields::{ErasedFields, Rewrite};
-#[doc(hidden)]
 pub use crate::client::generated;
 pub use crate::client::handle::{Handle, ResourceHandle, open};
 pub use crate::client::joinable::Joinable;

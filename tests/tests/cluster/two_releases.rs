@@ -106,6 +106,9 @@ async fn a_value_that_only_one_release_knows_is_an_error_of_that_entry() {
     new.put(&2, &of_second(2)).await.expect("done");
     let Err(MapError::Unreadable(unreadable)) = old.get(&1).await else { panic!("it has no such variant") };
     assert_eq!(unreadable.key(), "1");
-    assert_eq!(unreadable.reason().to_string(), "unknown variant `Packed`, expected `Open` or `Shipped`");
+    assert_eq!(
+        unreadable.reason().to_string(),
+        "in the field `state`: unknown variant, expected one of `Open`, `Shipped`"
+    );
     assert_eq!(old.get(&2).await.expect("readable"), Some(of_first(2)));
 }

@@ -2,5 +2,5 @@
 //!
 //! All tests share one executable, because each additional executable would have to be linked separately.
 
-mod erased_fields;
+mod stored_values;
 mod threads;

@@ -8,6 +8,15 @@ use clap::{Args, Subcommand};
 use super::values::duration;
 use super::{At, Output, ResourceQuery, StatusQuery};
 
+/// Parses a TTL. Zero is rejected, because it means "never expire" in some systems and "expire immediately"
+/// in others.
+fn ttl(text: &str) -> Result<Duration, String> {
+    match duration(text)? {
+        Duration::ZERO => Err("a TTL can't be zero: leave out --ttl if the value should never expire".into()),
+        ttl => Ok(ttl),
+    }
+}
+
 /// Arguments that identify a key in a map or multimap.
 #[derive(Debug, Args)]
 pub(crate) struct KeyAt {
@@ -71,7 +80,7 @@ exits with 4, which means that the value may or may not have been written.")]
         #[arg(long, value_name = "FILE")]
         file: Option<PathBuf>,
         /// Remove the key automatically after this time
-        #[arg(long, value_name = "DURATION", value_parser = duration)]
+        #[arg(long, value_name = "DURATION", value_parser = ttl)]
         ttl: Option<Duration>,
     },
     /// Prints the value of a key
@@ -169,7 +178,7 @@ pub(crate) enum Set {
         #[command(flatten)]
         value: SetValue,
         /// Remove the value automatically after this time
-        #[arg(long, value_name = "DURATION", value_parser = duration)]
+        #[arg(long, value_name = "DURATION", value_parser = ttl)]
         ttl: Option<Duration>,
     },
     /// Removes a value, or exits with 1 if the set doesn't contain it
@@ -208,7 +217,7 @@ pub(crate) enum MultiMap {
         #[arg(allow_negative_numbers = true)]
         value: String,
         /// Remove the value automatically after this time
-        #[arg(long, value_name = "DURATION", value_parser = duration)]
+        #[arg(long, value_name = "DURATION", value_parser = ttl)]
         ttl: Option<Duration>,
     },
     /// Prints a key's values, one per line, or exits with 1 if it has none
@@ -239,7 +248,7 @@ pub(crate) enum Value {
         #[command(flatten)]
         value: ValueAt,
         /// Remove the value automatically after this time
-        #[arg(long, value_name = "DURATION", value_parser = duration)]
+        #[arg(long, value_name = "DURATION", value_parser = ttl)]
         ttl: Option<Duration>,
     },
     /// Removes the value

@@ -1,25 +1,11 @@
-//! Messages about arguments that are valid but probably don't do what the user meant. They only go to standard
-//! error and never change an exit code, because scripts may pass such arguments on purpose.
-
-use std::time::Duration;
+//! Messages about arguments that are valid but probably don't do what the user meant. They only go to
+//! standard error and never change an exit code, because scripts may pass such arguments on purpose.
 
 use atomix::resource::encoding::Any;
 use atomix_http::json::Lookalike;
 
 use crate::exit::note;
 use crate::output::text::excerpt;
-
-/// The warning for a write with a TTL of zero. Users may expect zero to mean "never expire", as it does in
-/// memcached and some other systems.
-pub(crate) const ZERO_TTL: &str =
-    "a TTL of zero expires the value immediately, and any value that it replaces is lost too";
-
-/// Warns if `--ttl` is zero.
-pub(crate) fn warn_of_zero_ttl(ttl: Option<Duration>) {
-    if ttl.is_some_and(|ttl| ttl.is_zero()) {
-        note(&format!("warning: {ZERO_TTL}. To store a value that never expires, leave out --ttl"));
-    }
-}
 
 /// Adds a hint to a "missing key" message if the collection contains the same key with a different type, such
 /// as the number `7` instead of the string `"7"`.

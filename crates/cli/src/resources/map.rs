@@ -8,7 +8,7 @@ use atomix_http::json::Lookalike;
 use crate::args::{KeyAt, Map, ResourceQuery};
 use crate::exit::{self, Result, ensure, say};
 use crate::output::text::{excerpt, field, listed_value, name, shown};
-use crate::resources::hints::{may_be_mistyped, warn_of_lookalike, warn_of_zero_ttl, with_lookalike};
+use crate::resources::hints::{may_be_mistyped, warn_of_lookalike, with_lookalike};
 use crate::resources::values::{print_values, raw, read, reject_lookalike, typed};
 
 /// The phrases that `At::follow` uses in its messages when watching a map or set.
@@ -22,7 +22,6 @@ pub(crate) async fn run(args: Map) -> Result {
         Map::Put { key: KeyAt { at, key, json, output }, value, file, ttl } => {
             let key = typed(&key, json)?;
             let value = read(value.as_deref(), file.as_deref(), json)?;
-            warn_of_zero_ttl(ttl);
             let put = async |map: AnyMap| {
                 reject_lookalike(&at.path, &key, json, |key| map.contains_key(key)).await?;
                 if may_be_mistyped(&key) {

@@ -7,7 +7,7 @@ use atomix_http::json::Lookalike;
 use crate::args::{KeyAt, MultiMap, ResourceQuery, Set, SetValue};
 use crate::exit::{Result, ensure, say};
 use crate::output::text::{change_line, name, shown};
-use crate::resources::hints::{may_be_mistyped, warn_of_lookalike, warn_of_zero_ttl, with_lookalike};
+use crate::resources::hints::{may_be_mistyped, warn_of_lookalike, with_lookalike};
 use crate::resources::map;
 use crate::resources::values::{print_values, reject_lookalike, typed};
 
@@ -19,7 +19,6 @@ pub(crate) async fn run(args: Set) -> Result {
     match args {
         Set::Add { value: SetValue { at, value, json }, ttl } => {
             let value = typed(&value, json)?;
-            warn_of_zero_ttl(ttl);
             let add = async |set: AnySet| {
                 reject_lookalike(&at.path, &value, json, |value| set.contains(value)).await?;
                 if may_be_mistyped(&value) {
@@ -77,7 +76,6 @@ pub(crate) async fn run_multimap(args: MultiMap) -> Result {
         MultiMap::Put { key: KeyAt { at, key, json, .. }, value, ttl } => {
             let key = typed(&key, json)?;
             let value = typed(&value, json)?;
-            warn_of_zero_ttl(ttl);
             let put = async |map: AnyMultiMap| {
                 reject_lookalike(&at.path, &key, json, |key| map.contains_key(key)).await?;
                 reject_lookalike(&at.path, &value, json, |value| map.contains(&key, value)).await?;

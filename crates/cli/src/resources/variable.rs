@@ -7,7 +7,6 @@ use atomix_http::json::MAX_EXACT;
 use crate::args::{Ids, Long, NumberAt, ResourceQuery, Value, ValueAt};
 use crate::exit::{Result, ensure, note, print, say};
 use crate::output::text::change_line;
-use crate::resources::hints::warn_of_zero_ttl;
 use crate::resources::values::{print_values, read};
 
 type AnyValue = DistributedValue<Any>;
@@ -24,7 +23,6 @@ pub(crate) async fn run_value(args: Value) -> Result {
         }
         Value::Set { value: ValueAt { at, value, json, output }, ttl } => {
             let value = read(value.as_deref(), None, json)?;
-            warn_of_zero_ttl(ttl);
             let set = async |variable: AnyValue| match ttl {
                 Some(ttl) => Ok(variable.set_for(&value, ttl).await?),
                 None => {

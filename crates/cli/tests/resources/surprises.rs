@@ -7,22 +7,22 @@ use crate::support::process;
 use crate::support::servers::{cluster, served};
 
 #[tokio::test]
-async fn every_write_warns_about_a_ttl_of_zero_and_about_no_other() {
+async fn every_write_rejects_a_ttl_of_zero_and_no_other() {
     let (_cluster, shell) = served().await;
     for (ttl, ttl_ms) in [("0s", 0), ("1h", 3_600_000)] {
         let put = json!({"op": "map put", "path": "/m", "key": "k", "value": 1, "ttl": ttl});
         shell.write("txn", json!({"then": [put]}).to_string());
         let entry = json!({"type": "map", "path": "/i", "key": ttl, "value": 1, "ttl_ms": ttl_ms});
         shell.write("import", entry.to_string());
-        let writes = ["map put /m k v", "set add /s", "multimap put /mm k", "value set /v v"];
-        // The set and the multimap get a new value in each round, since adding one twice is an error.
-        let value = |write: &str| if write.ends_with('v') { "" } else { ttl };
-        let writes = writes.map(|write| format!("{write} {} --ttl {ttl}", value(write)));
+        let writes = ["map put /m k v", "set add /s v", "multimap put /mm k v", "value set /v v"];
+        let writes = writes.map(|write| format!("{write} --ttl {ttl}"));
         for line in writes.iter().map(String::as_str).chain(["txn --file txn", "import import"]) {
             let ended = shell.run(line).await;
-            ended.check(0, &[]);
-            assert_eq!(ended.err.contains("TTL of zero"), ttl_ms == 0, "{line}: {ended:?}");
-            assert!(!ended.out.contains("TTL"), "{line}: {ended:?}");
+            if ttl_ms == 0 {
+                ended.check(2, &["can't be zero", "never expire"]);
+            } else {
+                ended.check(0, &[]);
+            }
         }
     }
 }

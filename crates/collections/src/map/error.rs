@@ -6,6 +6,7 @@ use atomix_resource::encoding::EncodingError;
 use atomix_resource::fencing::FenceRefusal;
 use atomix_resource::text::brief;
 use atomix_resource::{Effect, HasEffect, NotDone, Reason, ResourceError};
+use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use thiserror::Error;
 
@@ -55,29 +56,36 @@ pub enum MapError {
 /// This can happen when a different release of your application wrote the entry. Other entries are not
 /// affected.
 ///
-/// The error message truncates long keys and values. Use [`key`](Self::key) and [`value`](Self::value) to get
-/// them in full.
+/// The message and the `Debug` output never show the stored value, because errors end up in logs. Neither do
+/// they show an item of a set or multimap. Use [`value`](Self::value) and [`key`](Self::key) to get those.
 #[derive(Clone, PartialEq, Eq, Error)]
-#[error(
-    "the entry {} (version {version}) can't be read: {reason}; the stored value is {}",
-    brief(key),
-    brief(value)
-)]
 pub struct Unreadable {
     key: String,
+    /// Whether the key is the stored data, as it is in a set or multimap.
+    is_item: bool,
     value: String,
     version: Version,
     reason: EncodingError,
 }
 
+impl fmt::Display for Unreadable {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Unreadable { key, version, reason, .. } = self;
+        if self.is_item {
+            write!(f, "an item (version {version}) can't be read: {reason}")
+        } else {
+            write!(f, "the entry {} (version {version}) can't be read: {reason}", brief(key))
+        }
+    }
+}
+
 impl fmt::Debug for Unreadable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Unreadable")
-            .field("key", &brief(&self.key))
-            .field("value", &brief(&self.value))
-            .field("version", &self.version)
-            .field("reason", &self.reason)
-            .finish()
+        let mut fields = f.debug_struct("Unreadable");
+        if !self.is_item {
+            fields.field("key", &brief(&self.key));
+        }
+        fields.field("version", &self.version).field("reason", &self.reason).finish_non_exhaustive()
     }
 }
 
@@ -115,14 +123,35 @@ pub(super) fn read_entry<V: DeserializeOwned>(
     key: &[u8],
     entry: &Entry,
 ) -> Result<V, MapError> {
-    encoding.read_value(&entry.value).map_err(|reason| unreadable(encoding, key, entry, reason))
+    encoding.read_value(&entry.value).map_err(|reason| unreadable(encoding, key, entry, reason, false))
+}
+
+/// Decodes the key of an entry.
+pub(crate) fn read_key<K: DeserializeOwned>(
+    encoding: Encoding,
+    key: &Bytes,
+    entry: &Entry,
+) -> Result<K, MapError> {
+    encoding.read_key(key).map_err(|reason| {
+        // Sets and multimaps store their items as keys without a value.
+        let is_item = encoding.read_value::<()>(&entry.value).is_ok();
+        unreadable(encoding, key, entry, reason, is_item)
+    })
 }
 
 /// Builds the error for an entry that couldn't be decoded. If the entry can't be shown as JSON, as is always
 /// the case in a legacy map, the error is a plain `Undecodable`.
-pub(super) fn unreadable(encoding: Encoding, key: &[u8], entry: &Entry, reason: EncodingError) -> MapError {
+fn unreadable(
+    encoding: Encoding,
+    key: &[u8],
+    entry: &Entry,
+    reason: EncodingError,
+    is_item: bool,
+) -> MapError {
     match encoding.shown(key, &entry.value) {
-        Some((key, value)) => Unreadable { key, value, version: entry.version.into(), reason }.into(),
+        Some((key, value)) => {
+            Unreadable { key, is_item, value, version: entry.version.into(), reason }.into()
+        }
         None => ResourceError::Undecodable.into(),
     }
 }

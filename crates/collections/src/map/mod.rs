@@ -110,9 +110,9 @@
 //!
 //! | Call | If the key is new | If the key exists | Redis equivalent |
 //! |---|---|---|---|
-//! | `put`, `update` | Never expires | Removes the TTL | `SET` |
-//! | `with_ttl(t).put`, `put_for(.., t)` | Expires after `t` | Expires after `t` | `SET PX` |
-//! | `keeping_ttl().put` | Never expires | Keeps the expiry time | `SET KEEPTTL` |
+//! | `put` | Never expires | Removes the TTL | `SET` |
+//! | `with_ttl(t).put`, `with_ttl(t).update`, `put_for(.., t)` | Expires after `t` | Expires after `t` | `SET PX` |
+//! | `update`, `keeping_ttl().put` | Never expires | Keeps the expiry time | `SET KEEPTTL` |
 //! | `with_ttl(t).keeping_ttl().update` | Expires after `t` | Keeps the expiry time | `INCR`, plus `PEXPIRE` for a new key |
 //! | [`renew(key, t)`](DistributedMap::renew) | Creates no entry | Expires after `t` | `PEXPIRE` |
 //! | [`persist(key)`](DistributedMap::persist) | Creates no entry | Removes the TTL | `PERSIST` |
@@ -120,6 +120,21 @@
 //!
 //! Sets and multimaps don't have `keeping_ttl`, because a set's `add` and a multimap's `put` never modify an
 //! existing entry. To use such an entry as a heartbeat, call `add_for` or `put_for` repeatedly.
+//!
+//! # Unknown fields
+//!
+//! During a rolling deployment, a stored value can have fields that only a newer release of your application
+//! knows. `update`, `try_update`, `replace_value` and `copy_from` carry those fields over to the new value,
+//! and so does a transaction that writes a key after reading it. The same goes for an unknown variant that
+//! your type reads as its `#[serde(other)]` variant. Other writes, such as `put` and `replace_if`, store
+//! exactly the value that you pass.
+//!
+//! An unknown field belongs to the struct that contains it. If you remove that struct or change an enum to
+//! another variant, the field is removed too.
+//!
+//! An item of a list or set has no identity other than its content, so it loses its unknown fields if you
+//! change it. It also loses them if it could be confused with an equal item, unless you only append to the
+//! list. If you change items individually, you should store them in a map by their IDs.
 //!
 //! # Fencing
 //!
@@ -198,7 +213,7 @@ pub use self::handle::versioned::{range_versioned, write_versioned};
 pub use self::handle::view::MapView;
 pub use self::handle::within::MapWithin;
 pub use self::handle::{DistributedMap, Versioned};
-pub(crate) use self::handle::{read::read_key, table_map};
 #[doc(hidden)]
 pub use self::table::op::When;
 pub use self::table::op::{KEY_BYTES, MOST_WATCHES, MapRefusal};
+pub(crate) use self::{error::read_key, handle::table_map};

@@ -19,7 +19,7 @@ impl<K, V> DistributedMultiMap<K, V> {
     /// [`DistributedMap::within`](crate::DistributedMap::within) for details.
     #[must_use]
     pub fn within<'a>(&'a self, transaction: &'a Transaction) -> MultiMapWithin<'a, K, V> {
-        MultiMapWithin(self.0.within(transaction))
+        MultiMapWithin(self.0.pairs_within(transaction))
     }
 }
 

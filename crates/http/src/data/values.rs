@@ -33,8 +33,12 @@ struct Set {
     /// The value's time to live in milliseconds. If omitted, the value never expires.
     #[param(minimum = 1)]
     ttl_ms: Option<u64>,
+    /// Keeps the expiration time of an existing value, in which case `ttl_ms` only applies to a new one.
+    /// Requires 0.2.0.
+    keep_ttl: Option<bool>,
     /// Converts the new value to the types of the current one, such as bytes or 32-bit floats, and rejects it
-    /// if that is impossible. Combine this with `If-Match` to guard against concurrent writes. Requires 0.1.6.
+    /// if that is impossible. Combine this with `If-Match` to guard against concurrent writes. Requires
+    /// 0.1.6.
     keep_types: Option<bool>,
 }
 
@@ -113,6 +117,7 @@ async fn set_value(
             _ => None,
         };
         let variable = ttl.map(|ttl| variable.with_ttl(ttl)).unwrap_or(variable);
+        let variable = if params.keep_ttl == Some(true) { variable.keeping_ttl() } else { variable };
         write(fenced(variable, fence), Some(converted.as_ref().unwrap_or(value)), condition).await
     };
     caller.create(&path, set).await.map(written)

@@ -112,7 +112,13 @@ impl Fields<'_> {
     }
 
     pub(super) fn ttl(&self) -> Parsed<Option<Duration>> {
-        self.optional("ttl", Self::duration)
+        match self.optional("ttl", Self::duration)? {
+            // Zero means "never expire" in some systems, and "expire immediately" in others.
+            Some(Duration::ZERO) => {
+                Err("\"ttl\" can't be zero: leave it out if the value should never expire".into())
+            }
+            ttl => Ok(ttl),
+        }
     }
 
     pub(super) fn version(&self) -> Parsed<Version> {

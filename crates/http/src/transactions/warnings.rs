@@ -14,17 +14,6 @@ use crate::json::Lookalike;
 type Subject<'a> = (&'a Any, Option<&'a Any>);
 
 impl Plan {
-    /// Returns the parts that write with a TTL of zero.
-    pub fn zero_ttls(&self) -> impl Iterator<Item = &Place> {
-        use Effect::{MapPut, MultiMapPut, SetAdd, ValueSet};
-        self.effects.iter().filter_map(|(place, effect)| match effect {
-            MapPut(.., ttl) | SetAdd(_, ttl) | MultiMapPut(.., ttl) | ValueSet(_, ttl) => {
-                ttl.is_some_and(|ttl| ttl.is_zero()).then_some(place)
-            }
-            _ => None,
-        })
-    }
-
     /// Returns the parts whose key or set member is stored only with a different type, such as `7` instead of
     /// `"7"`. You must open every part's resource in `handles` first.
     pub async fn lookalikes(&self, handles: &Handles) -> Vec<(&Place, Lookalike)> {

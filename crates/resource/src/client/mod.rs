@@ -8,7 +8,6 @@ pub(crate) mod configuration;
 pub(crate) mod deferred;
 pub(crate) mod delegation;
 mod docs;
-pub(crate) mod erased_fields;
 pub(crate) mod fencing;
 #[doc(hidden)]
 pub mod generated;

@@ -157,7 +157,7 @@ impl<'d, F: Read> Decoder<'d, F> {
         self.depth = self.depth.checked_sub(1).ok_or_else(|| EncodingError::too_deep(self.limit))?;
         self.check_stack()?;
         self.is_key = false;
-        let mut elements = Elements { decoder: self, left: length };
+        let mut elements = Elements { decoder: self, left: length, fields: &[], key: &[] };
         let value = read(&mut elements)?;
         if elements.next() {
             return Err(EncodingError::new("a list or map has more elements than expected"));
@@ -183,6 +183,10 @@ struct Elements<'a, 'd, F> {
     decoder: &'a mut Decoder<'d, F>,
     /// The number of remaining elements, or `None` if they continue until an end marker.
     left: Option<usize>,
+    /// The names of the fields, if the map is decoded as a struct.
+    fields: &'static [&'static str],
+    /// The input from the current entry's key on.
+    key: &'d [u8],
 }
 
 impl<F: Read> Elements<'_, '_, F> {
@@ -199,6 +203,17 @@ impl<F: Read> Elements<'_, '_, F> {
                 self.left = ended.then_some(0);
                 !ended
             }
+        }
+    }
+
+    /// Adds the current entry's name to an error. A key that isn't one of the struct's fields is data, so it
+    /// is left out.
+    #[cold]
+    fn locate(&self, error: EncodingError) -> EncodingError {
+        let Ok(Token::Text(key)) = F::token(&mut Input(self.key)) else { return error };
+        match self.fields.iter().find(|field| **field == key) {
+            Some(field) => error.in_field(field),
+            None => error,
         }
     }
 
@@ -228,6 +243,7 @@ impl<'d, F: Read> de::MapAccess<'d> for Elements<'_, 'd, F> {
         if !self.next() {
             return Ok(None);
         }
+        self.key = self.decoder.input.0;
         self.decoder.is_key = true;
         let key = seed.deserialize(&mut *self.decoder)?;
         self.decoder.is_key = false;
@@ -235,7 +251,7 @@ impl<'d, F: Read> de::MapAccess<'d> for Elements<'_, 'd, F> {
     }
 
     fn next_value_seed<T: DeserializeSeed<'d>>(&mut self, seed: T) -> Result<T::Value> {
-        seed.deserialize(&mut *self.decoder)
+        seed.deserialize(&mut *self.decoder).map_err(|error| self.locate(error))
     }
 
     fn size_hint(&self) -> Option<usize> {
@@ -275,7 +291,10 @@ impl<'d, F: Read> Deserializer<'d> for &mut Decoder<'d, F> {
             Token::Integer(value) => visitor.visit_f32(self.float_of(value, 24)? as f32),
             // Rounding an `f64` to an `f32` is fine, but a value that is out of range would become infinite.
             Token::F64(value) if value.is_finite() && (value as f32).is_infinite() => {
-                Err(EncodingError::new(format!("the number {value:e} is beyond the range of an f32")))
+                Err(EncodingError::about_data(
+                    "the number is beyond the range of an f32",
+                    format_args!("the number {value:e} is beyond the range of an f32"),
+                ))
             }
             token => self.visit(token, visitor),
         }
@@ -319,13 +338,17 @@ impl<'d, F: Read> Deserializer<'d> for &mut Decoder<'d, F> {
     fn deserialize_struct<V: Visitor<'d>>(
         self,
         _: &'static str,
-        _: &'static [&'static str],
+        fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value> {
         match self.token()? {
             // Reject a list, because serde would assign its elements to the fields by position, and the
             // fields may have been reordered.
             Token::List(_) => Err(EncodingError::invalid_type(Unexpected::Seq, &visitor)),
+            Token::Map(length) => self.group(length, |entries| {
+                entries.fields = fields;
+                visitor.visit_map(entries)
+            }),
             token => self.visit(token, visitor),
         }
     }
@@ -409,9 +432,10 @@ fn exact(value: Integer, bits: u32) -> Result<f64> {
     let digits = (128 - magnitude.leading_zeros()).saturating_sub(magnitude.trailing_zeros());
     if digits > bits {
         let sign = if float < 0.0 { "-" } else { "" };
-        return Err(EncodingError::new(format!(
-            "a float can't hold all digits of the integer {sign}{magnitude}"
-        )));
+        return Err(EncodingError::about_data(
+            "a float can't hold all digits of the integer",
+            format_args!("a float can't hold all digits of the integer {sign}{magnitude}"),
+        ));
     }
     Ok(float)
 }

@@ -7,7 +7,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::any::Any;
-use super::error::EncodingError;
+use super::error::{EncodingError, Wording};
 use super::value::Value;
 use super::{deserializer, serializer};
 
@@ -33,6 +33,8 @@ fn decode_state<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, EncodingError> {
 /// Fails if the bytes aren't a valid `T`, or if decoding would lose data. In that case, the error identifies
 /// the field that would be lost.
 pub(crate) fn decode_all<T: Serialize + DeserializeOwned>(bytes: &Bytes) -> Result<T, EncodingError> {
+    // This error goes to the server's log, and never becomes part of the state.
+    let _wording = Wording::Private.select();
     let value: T = decode_state(bytes)?;
     let again = encode_state(&value)?;
     if again != *bytes

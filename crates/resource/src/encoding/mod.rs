@@ -26,7 +26,8 @@
 //! - Fields and variants are identified by name, so you can reorder them and add new ones anywhere.
 //! - A field that is missing from older data must be an `Option` or have `#[serde(default)]`.
 //! - You can change the type of an integer.
-//! - Decoding ignores fields that the type doesn't have, so writing the value back erases them.
+//! - Decoding ignores fields that the type doesn't have. The `update` methods of maps and values preserve
+//!   those fields, and so does a transaction that writes back a value that it read.
 //!
 //! If a stored value doesn't fit the new type, decoding fails with an error that says why. The value is never
 //! misread as something else.
@@ -55,16 +56,19 @@ mod deserializer;
 mod encoder;
 mod error;
 mod key;
+mod list_items;
 mod losses;
 pub(crate) mod opaque;
 pub(crate) mod outline;
 mod scratch;
 mod serializer;
+mod shape;
 pub(crate) mod stack;
 #[cfg(test)]
 mod tests;
 mod token;
-pub(crate) mod unknown_fields;
+mod tree;
+mod unknown_fields;
 mod value;
 
 use bytes::Bytes;
@@ -79,6 +83,8 @@ pub use self::error::EncodingError;
 pub(crate) use self::losses::{
     decode_all, encode_state, encode_state_within, first_difference, without_unknown_fields,
 };
+#[doc(hidden)]
+pub use self::unknown_fields::Original;
 
 /// Encodes a value as [MessagePack](https://github.com/msgpack/msgpack/blob/master/spec.md).
 ///

@@ -9,16 +9,32 @@ use serde::ser::{self, Serialize, Serializer};
 
 use super::any::AS_WRITTEN;
 use super::error::{EncodingError, Result};
+use super::shape::{Observer, Role, Shape};
 use super::stack::{MAX_STACK_BYTES, StackBudget};
-use super::token::{Group, Integer, Token, Write};
+use super::token::{DEPTH, Group, Integer, Token, Write};
+use super::value::Value;
 use super::{scratch, stack};
 
 /// Encodes a value in the format `F`. Fails if lists and maps are nested more than `levels` deep, or if the
 /// output is longer than `bytes`.
 pub(super) fn encode<F: Write, T: Serialize + ?Sized>(value: &T, levels: u32, bytes: usize) -> Result<Bytes> {
+    encode_as::<F, T>(value, levels, bytes, false)
+}
+
+/// Encodes a value of any size in the value format, with [labels](super::shape) if `has_labels` is set.
+pub(super) fn encode_unlimited<T: Serialize + ?Sized>(value: &T, has_labels: bool) -> Result<Bytes> {
+    encode_as::<Value, T>(value, DEPTH, usize::MAX, has_labels)
+}
+
+fn encode_as<F: Write, T: Serialize + ?Sized>(
+    value: &T,
+    levels: u32,
+    bytes: usize,
+    has_labels: bool,
+) -> Result<Bytes> {
     stack::with_budget(MAX_STACK_BYTES, |stack_budget| {
         let mut out = scratch::take();
-        let limits = Limits { levels, bytes, stack_budget };
+        let limits = Limits { levels, bytes, stack_budget, has_labels };
         value.serialize(Encoder::<F>::new(&mut out, levels, &limits))?;
         limits.check_length(out.len())?;
         Ok(scratch::finish(out))
@@ -30,6 +46,7 @@ struct Limits<'a> {
     levels: u32,
     bytes: usize,
     stack_budget: &'a StackBudget,
+    has_labels: bool,
 }
 
 impl Limits<'_> {
@@ -71,6 +88,8 @@ pub(super) struct Elements<'a, F> {
     starts: Option<Vec<usize>>,
     /// If these are the fields of an enum variant, the enclosing map that holds the variant's name.
     variant: Option<Group>,
+    /// Present if the group gets a label.
+    observer: Option<Box<Observer>>,
     form: PhantomData<F>,
 }
 
@@ -102,8 +121,10 @@ impl<'a, F: Write> Encoder<'a, F> {
             limits: self.limits,
             starts,
             variant: None,
+            observer: None,
             form: PhantomData,
-        })
+        }
+        .with_role(if is_map { Role::Fixed } else { Role::Collection }))
     }
 
     /// Starts an enum variant that has data. It is encoded as a map with one entry, from the variant's name
@@ -117,6 +138,13 @@ impl<'a, F: Write> Encoder<'a, F> {
 }
 
 impl<F: Write> Elements<'_, F> {
+    fn with_role(mut self, role: Role) -> Self {
+        if self.limits.has_labels {
+            self.observer.get_or_insert_default().shape.role = role;
+        }
+        self
+    }
+
     /// Writes the next list element, or the key of the next map entry.
     fn next<T: Serialize + ?Sized>(&mut self, element: &T) -> Result<()> {
         self.length += 1;
@@ -130,11 +158,24 @@ impl<F: Write> Elements<'_, F> {
         part.serialize(Encoder::<F>::new(self.out, self.depth, self.limits))
     }
 
+    /// Writes the value of a field, which may be the tag of an enum.
+    fn tag_or_value<T: Serialize + ?Sized>(&mut self, value: &T, may_be_tag: bool) -> Result<()> {
+        let start = self.out.len();
+        self.part(value)?;
+        if may_be_tag && let Some(observer) = &mut self.observer {
+            observer.note_field(type_name::<T>(), self.out, start);
+        }
+        Ok(())
+    }
+
     fn finish(self) -> Result<()> {
         if let Some(starts) = &self.starts {
             sort(self.out, starts);
         }
         F::end(self.out, self.group, self.length);
+        if let Some(observer) = &self.observer {
+            observer.shape.insert(self.out, self.group.start);
+        }
         if let Some(variant) = self.variant {
             F::end(self.out, variant, 1);
         }
@@ -236,6 +277,9 @@ impl<'a, F: Write> Serializer for Encoder<'a, F> {
     }
 
     fn serialize_unit_variant(self, _: &'static str, _: u32, name: &'static str) -> Result<()> {
+        if self.limits.has_labels {
+            Shape::VARIANT.insert(self.out, self.out.len());
+        }
         self.serialize_str(name)
     }
 
@@ -286,7 +330,9 @@ impl<'a, F: Write> Serializer for Encoder<'a, F> {
 
     fn serialize_map(self, length: Option<usize>) -> Result<Elements<'a, F>> {
         let is_sorted = F::IS_KEY && !self.as_written;
-        self.elements(true, length, is_sorted)
+        // Serde writes a struct with a flattened field as a map of unknown length.
+        let role = if length.is_some() { Role::Collection } else { Role::Fixed };
+        Ok(self.elements(true, length, is_sorted)?.with_role(role))
     }
 
     fn serialize_struct(self, _: &'static str, length: usize) -> Result<Elements<'a, F>> {
@@ -338,7 +384,7 @@ impl<'a, F: Write> Serializer for Encoder<'a, F> {
     {
         let is_sorted = name_of::<I>() == "HashMap" || F::IS_KEY && !self.as_written;
         let entries = entries.into_iter();
-        let mut map = self.elements(true, exact_length(&entries), is_sorted)?;
+        let mut map = self.elements(true, exact_length(&entries), is_sorted)?.with_role(Role::Collection);
         for (key, value) in entries {
             map.next(&key)?;
             map.part(&value)?;
@@ -363,6 +409,9 @@ macro_rules! lists {
             type Error = EncodingError;
 
             fn $method<T: Serialize + ?Sized>(&mut self, element: &T) -> Result<()> {
+                if let Some(observer) = &mut self.observer {
+                    observer.note_element(type_name::<T>());
+                }
                 self.next(element)
             }
 
@@ -387,7 +436,9 @@ macro_rules! structs {
             fn serialize_field<T: Serialize + ?Sized>(&mut self, name: &'static str, value: &T) -> Result<()> {
                 self.length += 1;
                 F::scalar(self.out, Token::Text(Cow::Borrowed(name)))?;
-                self.part(value)
+                // A struct's tags come before its other fields.
+                let may_be_tag = self.observer.as_ref().is_some_and(|it| it.tag_count + 1 == self.length);
+                self.tag_or_value(value, may_be_tag)
             }
 
             fn end(self) -> Result<()> {
@@ -408,7 +459,7 @@ impl<F: Write> ser::SerializeMap for Elements<'_, F> {
     }
 
     fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<()> {
-        self.part(value)
+        self.tag_or_value(value, true)
     }
 
     fn end(self) -> Result<()> {

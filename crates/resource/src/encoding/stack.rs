@@ -8,6 +8,7 @@ use std::cell::Cell;
 use std::sync::{Mutex, PoisonError};
 
 use self::system::{CAN_SWITCH, Stack};
+use super::error::Wording;
 
 /// The number of bytes of the caller's own stack that an encoder or decoder may use before it switches
 /// stacks.
@@ -100,8 +101,8 @@ fn repeat_until_it_fits(max: usize, attempt: &mut dyn FnMut(&StackBudget)) {
     }
 }
 
-/// Runs `call` on a stack that is large enough for millions of levels, if one is available. Use this for code
-/// that can't be interrupted or retried, such as `Drop`.
+/// Runs a custom resource's code on a stack that is large enough for millions of levels, if one is available.
+/// Such code can't be interrupted or retried. Its decoding errors have the [replicated wording](Wording).
 pub(crate) fn on_large_stack<T>(call: impl FnOnce() -> T) -> T {
     let mut call = Some(call);
     let mut result = None;
@@ -112,6 +113,7 @@ pub(crate) fn on_large_stack<T>(call: impl FnOnce() -> T) -> T {
 /// The body of [`on_large_stack`]. It isn't generic, so that it is compiled only once.
 fn call_on_large_stack(call: &mut dyn FnMut()) {
     let unused = || UNUSED.lock().unwrap_or_else(PoisonError::into_inner);
+    let _wording = Wording::Replicated.select();
     if !CAN_SWITCH || FLOOR.get() != 0 {
         return call();
     }

@@ -1,181 +1,277 @@
-//! Finds the stored fields that a write erased because the writer's type doesn't have them.
+//! Carries the stored fields that an application's type doesn't have over to the value that it writes back.
 //!
 //! Serde doesn't report the fields that it ignores. Watching for `deserialize_ignored_any` would miss
 //! flattened structs and internally tagged or untagged enums, which buffer their input. This module therefore
-//! compares encoded values, in three steps that are each rarer and more expensive than the previous one:
+//! compares three encoded values:
 //!
-//! 1. If the new value has the same fields as the stored one, nothing was erased. This step doesn't allocate.
-//! 2. If a field is still there after decoding and re-encoding the stored value, the type knows the field,
-//!    and the caller removed it on purpose.
-//! 3. A known field can also disappear in that round trip, because of `alias` or `skip_serializing_if`. We
-//!    replace the field's value with a probe and decode again. Only an unknown field makes no difference.
+//! - The *stored* value is the one that the application read.
+//! - The *known* value is the stored one, decoded as the application's type and encoded again.
+//! - The *written* value is the one that the application wants to store.
+//!
+//! Usually the stored and the known value are equal, and there is nothing more to do. Otherwise, a field that
+//! only the stored value has is a candidate, provided that the written value still has the struct around it.
+//!
+//! A known field can also be missing from the known value, because of `alias` or `skip_serializing_if`. To
+//! tell the two apart, we *probe*: we add the field twice and decode the result. Serde rejects a duplicate of
+//! a field that it knows, so only an unknown field makes no difference. One probe tests all candidates, and
+//! we only split them up if it fails.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::hash::{DefaultHasher, Hash, Hasher};
-use std::ops::Range;
+use std::cell::OnceCell;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::LazyLock;
 
 use bytes::Bytes;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
-use super::token::{DEPTH, Input, Read, Token};
+use super::error::{EncodingError, Result};
+use super::list_items::same_items;
+use super::shape::{Role, hash};
+use super::tree::{Content, Edit, Entry, Node};
 use super::value::Value;
+use super::{Encoder, decode_value, serializer};
 
-/// Decodes a value as the application's type and encodes it again. Returns `None` if either step fails.
-pub(crate) type RoundTrip = fn(&[u8]) -> Option<Bytes>;
+/// Decodes a value as the application's type and encodes it again, with [labels](super::shape) if the flag is
+/// set. Returns `None` if either step fails.
+type RoundTrip = fn(&[u8], bool) -> Option<Bytes>;
 
-/// The encoded list `["atomix-probe", {}]`, which we substitute for a field's value to test whether a type
-/// ignores that field. If the type does read the field, either decoding fails or the string shows up when the
-/// result is encoded again.
-const PROBE: &[u8] = b"\x92\xacatomix-probe\x80";
-/// The string in [`PROBE`].
-const PROBE_TEXT: &[u8] = b"atomix-probe";
-/// Maximum number of probes for one write. Each probe decodes the whole value.
-const MAX_PROBES: usize = 64;
-/// Maximum number of probes for one field name, which can occur in every item of a long list.
-const MAX_PROBES_PER_NAME: usize = 4;
+fn round_trip<T: Serialize + DeserializeOwned>(bytes: &[u8], has_labels: bool) -> Option<Bytes> {
+    serializer::encode_unlimited(&decode_value::<T>(bytes).ok()?, has_labels).ok()
+}
 
-/// Identifies a field by a hash of its name and the names of the fields that contain it. List positions are
-/// left out, because items can move.
+/// A name that no enum has a variant for.
+static NO_VARIANT: LazyLock<Node<'static>> =
+    LazyLock::new(|| Node::parse(b"\xb1atomix no variant").expect("this is a valid string"));
+
+/// A stored value that the application has read, and may write back.
+#[doc(hidden)]
+#[derive(Clone)]
+pub struct Original {
+    stored: Bytes,
+    round_trip: RoundTrip,
+}
+
+impl Original {
+    /// Describes a value that was read as a `T`. Returns `None` if the value can't contain any fields.
+    #[must_use]
+    pub fn new<T: Serialize + DeserializeOwned>(stored: &Bytes) -> Option<Self> {
+        Value::starts_with_group(stored)
+            .then(|| Original { stored: stored.clone(), round_trip: round_trip::<T> })
+    }
+
+    /// Returns the written value with the unknown fields, or `None` if there are none. `labeled` encodes the
+    /// written value, and `round_trip` belongs to the type that it is written as.
+    fn carry(&self, labeled: &dyn Fn() -> Option<Bytes>, round_trip: RoundTrip) -> Option<Vec<u8>> {
+        if (self.round_trip)(&self.stored, false)? == self.stored {
+            return None;
+        }
+        let (known, written) = ((self.round_trip)(&self.stored, true)?, labeled()?);
+        let stored = Prober::new(&self.stored, self.round_trip)?;
+        let known = Prober::new(&known, self.round_trip)?;
+        let written = Prober::new(&written, round_trip)?;
+        let mut search = Search {
+            stored: &stored,
+            known: &known,
+            written: &written,
+            candidates: Vec::new(),
+            answers: BTreeMap::new(),
+        };
+        search.compare([&stored.root, &known.root, &written.root], 0);
+        let mut candidates = search.candidates;
+        candidates.sort_by_key(|(path, _)| *path);
+        let mut edits = Vec::new();
+        written.select_ignored(&Vec::from_iter(candidates.chunk_by(|a, b| a.0 == b.0)), &mut edits);
+        // The application must read back exactly what it wrote, whatever its `Deserialize` does.
+        (!edits.is_empty() && written.ignores(edits.iter().copied())).then(|| written.root.edited(edits))
+    }
+}
+
+impl fmt::Debug for Original {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Original({} bytes)", self.stored.len())
+    }
+}
+
+impl Encoder {
+    /// Like [`Encoder::readable_value`], but adds the fields of `original` that the application doesn't know.
+    ///
+    /// # Errors
+    /// Fails if the value is too large with those fields, and in the same cases as `readable_value`.
+    #[doc(hidden)]
+    pub fn value_replacing<T, Q>(self, value: &Q, original: Option<&Original>) -> Result<Bytes>
+    where
+        T: Serialize + DeserializeOwned,
+        Q: Serialize + ?Sized,
+    {
+        let written = self.readable_value::<T, Q>(value)?;
+        let labeled = || serializer::encode_unlimited(value, true).ok();
+        match original.and_then(|original| original.carry(&labeled, round_trip::<T>)) {
+            Some(whole) if whole.len() > self.max => Err(EncodingError::too_large(whole.len(), self.max)),
+            Some(whole) => Ok(whole.into()),
+            None => Ok(written),
+        }
+    }
+}
+
+/// Identifies a place in the application's type by a hash of the fields and variants that lead to it. All
+/// parts of a collection have the same path, so the number of probes doesn't grow with its length.
 type Path = u64;
 
-/// An entry of a struct or map whose key is a string and whose value isn't null.
-struct Field<'a> {
-    name: &'a [u8],
-    path: Path,
-    parent: Path,
-    /// The number of lists and maps around the field.
-    depth: u32,
-    /// The position of the field's value in the encoded bytes.
-    value: Range<usize>,
+/// An edit that would restore something that the written value lacks.
+type Candidate<'a> = (Path, Edit<'a>);
+
+/// Tests whether the application's type notices edits to a value.
+struct Prober<'a> {
+    root: Node<'a>,
+    round_trip: RoundTrip,
+    /// The digest of what the application reads without any edits.
+    unedited: OnceCell<Option<u64>>,
 }
 
-/// Returns whether the encoded value is a list or a map. No other value can contain fields.
-pub(crate) fn may_have_fields(bytes: &[u8]) -> bool {
-    Value::starts_with_group(bytes)
-}
-
-/// Returns the sorted names of the unknown fields that are erased when `written` replaces `stored`. A field
-/// is unknown if the application's type, which `round_trip` decodes, doesn't have it.
-///
-/// The names come without their paths, because a path can contain map keys, which are user data.
-pub(crate) fn erased_names(stored: &[u8], written: &[u8], round_trip: RoundTrip) -> Vec<String> {
-    let Some(before) = fingerprint(stored).filter(|before| fingerprint(written) != Some(*before)) else {
-        return Vec::new();
-    };
-    let Some(known) = round_trip(stored) else { return Vec::new() };
-    let known_fingerprint = fingerprint(&known);
-    if known_fingerprint == Some(before) {
-        return Vec::new();
+impl<'a> Prober<'a> {
+    fn new(bytes: &'a [u8], round_trip: RoundTrip) -> Option<Self> {
+        Some(Prober { root: Node::parse(bytes)?, round_trip, unedited: OnceCell::new() })
     }
-    let is_ignored = |field: &Field<'_>| {
-        let probed = [&stored[..field.value.start], PROBE, &stored[field.value.end..]].concat();
-        round_trip(&probed).is_some_and(|read| {
-            fingerprint(&read) == known_fingerprint
-                && !read.windows(PROBE_TEXT.len()).any(|window| window == PROBE_TEXT)
-        })
-    };
-    confirmed(missing_fields(stored, &known, written), is_ignored)
-}
 
-/// Returns the fields of `stored` that are missing from both `known` and `written`.
-fn missing_fields<'a>(stored: &'a [u8], known: &[u8], written: &[u8]) -> Vec<Field<'a>> {
-    let [in_stored, in_known, in_written] = [stored, known, written].map(count_paths);
-    let mut missing = Vec::new();
-    walk(stored, &mut |field| {
-        let is_missing_from =
-            |counts: &BTreeMap<Path, usize>| counts.get(&field.path) < in_stored.get(&field.path);
-        let caller_removed_parent =
-            in_known.contains_key(&field.parent) && !in_written.contains_key(&field.parent);
-        if is_missing_from(&in_known) && is_missing_from(&in_written) && !caller_removed_parent {
-            missing.push(field);
-        }
-    });
-    missing
-}
+    fn ignores(&self, edits: impl IntoIterator<Item = Edit<'a>>) -> bool {
+        let read = |bytes: Vec<u8>| Some(Node::parse(&(self.round_trip)(&bytes, false)?)?.digest);
+        let unedited = *self.unedited.get_or_init(|| read(self.root.edited([])));
+        unedited.is_some() && read(self.root.edited(edits)) == unedited
+    }
 
-/// Probes the `missing` fields, and returns the names of those that the type really ignores. If an ignored
-/// field contains other fields, only the outer one is reported.
-fn confirmed(mut missing: Vec<Field<'_>>, is_ignored: impl Fn(&Field<'_>) -> bool) -> Vec<String> {
-    missing.sort_by_key(|field| field.depth);
-    let mut names = BTreeSet::new();
-    let mut covered = BTreeSet::new();
-    let mut probes_by_name = BTreeMap::new();
-    let mut probes = 0;
-    for field in missing {
-        if covered.contains(&field.parent) || names.contains(field.name) {
-            covered.insert(field.path);
-            continue;
-        }
-        let probes_of_name = probes_by_name.entry(field.name).or_insert(0);
-        if *probes_of_name == MAX_PROBES_PER_NAME {
-            continue;
-        }
-        *probes_of_name += 1;
-        if is_ignored(&field) {
-            names.insert(field.name);
-            covered.insert(field.path);
-        }
-        probes += 1;
-        if probes == MAX_PROBES {
-            break;
+    /// Appends the candidates that the type ignores to `edits`. Each group has the candidates of one path.
+    fn select_ignored(&self, groups: &[&[Candidate<'a>]], edits: &mut Vec<Edit<'a>>) {
+        let all = groups.iter().copied().flatten().map(|(_, edit)| *edit);
+        let doubled = all.clone().map(|edit| match edit {
+            Edit::Add { map, entry } => Edit::AddTwice { map, entry },
+            other => other,
+        });
+        if groups.is_empty() || self.ignores(doubled) {
+            edits.extend(all);
+        } else if groups.len() > 1 {
+            let (first, second) = groups.split_at(groups.len() / 2);
+            self.select_ignored(first, edits);
+            self.select_ignored(second, edits);
         }
     }
-    names.into_iter().map(|name| String::from_utf8_lossy(name).into_owned()).collect()
 }
 
-/// Returns a fingerprint of which fields a value has. It is the sum of their path hashes, so it doesn't
-/// depend on the order or the values of the fields.
-fn fingerprint(bytes: &[u8]) -> Option<u64> {
-    let mut sum = 0u64;
-    walk(bytes, &mut |field| sum = sum.wrapping_add(field.path))?;
-    Some(sum)
+/// Walks the three values together, and collects the candidates.
+struct Search<'a> {
+    stored: &'a Prober<'a>,
+    known: &'a Prober<'a>,
+    written: &'a Prober<'a>,
+    candidates: Vec<Candidate<'a>>,
+    /// The results of earlier probes, by a hash of the question.
+    answers: BTreeMap<u64, bool>,
 }
 
-fn count_paths(bytes: &[u8]) -> BTreeMap<Path, usize> {
-    let mut counts = BTreeMap::new();
-    walk(bytes, &mut |field| *counts.entry(field.path).or_default() += 1);
-    counts
-}
-
-/// Calls `visit` for each field at any depth. Returns `None` if the bytes aren't a valid value.
-fn walk<'a>(bytes: &'a [u8], visit: &mut dyn FnMut(Field<'a>)) -> Option<()> {
-    let mut walker = Walker { bytes, input: Input(bytes), visit };
-    walker.value(0, 0).map(drop)
-}
-
-struct Walker<'a, 'v> {
-    bytes: &'a [u8],
-    input: Input<'a>,
-    visit: &'v mut dyn FnMut(Field<'a>),
-}
-
-impl<'a> Walker<'a, '_> {
-    /// Walks one whole value, and returns its first token.
-    fn value(&mut self, path: Path, depth: u32) -> Option<Token<'a>> {
-        let token = Value::token(&mut self.input).ok()?;
-        match token {
-            Token::List(_) | Token::Map(_) if depth == DEPTH => return None,
-            Token::List(length) => (0..length?).try_for_each(|_| self.value(path, depth + 1).map(drop))?,
-            Token::Map(length) => (0..length?).try_for_each(|_| self.entry(path, depth + 1))?,
+impl<'a> Search<'a> {
+    /// Compares the stored, known and written form of one part of the value.
+    fn compare(&mut self, nodes @ [stored, known, written]: [&'a Node<'a>; 3], path: Path) {
+        if stored.digest == known.digest || known.shape != written.shape {
+            return;
+        }
+        let path = hash((path, known.shape.tags));
+        match (known.shape.role, nodes.map(|node| &node.content)) {
+            (Role::Collection, [Content::List(stored), Content::List(known), Content::List(written)]) => {
+                same_items(stored, known, written).into_iter().for_each(|item| self.compare(item, path));
+            }
+            (Role::Fixed, [Content::List(stored), Content::List(known), Content::List(written)])
+                if stored.len() == known.len() && known.len() == written.len() =>
+            {
+                for (position, stored) in stored.iter().enumerate() {
+                    self.compare([stored, &known[position], &written[position]], hash((path, position)));
+                }
+            }
+            (Role::Collection, [Content::Map(stored), Content::Map(known), Content::Map(written)]) => {
+                let (stored, written) = (by_name(stored), by_name(written));
+                for known in known {
+                    if let Some((stored, written)) = stored.get(&known.name).zip(written.get(&known.name)) {
+                        self.compare([&stored.value, &known.value, &written.value], path);
+                    }
+                }
+            }
+            (Role::Fixed, [Content::Map(_), Content::Map(_), Content::Map(_)]) => {
+                self.compare_structs(nodes, path)
+            }
+            // With `#[serde(other)]`, a type reads every unknown variant as the same one.
+            (Role::Variant, _) if known.digest == written.digest => {
+                let edit = Edit::Replace { old: written, new: &NO_VARIANT };
+                if self.ask(path, |search| search.written.ignores([edit])) {
+                    self.candidates.push((path, Edit::Replace { old: written, new: stored }));
+                }
+            }
             _ => {}
         }
-        Some(token)
     }
 
-    fn entry(&mut self, parent: Path, depth: u32) -> Option<()> {
-        let Token::Text(key) = self.value(parent, depth)? else { return self.value(parent, depth).map(drop) };
-        let start = self.position();
-        let name = &self.bytes[start - key.len()..start];
-        let mut hasher = DefaultHasher::new();
-        (parent, name).hash(&mut hasher);
-        let path = hasher.finish();
-        if !matches!(self.value(path, depth)?, Token::Null(0)) {
-            let value = start..self.position();
-            (self.visit)(Field { name, path, parent, depth, value });
+    fn compare_structs(&mut self, [stored, known, written]: [&'a Node<'a>; 3], path: Path) {
+        let earlier = self.candidates.len();
+        let missing = only_in(stored, known);
+        let (in_stored, in_written) = (by_name(entries(stored)), by_name(entries(written)));
+        for field in entries(known) {
+            let Some(new) = in_written.get(&field.name) else { continue };
+            let same_name = in_stored.get(&field.name).copied();
+            let alias = || missing.iter().copied().find(|old| self.is_alias(stored, old, field, path));
+            if let Some(old) = same_name.or_else(alias) {
+                self.compare([&old.value, &field.value, &new.value], hash((path, field.name)));
+            }
         }
-        Some(())
+        for entry in missing.into_iter().filter(|entry| !in_written.contains_key(&entry.name)) {
+            self.candidates.push((hash((path, entry.name)), Edit::Add { map: written, entry }));
+        }
+        if self.candidates.len() > earlier && self.is_other_variant(known, written, path) {
+            self.candidates.truncate(earlier);
+        }
     }
 
-    fn position(&self) -> usize {
-        self.bytes.len() - self.input.0.len()
+    /// Returns whether the entry `old` of the stored `map` is read as the known field `new`. We only need to
+    /// know this for a field that can contain other fields.
+    fn is_alias(&mut self, map: &'a Node<'a>, old: &'a Entry<'a>, new: &'a Entry<'a>, path: Path) -> bool {
+        let is_group = |entry: &Entry<'_>| !matches!(entry.value.content, Content::Scalar(_));
+        let is_read = |search: &Self| !search.stored.ignores([Edit::AddTwice { map, entry: old }]);
+        let can_be_renamed =
+            |search: &Self| search.stored.ignores([Edit::Replace { old: &old.key, new: &new.key }]);
+        is_group(old)
+            && is_group(new)
+            && self.ask(hash((path, old.name, new.name)), |search| can_be_renamed(search) && is_read(search))
     }
+
+    /// Returns whether two structs are different variants of an untagged enum. In that case, one of them has
+    /// fields that the other one ignores, as opposed to fields that it merely skipped.
+    fn is_other_variant(&mut self, known: &'a Node<'a>, written: &'a Node<'a>, path: Path) -> bool {
+        let sides = [(self.written, written, known), (self.known, known, written)];
+        sides.into_iter().enumerate().any(|(side, (prober, map, other))| {
+            let lacking = only_in(other, map);
+            let question = hash((path, side, Vec::from_iter(lacking.iter().map(|entry| entry.name))));
+            let edits = lacking.iter().map(|entry| Edit::AddTwice { map, entry });
+            !lacking.is_empty() && self.ask(question, |_| prober.ignores(edits))
+        })
+    }
+
+    /// Runs `probe`, unless the same question was already answered.
+    fn ask(&mut self, question: u64, probe: impl FnOnce(&Self) -> bool) -> bool {
+        let answer = self.answers.get(&question).copied().unwrap_or_else(|| probe(self));
+        self.answers.insert(question, answer);
+        answer
+    }
+}
+
+fn entries<'a>(map: &'a Node<'a>) -> &'a [Entry<'a>] {
+    match &map.content {
+        Content::Map(entries) => entries,
+        _ => &[],
+    }
+}
+
+fn by_name<'a>(entries: &'a [Entry<'a>]) -> BTreeMap<u64, &'a Entry<'a>> {
+    entries.iter().map(|entry| (entry.name, entry)).collect()
+}
+
+/// Returns the entries of `map` whose keys `other` doesn't have.
+fn only_in<'a>(map: &'a Node<'a>, other: &'a Node<'a>) -> Vec<&'a Entry<'a>> {
+    let other = by_name(entries(other));
+    entries(map).iter().filter(|entry| !other.contains_key(&entry.name)).collect()
 }

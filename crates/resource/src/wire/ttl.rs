@@ -65,6 +65,12 @@ impl Lifetime {
         Lifetime { keeps_deadline: self.keeps_deadline, ..Lifetime::of(ttl) }
     }
 
+    /// Returns the settings for an `update`, which keeps an entry's expiration time unless it sets a TTL.
+    #[must_use]
+    pub fn for_update(self) -> Self {
+        if self.keep_ms.is_none() { self.keeping_ttl() } else { self }
+    }
+
     /// Returns these settings, changed so that writes keep the expiration time of existing entries.
     #[must_use]
     pub fn keeping_ttl(self) -> Self {

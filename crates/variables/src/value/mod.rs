@@ -26,7 +26,8 @@ assert_eq!(leader.get().await?, None);
 //! # Time to live
 //!
 //! To make the value expire, give it a time to live (TTL) with [`DistributedValue::set_for`] or
-//! [`DistributedValue::with_ttl`]. Once the value has a TTL, you can manage it with these methods:
+//! [`DistributedValue::with_ttl`]. `update` keeps that TTL, whereas `set` replaces it. You can also manage it
+//! with these methods:
 //!
 //! - [`DistributedValue::keeping_ttl`] lets you write the value while preserving its expiry time.
 //! - [`DistributedValue::ttl`] returns the remaining time.

@@ -45,7 +45,10 @@ impl Model {
         let handle = if is_keeping { handle.keeping_ttl() } else { handle.clone() };
         let value = ttl.map_or(handle.clone(), |ttl| handle.with_ttl(ttl));
         match (step.below(5), new, ttl) {
-            (0, ..) => assert_eq!(ready(value.update(|old| new.filter(|_| old == self.value))), Ok(new)),
+            (0, ..) => {
+                assert_eq!(ready(value.update(|old| new.filter(|_| old == self.value))), Ok(new));
+                return self.set(new, keep_ms, is_keeping || keep_ms.is_none());
+            }
             (1, ..) => {
                 let old = step.pick(&[None, Some(0), self.value]);
                 assert_eq!(ready(value.compare_and_set(old.as_ref(), new.as_ref())), Ok(old == self.value));

@@ -13,7 +13,6 @@ use crate::args::Txn;
 use crate::client::{session, sizes};
 use crate::exit::{Exit, Failure, Result, changes, failure, note, try_write};
 use crate::output::durations::exact;
-use crate::resources::hints::ZERO_TTL;
 
 /// The exit code for an unmet condition. It isn't an [`Exit`] variant, because adding one would change a
 /// released type.
@@ -30,12 +29,6 @@ pub(crate) async fn run(args: Txn) -> Result<u8> {
     let json = input::read(args.transaction.as_deref(), args.file.as_deref())?;
     let plan = Plan::parse(&json).map_err(|message| Failure::new(Exit::Usage, message))?;
     plan.check_length().map_err(|message| failure!("{message}"))?;
-    if let Some(place) = plan.zero_ttls().next() {
-        let parts = with_others(place, plan.zero_ttls().count());
-        note(&format!(
-            "warning: {parts}: {ZERO_TTL}. To store a value that never expires, leave out \"ttl\""
-        ));
-    }
     sizes::note_input(&json);
     changes::expect(plan.first_effect().is_some());
     let execute = async |atomix: &Atomix| execute(atomix, &plan, args.cluster.timeout).await;

@@ -51,9 +51,6 @@ pub(super) struct Facts {
     times: BTreeMap<u64, Option<Timestamp>>,
     /// The number of delays and TTLs that come from an export with an unknown timestamp.
     pub(super) undated: u64,
-    /// The number of records that have a TTL of zero and aren't part of an export. Records within an export
-    /// aren't counted, because a zero TTL there just means that the record had expired.
-    pub(super) zero_ttls: u64,
     /// The serialized size and line number of the largest record.
     pub(super) longest: (usize, u64),
 }
@@ -214,7 +211,7 @@ impl<'a> Parser<'a> {
         }
         self.facts.signs.search(&line, self.facts.index);
         let Some((path, kind, record)) = Record::of(line)? else { return Ok(None) };
-        self.count_deadline(&record);
+        self.check_deadline(&record)?;
         let target = self.target_of(&full_path(&path))?;
         match self.resources.get(&target) {
             Some(other) if other.kind != kind => {
@@ -234,17 +231,21 @@ impl<'a> Parser<'a> {
         Ok(Some((target, record)))
     }
 
-    /// Updates the counts that are used to warn about TTLs and delays.
-    fn count_deadline(&mut self, record: &Record) {
+    /// Rejects a TTL of zero, and counts the TTLs and delays whose age is unknown.
+    fn check_deadline(&mut self, record: &Record) -> Result<(), String> {
         let ttl_ms = match record {
             Record::Entry { ttl_ms: Some(left), .. } | Record::Value { ttl_ms: Some(left), .. } => {
                 Some(*left)
             }
             Record::Queued(QueueRecord::Task(record), _) if record.task.delay_ms > 0 => None,
-            _ => return,
+            _ => return Ok(()),
         };
-        self.facts.zero_ttls += u64::from(ttl_ms == Some(0) && self.open.is_none());
+        // Within an export, zero just means that the record had expired.
+        if ttl_ms == Some(0) && self.open.is_none() {
+            return Err("`ttl_ms` can't be zero: leave it out if the value should never expire".into());
+        }
         self.facts.undated += u64::from(self.open.is_some() && self.facts.age_ms(self.number).is_none());
+        Ok(())
     }
 
     fn target_of(&self, path: &str) -> Result<String, String> {

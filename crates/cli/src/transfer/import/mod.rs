@@ -29,7 +29,6 @@ use crate::args::Import;
 use crate::client::session;
 use crate::exit::{Exit, Failure, Result, bail, failure, note, print_report};
 use crate::output::table::Table;
-use crate::resources::hints::ZERO_TTL;
 
 pub(crate) async fn run(args: &Import) -> Result {
     let input = read(&args.file, args.to.as_deref())?;
@@ -107,12 +106,6 @@ fn read(file: &Path, to: Option<&str>) -> Result<Input> {
 }
 
 fn warn_of_times(input: &Input) {
-    if let lines @ 1.. = input.facts.zero_ttls {
-        note(&format!(
-            "warning: `ttl_ms` is 0 in {lines} of the lines: {ZERO_TTL}. To store a value that never expires, leave \
-             out `ttl_ms`"
-        ));
-    }
     if let undated @ 1.. = input.facts.undated {
         note(&format!(
             "warning: the export's timestamp is missing or in the future, so {undated} of its delays and \

@@ -6,7 +6,7 @@
 use std::borrow::Borrow;
 use std::convert::Infallible;
 
-use atomix_resource::Effect;
+use atomix_resource::{Effect, Lifetime};
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -46,11 +46,9 @@ where
     /// store, or `None` to remove the key. If another client writes the key in the meantime, `change` is
     /// called again with the newer value, so it shouldn't have side effects.
     ///
-    /// Like `put`, an update replaces the entry's TTL. Use [`DistributedMap::keeping_ttl`] to preserve it.
-    ///
-    /// If the stored value has fields that `V` doesn't have, for example because a newer release of your
-    /// application added them, the update erases those fields. The handle logs a warning the first time this
-    /// happens. "Changing a stored type" in the guide to maps and watches shows how to preserve such fields.
+    /// The entry keeps its expiry time, unless this handle is from [`with_ttl`](DistributedMap::with_ttl). It
+    /// also keeps any fields that `V` doesn't have, such as those that a newer release of your application
+    /// added. See [Unknown fields](crate::map#unknown-fields).
     ///
     #[doc = example!(r#"
 let add = |count: Option<u64>| Some(count.unwrap_or(0) + 1);
@@ -103,7 +101,7 @@ assert_eq!(map.try_update("apples", take).await?, Err("sold out"));
         K: Borrow<Q>,
         Q: Serialize + ?Sized,
     {
-        self.exchange(key, |key, held| {
+        self.exchange(key, self.lifetime.for_update(), |key, held| {
             let encoding = self.backend.encoding();
             let is_absent = held.is_none();
             let before = held.map(|held| read_entry(encoding, key, held)).transpose()?;
@@ -111,7 +109,8 @@ assert_eq!(map.try_update("apples", take).await?, Err("sold out"));
                 Ok(new) => new,
                 Err(refusal) => return Ok(Next::Keep(Err(refusal))),
             };
-            let value = new.as_ref().map(|new| encoding.value::<V, V>(new)).transpose()?;
+            let stored = held.map(|held| &held.value);
+            let value = new.as_ref().map(|new| encoding.value_replacing(new, stored)).transpose()?;
             Ok(if value.is_none() && is_absent { Next::Keep(Ok(new)) } else { Next::Write(value, Ok(new)) })
         })
         .await
@@ -122,7 +121,8 @@ assert_eq!(map.try_update("apples", take).await?, Err("sold out"));
     ///
     /// Values are compared by their encodings. If the encodings differ, the current value is decoded as a
     /// `V`, encoded again and compared once more, so the comparison still works after you change the value
-    /// type.
+    /// type. [Unknown fields](crate::map#unknown-fields) aren't compared, so the entry keeps them. Like
+    /// `put`, this method replaces the entry's TTL.
     ///
     #[doc = example!(r#"
 map.put("a", &1).await?;
@@ -137,7 +137,6 @@ assert!(!map.replace_value("a", &1, &3).await?);
         K: Borrow<Q>,
         Q: Serialize + ?Sized,
     {
-        let new = self.backend.encoding().value::<V, V>(new)?;
         let old = self.backend.encoding().value::<V, V>(old)?;
         self.exchange_equal(key, old, Some(new)).await
     }
@@ -173,7 +172,7 @@ where
     /// Stores `value` under `key` if the entry still has the given `version` (compare-and-swap).
     ///
     /// Returns the entry's new version. If the entry was written or removed after you read `version`, returns
-    /// `None` and leaves the map unchanged.
+    /// `None` and leaves the map unchanged. Like `put`, this method replaces the whole value and its TTL.
     ///
     #[doc = example!(r#"
 map.put("a", &1).await?;
@@ -197,20 +196,10 @@ assert_eq!(map.get("a").await?, Some(2));
         Q: Serialize + ?Sized,
         W: Serialize + ?Sized,
     {
-        let replace = self.encode_entry(key, value).map(|(key, value)| {
-            let rewrite = self.rewrite(&value);
-            (self.submit(key, Some(value), When::Version(version.index())), rewrite)
-        });
+        let replace = self.submit_write(key, value, When::Version(version.index()));
         async move {
-            let (write, rewrite) = replace?;
-            let (index, written) = write.reply.await?;
-            if !written.done {
-                return Ok(None);
-            }
-            if let Some((rewrite, before)) = rewrite.zip(written.before) {
-                rewrite.check(&before.value);
-            }
-            Ok(Some(index.into()))
+            let (index, written) = replace?.reply.await?;
+            Ok(written.done.then(|| index.into()))
         }
     }
 
@@ -244,18 +233,18 @@ where
     K: Serialize + DeserializeOwned,
     V: Serialize + DeserializeOwned,
 {
-    async fn exchange_equal<Q>(&self, key: &Q, old: Bytes, new: Option<Bytes>) -> Result<bool, MapError>
+    async fn exchange_equal<Q>(&self, key: &Q, old: Bytes, new: Option<&V>) -> Result<bool, MapError>
     where
         Q: Serialize + ?Sized,
     {
         let encoding = self.backend.encoding();
-        self.exchange(key, |key, held| {
-            let is_equal = match held {
-                None => false,
-                Some(held) if held.value == old => true,
-                Some(held) => encoding.value::<V, V>(&read_entry(encoding, key, held)?)? == old,
-            };
-            Ok(if is_equal { Next::Write(new.clone(), true) } else { Next::Keep(false) })
+        self.exchange(key, self.lifetime, |key, held| {
+            let Some(held) = held else { return Ok(Next::Keep(false)) };
+            if held.value != old && encoding.value::<V, V>(&read_entry(encoding, key, held)?)? != old {
+                return Ok(Next::Keep(false));
+            }
+            let value = new.map(|new| encoding.value_replacing(new, Some(&held.value))).transpose()?;
+            Ok(Next::Write(value, true))
         })
         .await
     }
@@ -264,6 +253,7 @@ where
     async fn exchange<Q, T>(
         &self,
         key: &Q,
+        lifetime: Lifetime,
         mut decide: impl FnMut(&[u8], Option<&Entry>) -> Result<Next<T>, MapError>,
     ) -> Result<T, MapError>
     where
@@ -280,13 +270,9 @@ where
                 Next::Keep(result) => return Ok(result),
             };
             let when = held.as_ref().map_or(When::Absent, |held| When::Version(held.version));
-            let rewrite = value.as_ref().and_then(|value| self.rewrite(value));
-            let write = self.submit(key.clone(), value, when);
+            let write = self.submit_with(key.clone(), value, when, lifetime);
             update.end_turn();
             if write.reply.await?.1.done {
-                if let Some((rewrite, held)) = rewrite.zip(held) {
-                    rewrite.check(&held.value);
-                }
                 return Ok(result);
             }
         }

@@ -1,7 +1,9 @@
 //! Client-side encoding of a map's keys and values, which the servers store as opaque bytes.
 
 use atomix_resource::ResourceError;
-use atomix_resource::encoding::{Any, Encoder, EncodingError, decode_key, decode_postcard, decode_value};
+use atomix_resource::encoding::{
+    Any, Encoder, EncodingError, Original, decode_key, decode_postcard, decode_value,
+};
 use atomix_resource::limits;
 use bytes::Bytes;
 use serde::Serialize;
@@ -55,6 +57,20 @@ impl Encoding {
         }
     }
 
+    /// Encodes a value that was derived from `stored`, and adds the stored fields that `V` doesn't have.
+    pub(crate) fn value_replacing<V>(self, value: &V, stored: Option<&Bytes>) -> Result<Bytes, ResourceError>
+    where
+        V: Serialize + DeserializeOwned,
+    {
+        match self {
+            Encoding::SelfDescribing(encoder) => {
+                let original = stored.and_then(Original::new::<V>);
+                encoder.value_replacing::<V, V>(value, original.as_ref()).map_err(EncodingError::not_sent)
+            }
+            Encoding::Postcard(_) => self.value::<V, V>(value),
+        }
+    }
+
     pub(crate) fn read_key<K: DeserializeOwned>(self, bytes: &[u8]) -> Result<K, EncodingError> {
         match self {
             Encoding::SelfDescribing(_) => decode_key(bytes),
@@ -69,7 +85,7 @@ impl Encoding {
         }
     }
 
-    /// Formats an encoded key and value as JSON for an error message. Returns `None` if they are invalid, or
+    /// Formats an encoded key and value as JSON for an error. Returns `None` if they are invalid, or
     /// if the encoding isn't self-describing.
     pub(crate) fn shown(self, key: &[u8], value: &[u8]) -> Option<(String, String)> {
         let (key, value): (Any, Any) = match self {

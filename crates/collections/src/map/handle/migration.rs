@@ -13,10 +13,10 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::backend::{MapBackend, PendingWrite};
-use super::read::{read_key, read_pair};
+use super::read::read_pair;
 use super::view::MapView;
 use super::{DistributedMap, example};
-use crate::map::error::MapError;
+use crate::map::error::{MapError, read_key};
 use crate::map::table::When;
 use crate::map::table::op::Entry;
 
@@ -42,7 +42,8 @@ where
     /// 3. Call [`Copying::finish`], and have all clients write to this map from then on.
     ///
     /// Keys that exist only in this map are kept. The entries' TTLs aren't copied; each entry gets this
-    /// handle's TTL instead, if the handle has one.
+    /// handle's TTL instead, if the handle has one. Values keep their [unknown
+    /// fields](crate::map#unknown-fields).
     ///
     /// If your application crashes during the migration, `old` is unchanged. You must
     /// [`clear`](DistributedMap::clear) this map before you start again, because it may contain keys that
@@ -133,10 +134,10 @@ where
         match change {
             DiffItem::Add(key, entry) | DiffItem::Update { new: (key, entry), .. } => {
                 let (key, value): (K, V) = read_pair(self.old.encoding(), key, entry)?;
-                let (key, value) = self.new.encode_entry(&key, &value)?;
-                if let (MapBackend::Table(_), Some(rewrite)) = (&self.old, self.new.rewrite(&value)) {
-                    rewrite.check(&entry.value);
-                }
+                let encoding = self.new.backend.encoding();
+                let stored = matches!(self.old, MapBackend::Table(_)).then_some(&entry.value);
+                let (key, value) =
+                    (encoding.new_key::<K, K>(&key)?, encoding.value_replacing(&value, stored)?);
                 Ok(self.new.submit(key, Some(value), When::Always))
             }
             DiffItem::Remove(key, entry) => {

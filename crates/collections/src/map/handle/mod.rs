@@ -42,8 +42,7 @@ use atomix_resource::fencing::FencingToken;
 use atomix_resource::receipts::{Keyable, KeyedRequest};
 use atomix_resource::turns::Updates;
 use atomix_resource::{
-    Consistency, Effect, ErasedFields, Handle, Lifetime, PerSession, ResourceError, Rewrite, Session,
-    Sharing, limits, open,
+    Consistency, Effect, Handle, Lifetime, PerSession, ResourceError, Session, Sharing, limits, open,
 };
 use bytes::Bytes;
 use serde::Serialize;
@@ -51,7 +50,6 @@ use serde::de::DeserializeOwned;
 
 use self::backend::{MapBackend, PendingWrite};
 use self::dispatch::SessionWatches;
-use self::encoding::Encoding;
 use self::range::Read;
 use super::error::MapError;
 use super::table::op::{Entry, Write};
@@ -110,7 +108,6 @@ pub struct DistributedMap<K, V> {
     /// The TTL settings for entries that are written through this handle.
     lifetime: Lifetime,
     updates: Arc<Updates>,
-    erased_fields: ErasedFields,
     watching: Arc<PerSession<SessionWatches>>,
     types: PhantomData<fn() -> (K, V)>,
 }
@@ -186,15 +183,6 @@ where
         Ok((encoding.new_key::<K, Q>(key)?, encoding.value::<V, W>(value)?))
     }
 
-    /// Prepares a check for whether writing `value` would erase stored fields that the type `V` doesn't have.
-    /// See [`ErasedFields::rewrite`].
-    fn rewrite(&self, value: &Bytes) -> Option<Rewrite> {
-        match self.backend.encoding() {
-            Encoding::SelfDescribing(_) => self.erased_fields.rewrite::<V>(value),
-            Encoding::Postcard(_) => None,
-        }
-    }
-
     /// Encodes a key, and immediately submits its removal with the condition `when`.
     pub(crate) fn unset<Q: Serialize + ?Sized>(
         &self,
@@ -208,8 +196,13 @@ where
     /// Immediately submits a write of an encoded key, or a removal if `value` is `None`. Applies the handle's
     /// fencing token and TTL settings.
     fn submit(&self, key: Bytes, value: Option<Bytes>, when: When) -> PendingWrite {
+        self.submit_with(key, value, when, self.lifetime)
+    }
+
+    /// Like `submit`, but with other TTL settings.
+    fn submit_with(&self, key: Bytes, value: Option<Bytes>, when: When, lifetime: Lifetime) -> PendingWrite {
         let Lifetime { keep_ms, keeps_deadline } =
-            if value.is_some() { self.lifetime } else { Lifetime::default() };
+            if value.is_some() { lifetime } else { Lifetime::default() };
         let may_replace = when != When::Absent;
         self.backend.submit(self.fence, Write { key, value, when, keep_ms }, keeps_deadline && may_replace)
     }
@@ -267,7 +260,6 @@ impl<K, V> From<MapBackend> for DistributedMap<K, V> {
         DistributedMap {
             watching: Arc::default(),
             updates: backend.updates(),
-            erased_fields: ErasedFields::new(backend.path()),
             backend,
             consistency: Consistency::default(),
             queue: limits::STREAM_EVENTS,
@@ -294,7 +286,6 @@ impl<K, V> Clone for DistributedMap<K, V> {
             backend: self.backend.clone(),
             watching: self.watching.clone(),
             updates: self.updates.clone(),
-            erased_fields: self.erased_fields.clone(),
             ..*self
         }
     }

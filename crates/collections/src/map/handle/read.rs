@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 use super::encoding::Encoding;
 use super::range::{Entries, KeyRange, Prefix, Read};
 use super::{DistributedMap, Versioned, example};
-use crate::map::error::{MapError, read_entry, unreadable};
+use crate::map::error::{MapError, read_entry, read_key};
 use crate::map::table::Span;
 use crate::map::table::op::{Entry, Get};
 
@@ -235,13 +235,4 @@ where
     V: DeserializeOwned,
 {
     Ok((read_key(encoding, key, entry)?, read_entry(encoding, key, entry)?))
-}
-
-/// Decodes the key of an entry.
-pub(crate) fn read_key<K: DeserializeOwned>(
-    encoding: Encoding,
-    key: &Bytes,
-    entry: &Entry,
-) -> Result<K, MapError> {
-    encoding.read_key(key).map_err(|reason| unreadable(encoding, key, entry, reason))
 }

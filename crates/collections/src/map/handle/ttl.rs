@@ -56,7 +56,7 @@ where
     /// Use this method instead of [`put_for`](DistributedMap::put_for) to set a TTL with other kinds of
     /// writes, such as `put_if_absent` or `update`.
     ///
-    /// Writing the key again discards its previous TTL, unless you write it through a handle from
+    /// Each write through the new handle restarts the TTL, unless you also call
     /// [`keeping_ttl`](DistributedMap::keeping_ttl).
     ///
     #[doc = example!(r#"
@@ -70,7 +70,7 @@ map.put("ada", &2).await?; // `map` has no TTL, so the entry no longer expires.
     }
 
     /// Returns a new handle to the same map. When you overwrite an entry through the new handle, the entry
-    /// keeps its expiry time.
+    /// keeps its expiry time, as it does with a plain [`update`](DistributedMap::update).
     ///
     /// An existing entry that has no TTL remains without one. If you combine this method with
     /// [`with_ttl`](DistributedMap::with_ttl), only new entries get that TTL.

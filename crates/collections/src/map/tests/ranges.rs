@@ -88,8 +88,8 @@ fn check(loopback: &Loopback, map: &Numbers, model: &mut Model, now: &mut u64, s
             };
             let new = change(held(model, key));
             assert_eq!(ready(map.update(&key, change)), Ok(new));
-            model.remove(&key);
-            model.extend(new.map(|new| (key, (new, None))));
+            let deadline = model.remove(&key).and_then(|(_, deadline)| deadline);
+            model.extend(new.map(|new| (key, (new, deadline))));
         }
         Step::RemoveRange(keys) => {
             let before = model.len();

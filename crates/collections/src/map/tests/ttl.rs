@@ -15,7 +15,7 @@ const SECOND: Duration = Duration::from_secs(1);
 
 proptest! {
     #[test]
-    fn deadlines_match_a_reference_model(steps in vec((0u8..10, 1u32..4), 1..test_sizes::pick(20_usize, 40))) {
+    fn deadlines_match_a_reference_model(steps in vec((0u8..14, 1u32..4), 1..test_sizes::pick(20_usize, 40))) {
         let loopback = loopback();
         let map: DistributedMap<u8, u8> = ready(DistributedMap::open(&loopback.session(), "/map")).unwrap();
         let mut model = Ttl::Absent;
@@ -39,6 +39,9 @@ proptest! {
                     prop_assert_eq!(ready(map.persist(&0)), Ok(exists));
                     Ok(if_exists(Ttl::Unlimited))
                 }
+                8 => ready(map.update(&0, |_| Some(0))).map(|_| kept_or(Ttl::Unlimited)),
+                9 => ready(map.with_ttl(ttl).update(&0, |_| Some(0))).map(|_| Ttl::Remaining(ttl)),
+                10 => ready(map.replace_value(&0, &0, &0)).map(|_| if_exists(Ttl::Unlimited)),
                 _ => {
                     loopback.advance(ttl);
                     Ok(match model {

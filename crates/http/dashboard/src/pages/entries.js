@@ -148,8 +148,7 @@ function askToEdit(path, entry) {
     tone: "primary",
     run: async () => {
       const { body, query } = request();
-      const ttl_ms = await timeToLive(at("maps/ttl", path), keyOf(entry), changedMeanwhile("entry"));
-      await write(path, entry, { method: "PUT", query: { ...query, ttl_ms }, body });
+      await write(path, entry, { method: "PUT", query: { ...query, keep_ttl: "true" }, body });
       return "Entry saved.";
     },
   });

@@ -10,7 +10,7 @@ import { confirm, explain, report } from "../parts/dialog.js";
 import { Editor, editExisting } from "../parts/editor.js";
 import { jsonBlock, paragraph, visible } from "../parts/text.js";
 import { href } from "../route.js";
-import { changedMeanwhile, EDIT_ADVICE, timeToLive, writeIf } from "./writes.js";
+import { changedMeanwhile, EDIT_ADVICE, writeIf } from "./writes.js";
 
 /** @import { View } from "../dom.js" */
 
@@ -100,10 +100,9 @@ async function askToEdit(path) {
       tone: "primary",
       run: async () => {
         const { body, query } = request();
-        const ttl_ms = await timeToLive(at("values/ttl", path), {}, changedMeanwhile("value"));
         await writeIf(
           route,
-          { method: "PUT", query: { ...query, ttl_ms }, body, version },
+          { method: "PUT", query: { ...query, keep_ttl: "true" }, body, version },
           changedMeanwhile("value"),
         );
         return "Value saved.";

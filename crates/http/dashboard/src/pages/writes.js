@@ -19,7 +19,7 @@ export const EDIT_ADVICE =
 export async function timeToLive(route, query, ifMissing) {
   try {
     const { ttl_ms } = await call(route, { query });
-    return ttl_ms === null ? null : Math.max(ttl_ms, 1);
+    return ttl_ms;
   } catch (error) {
     if (!(error instanceof Problem) || !error.isFinal || [401, 403].includes(error.status)) throw error;
     if (error.status === 404) throw Problem.notDone(ifMissing);

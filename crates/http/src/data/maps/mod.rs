@@ -61,8 +61,12 @@ struct Put {
     /// The entry's time to live in milliseconds. If omitted, the entry never expires.
     #[param(minimum = 1)]
     ttl_ms: Option<u64>,
+    /// Keeps the expiration time of an existing entry, in which case `ttl_ms` only applies to a new one.
+    /// Requires 0.2.0.
+    keep_ttl: Option<bool>,
     /// Converts the new value to the types of the current one, such as bytes or 32-bit floats, and rejects it
-    /// if that is impossible. Combine this with `If-Match` to guard against concurrent writes. Requires 0.1.6.
+    /// if that is impossible. Combine this with `If-Match` to guard against concurrent writes. Requires
+    /// 0.1.6.
     keep_types: Option<bool>,
 }
 
@@ -148,6 +152,7 @@ async fn put_entry(
             _ => None,
         };
         let map = ttl.map(|ttl| map.with_ttl(ttl)).unwrap_or(map);
+        let map = if params.keep_ttl == Some(true) { map.keeping_ttl() } else { map };
         write(fenced(map, fence), key, Some(converted.as_ref().unwrap_or(value)), condition).await
     };
     match caller.create(path, put).await {

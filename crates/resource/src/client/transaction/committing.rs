@@ -123,8 +123,8 @@ impl Draft {
         error
     }
 
-    /// Finishes a successful commit. Stores the results of the writes, checks for erased fields, and waits
-    /// for event delivery if a write asked for that.
+    /// Finishes a successful commit. Stores the results of the writes, and waits for event delivery if a
+    /// write asked for that.
     async fn complete(
         &mut self,
         index: Index,
@@ -136,7 +136,6 @@ impl Draft {
                 slot.get_or_init(|| reply);
             }
         }
-        std::mem::take(&mut self.read_values).check();
         if self.awaits_delivery
             && let Some(session) = self.targets.session()
         {

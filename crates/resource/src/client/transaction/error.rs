@@ -144,6 +144,8 @@ impl HasEffect for TransactionError {
 pub struct Label {
     method: &'static str,
     key: Option<Bytes>,
+    /// Whether the key is a pair of a key and a value. Messages must not show the value.
+    is_pair: bool,
 }
 
 impl Label {
@@ -152,13 +154,20 @@ impl Label {
     /// The key must be encoded with [`encode_key`](crate::encoding::encode_key).
     #[must_use]
     pub fn with_key(method: &'static str, key: Bytes) -> Self {
-        Label { method, key: Some(key) }
+        Label { method, key: Some(key), is_pair: false }
+    }
+
+    /// Like [`Label::with_key`], but for the pair of a key and a value in a multimap.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_pair(method: &'static str, pair: Bytes) -> Self {
+        Label { method, key: Some(pair), is_pair: true }
     }
 }
 
 impl From<&'static str> for Label {
     fn from(method: &'static str) -> Self {
-        Label { method, key: None }
+        Label { method, key: None, is_pair: false }
     }
 }
 
@@ -215,14 +224,22 @@ impl Part {
     /// Returns the key that this part concerns, formatted as JSON, or `None` if the part has no key.
     #[must_use]
     pub fn key(&self) -> Option<String> {
-        decode_key::<Any>(self.0.label.key.as_ref()?).ok().map(|key| key.to_string())
+        self.decoded_key().map(|key| key.to_string())
+    }
+
+    fn decoded_key(&self) -> Option<Any> {
+        decode_key(self.0.label.key.as_ref()?).ok()
     }
 }
 
 impl fmt::Display for Part {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "part {} (`{}`", self.0.number, self.0.label.method)?;
-        if let Some(key) = self.key() {
+        let key = match self.decoded_key() {
+            Some(Any::List(pair)) if self.0.label.is_pair => pair.into_iter().next(),
+            key => key,
+        };
+        if let Some(key) = key {
             write!(f, " of {}", brief(key))?;
         }
         if let Some(path) = &self.0.path {

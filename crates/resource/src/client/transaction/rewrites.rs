@@ -1,33 +1,20 @@
-//! Tracks the values that a transaction reads and then overwrites, so that a successful commit can warn about
-//! erased fields.
+//! Tracks the values that a transaction has read, so that writing one back preserves its unknown fields.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use super::draft::SharedDraft;
-use crate::client::erased_fields::Rewrite;
-use crate::encoding::unknown_fields::may_have_fields;
+use crate::encoding::{Encoder, EncodingError, Original};
 
-/// The values that one attempt read, keyed by resource path and key. Each value is paired with the attempt's
-/// last write to the same key, if any.
-#[derive(Default)]
-pub(super) struct ReadValues(BTreeMap<(Arc<str>, Bytes), (Bytes, Option<Rewrite>)>);
+/// The current value of each key that one attempt has read, by resource path and key.
+pub(super) type ReadValues = BTreeMap<Arc<str>, BTreeMap<Bytes, Original>>;
 
-impl ReadValues {
-    /// Checks each value that was overwritten. Call this method after the commit has succeeded.
-    pub(super) fn check(self) {
-        for (stored, rewrite) in self.0.into_values() {
-            if let Some(rewrite) = rewrite {
-                rewrite.check(&stored);
-            }
-        }
-    }
-}
-
-/// Records which values of one resource a transaction reads and overwrites.
+/// Records which values of one resource a transaction has read.
 #[derive(Clone)]
 pub struct Rewrites {
     pub(super) draft: SharedDraft,
@@ -35,28 +22,41 @@ pub struct Rewrites {
 }
 
 impl Rewrites {
-    /// Records that the application read `stored` at `key`.
-    pub fn note_read(&self, key: &Bytes, stored: &Bytes) {
-        if may_have_fields(stored) {
-            let id = (self.path.clone(), key.clone());
-            self.draft.lock().read_values.0.entry(id).or_insert_with(|| (stored.clone(), None));
+    /// Records that the application read `stored` at `key` as a `T`.
+    pub fn note_read<T: Serialize + DeserializeOwned>(&self, key: &Bytes, stored: &Bytes) {
+        if let Some(original) = Original::new::<T>(stored) {
+            let mut draft = self.draft.lock();
+            draft.read_values.entry(self.path.clone()).or_default().entry(key.clone()).or_insert(original);
         }
     }
 
-    /// Records the latest write to `key`. Pass `None` for a removal, or for a write that needs no check.
-    pub fn note_write(&self, key: &Bytes, rewrite: Option<Rewrite>) {
-        let id = (self.path.clone(), key.clone());
-        if let Some((_, last)) = self.draft.lock().read_values.0.get_mut(&id) {
-            *last = rewrite;
+    /// Encodes a value that the transaction writes to `key`. If the transaction has read that key, the
+    /// result includes the fields that the application doesn't know.
+    ///
+    /// # Errors
+    /// Fails in the same cases as [`Encoder::value_replacing`].
+    pub fn encode<T, Q>(&self, encoder: Encoder, key: &Bytes, value: &Q) -> Result<Bytes, EncodingError>
+    where
+        T: Serialize + DeserializeOwned,
+        Q: Serialize + ?Sized,
+    {
+        let original = self.forget(key);
+        let written = encoder.value_replacing::<T, Q>(value, original.as_ref())?;
+        if original.is_some() {
+            // Another write builds on this one, so that it doesn't bring back what this one removed.
+            self.note_read::<T>(key, &written);
         }
+        Ok(written)
     }
 
-    /// Records that the transaction removes every key, which cancels its earlier writes.
-    pub fn note_clear(&self) {
-        let mut draft = self.draft.lock();
-        for (_, (_, last)) in draft.read_values.0.iter_mut().filter(|((path, _), _)| *path == self.path) {
-            *last = None;
-        }
+    /// Records that the transaction removes `key`, and returns the value that it had read there.
+    pub fn forget(&self, key: &Bytes) -> Option<Original> {
+        self.draft.lock().read_values.get_mut(&self.path)?.remove(key)
+    }
+
+    /// Records that the transaction removes every key.
+    pub fn forget_all(&self) {
+        self.draft.lock().read_values.remove(&self.path);
     }
 }
 

@@ -131,8 +131,8 @@ impl<R: Resource> Scope<'_, R> {
         }
     }
 
-    /// Returns a recorder for the values that the transaction reads and overwrites in this resource. The
-    /// commit uses those values to warn about erased fields.
+    /// Returns a recorder for the values that the transaction reads in this resource, which preserves their
+    /// unknown fields when the transaction writes them back.
     #[doc(hidden)]
     #[must_use]
     pub fn rewrites(&self) -> Rewrites {

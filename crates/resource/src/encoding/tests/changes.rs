@@ -64,8 +64,8 @@ fn enums() {
     reads(Variants::A, MoreVariants::A);
     reads(Variants::B(3), MoreVariants::B(3));
     reads(MoreVariants::Z, Other::Other);
-    refuses::<Variants>(MoreVariants::Y(1), "unknown variant `Y`, expected `A` or `B`");
-    refuses::<Variants>(5, "invalid type: integer `5`, expected enum Variants");
+    refuses::<Variants>(MoreVariants::Y(1), "unknown variant, expected one of `A`, `B`");
+    refuses::<Variants>(5, "invalid type: integer, expected enum Variants");
 }
 
 #[test]
@@ -79,13 +79,13 @@ fn numbers() {
     reads(0.5f64, 0.5f32);
     reads(Newtype(3), 3u32);
     reads(1u64 << 60, (1u64 << 60) as f64);
-    refuses::<u64>(-1, "invalid value: integer `-1`, expected u64");
-    refuses::<u8>(300, "invalid value: integer `300`, expected u8");
-    refuses::<i64>(u64::MAX, "invalid value: integer `18446744073709551615`, expected i64");
-    refuses::<u32>(5.5, "invalid type: floating point `5.5`, expected u32");
-    refuses::<f32>(1e300, "the number 1e300 is beyond the range of an f32");
-    refuses::<f64>((1u64 << 53) + 1, "a float can't hold all digits of the integer 9007199254740993");
-    refuses::<String>(5, "invalid type: integer `5`, expected a string");
+    refuses::<u64>(-1, "invalid value: integer, expected u64");
+    refuses::<u8>(300, "invalid value: integer, expected u8");
+    refuses::<i64>(u64::MAX, "invalid value: integer, expected i64");
+    refuses::<u32>(5.5, "invalid type: floating point, expected u32");
+    refuses::<f32>(1e300, "the number is beyond the range of an f32");
+    refuses::<f64>((1u64 << 53) + 1, "a float can't hold all digits of the integer");
+    refuses::<String>(5, "invalid type: integer, expected a string");
 }
 
 #[test]
@@ -116,5 +116,5 @@ fn what_a_tool_writes() {
     reads(json!({"-5": 6}), BTreeMap::from([(-5i64, 6u8)]));
     reads(json!({"true": 6}), BTreeMap::from([(true, 6u8)]));
     reads(json!([1, 200]), vec![1u8, 200]);
-    refuses::<Vec<u32>>(json!(["5"]), "invalid type: string \"5\", expected u32");
+    refuses::<Vec<u32>>(json!(["5"]), "invalid type: string, expected u32");
 }

@@ -6,6 +6,7 @@ mod bytes;
 mod changes;
 mod keys;
 mod limits;
+mod secrets;
 mod unknown_fields;
 mod values;
 

@@ -1,14 +1,14 @@
-//! Tests which fields are reported as erased when an application writes back a value that another release
-//! stored.
+//! Tests which fields survive when an application writes back a value that another release stored.
 
-use std::collections::{BTreeMap, HashMap};
+use std::cell::Cell;
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
+use bytes::Bytes;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Value as Json, json};
 
-use crate::encoding::unknown_fields::erased_names;
-use crate::encoding::{Any, decode_value, encode_readable_value, encode_value, without_unknown_fields};
+use crate::encoding::{Any, Encoder, Original, decode_value, encode_value};
 
 macro_rules! types {
     ($($item:item)*) => {
@@ -17,115 +17,227 @@ macro_rules! types {
 }
 
 types! {
-    struct User { age: u32 }
-    struct Team { lead: Option<User>, #[serde(default)] members: Vec<User> }
+    #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)] struct User { age: u32 }
+    struct Team { lead: Option<User>, #[serde(default)] deputy: User }
     struct Flattened { id: u32, #[serde(flatten)] user: User }
-    struct Preserving { age: u32, #[serde(flatten)] unknown: BTreeMap<String, Any> }
-    struct Renamed { #[serde(alias = "boss")] lead: User, #[serde(alias = "title")] name: String }
-    struct RenamedAny { #[serde(alias = "old")] new: Json }
+    struct FlattenedEnum { id: u32, #[serde(flatten)] kind: External }
+    struct Open { lead: User, #[serde(flatten)] rest: HashMap<String, u32> }
+    struct Renamed { #[serde(alias = "boss")] lead: User, #[serde(alias = "vice")] deputy: User }
+    struct RenamedScalar { #[serde(default, alias = "years")] age: u32 }
     struct Sparse {
         #[serde(default, skip_serializing_if = "Vec::is_empty")] tags: Vec<String>,
         #[serde(default, skip_serializing_if = "Option::is_none")] note: Option<String>,
+        #[serde(default, skip_serializing)] #[expect(dead_code, reason = "it is only read")] obsolete: u32,
     }
+    struct Ticket { state: State, title: String }
+    enum State { Open, #[serde(alias = "Shut")] Closed, #[serde(other)] Other }
     enum External { A { age: u32 }, #[serde(alias = "Old")] B(User) }
-    #[serde(tag = "type")] enum Internal { A { age: u32 }, B { note: u32 } }
-    #[serde(tag = "t", content = "c")] enum Adjacent { A(User) }
-    #[serde(untagged)] enum Untagged { Renamed(Renamed), User(User), Other {} }
+    #[serde(tag = "type")] enum Internal { A { age: u32 }, B { age: u32 }, C(User), D(Flattened), #[serde(other)] Other }
+    #[serde(tag = "t", content = "c")] enum Adjacent { A(User), B(User) }
+    #[serde(untagged)] enum Untagged { Pair { lead: User, deputy: User }, Single { lead: User }, User(User) }
 }
 
-/// Asserts which fields are reported when `change` updates `stored` as a `T`.
-#[track_caller]
-fn update<T: Serialize + DeserializeOwned>(stored: Json, change: impl FnOnce(&mut T), expected: &[&str]) {
-    let stored = encode_value(&stored).unwrap();
-    let mut value: T = decode_value(&stored).unwrap();
+const TWO: User = User { age: 2 };
+
+fn written<T: Serialize + DeserializeOwned>(stored: &Bytes, change: impl FnOnce(&mut T)) -> Bytes {
+    let mut value: T = decode_value(stored).unwrap();
     change(&mut value);
-    let written = encode_value(&value).unwrap();
-    assert_eq!(erased_names(&stored, &written, without_unknown_fields::<T>), expected);
+    Encoder::UNLIMITED.value_replacing::<T, T>(&value, Original::new::<T>(stored).as_ref()).unwrap()
 }
 
+/// Asserts what is stored after `change` updates `stored` as a `T`.
 #[track_caller]
-fn erases<T: Serialize + DeserializeOwned>(stored: Json, expected: &[&str]) {
-    update::<T>(stored, |_| (), expected);
+fn update<T: Serialize + DeserializeOwned>(stored: &Json, change: impl FnOnce(&mut T), expected: Json) {
+    let written: Any = decode_value(&written(&encode_value(stored).unwrap(), change)).unwrap();
+    assert_eq!(serde_json::to_value(&written).unwrap(), expected);
+    assert_eq!(written.to_string().len(), expected.to_string().len(), "a key is repeated in {written}");
+}
+
+/// Returns a user as a newer release stores it.
+fn user(age: u32, email: &str) -> Json {
+    json!({"age": age, "email": email})
 }
 
 #[test]
-fn unknown_fields_are_found_in_every_shape() {
-    let user = json!({"age": 1, "email": "e"});
-    erases::<User>(json!({"age": 1, "email": "e", "admin": false}), &["admin", "email"]);
-    erases::<Team>(json!({"lead": user}), &["email"]);
-    erases::<Team>(json!({"members": [{"age": 2}, user]}), &["email"]);
-    erases::<(u8, User)>(json!([1, user]), &["email"]);
-    erases::<BTreeMap<u32, User>>(json!({"5": user}), &["email"]);
-    erases::<Flattened>(json!({"id": 1, "age": 1, "email": "e"}), &["email"]);
-    erases::<Renamed>(json!({"boss": user, "title": "t"}), &["email"]);
-    erases::<External>(json!({"A": user}), &["email"]);
-    erases::<External>(json!({"Old": user}), &["email"]);
-    erases::<Internal>(json!({"type": "A", "age": 1, "email": "e"}), &["email"]);
-    erases::<Adjacent>(json!({"t": "A", "c": user}), &["email"]);
-    erases::<Untagged>(user, &["email"]);
-    let one_variant_has_it = json!([{"type": "B", "note": 1}, {"type": "A", "age": 1, "note": 1}]);
-    erases::<Vec<Internal>>(one_variant_has_it, &["note"]);
+fn unknown_fields_survive_in_every_shape() {
+    let (old, new) = (user(1, "e"), user(2, "e"));
+    let rich = |age| json!({"age": age, "none": null, "devices": {"phone": [1, {"a": true}]}});
+    update(&rich(1), |it| *it = TWO, rich(2));
+    let team = |lead| json!({"lead": lead, "deputy": user(5, "d"), "name": "n"});
+    update(&team(&old), |it: &mut Team| it.lead = Some(TWO), team(&new));
+    update(&json!([1, old]), |it| *it = (7_u8, TWO), json!([7, new]));
+    update(
+        &json!({"5": old}),
+        |it| *it = BTreeMap::from([(5_u32, TWO), (6, TWO)]),
+        json!({"5": new, "6": TWO}),
+    );
+    let flat = |age| json!({"id": 1, "age": age, "email": "e"});
+    update(&flat(1), |it: &mut Flattened| it.user = TWO, flat(2));
+    let open = |lead| json!({"lead": lead, "a": 1, "b": 2, "c": 3, "d": 4, "e": 5});
+    update(&open(&old), |it: &mut Open| it.lead = TWO, open(&new));
+    update(&json!({"A": old}), |it| *it = External::A { age: 2 }, json!({"A": new}));
+    let tagged = |tag, age| json!({"type": tag, "age": age, "email": "e"});
+    update(&tagged("A", 1), |it| *it = Internal::A { age: 2 }, tagged("A", 2));
+    update(&tagged("C", 1), |it| *it = Internal::C(TWO), tagged("C", 2));
+    update(&json!({"t": "A", "c": old}), |it| *it = Adjacent::A(TWO), json!({"t": "A", "c": new}));
+    update(&old, |it| *it = Untagged::User(TWO), new);
 }
 
 #[test]
-fn map_keys_are_never_reported() {
-    let user = json!({"age": 1, "devices": {"secret": {"model": "m"}}});
-    let users: Json = (0..1_000).map(|id| (format!("user-{id}"), user.clone())).collect();
-    erases::<HashMap<String, User>>(users, &["devices"]);
+fn fields_survive_changes_that_only_look_like_another_variant() {
+    let ticket = |state, title| json!({"state": state, "title": title, "due": 1});
+    update(
+        &ticket("Open", "a"),
+        |it| *it = Ticket { state: State::Closed, title: "b".into() },
+        ticket("Closed", "b"),
+    );
+    let change = |it: &mut Sparse| (it.tags, it.note) = (vec![], Some("n".into()));
+    update(&json!({"tags": ["a"], "due": 1}), change, json!({"note": "n", "due": 1}));
+    let change = |it: &mut FlattenedEnum| it.kind = External::B(TWO);
+    update(&json!({"id": 1, "A": user(1, "e"), "due": 1}), change, json!({"id": 1, "B": TWO, "due": 1}));
 }
 
 #[test]
-fn nothing_is_reported_if_nothing_is_lost() {
-    erases::<User>(json!({"age": 1, "email": null}), &[]);
-    erases::<Team>(json!({}), &[]);
-    erases::<Renamed>(json!({"boss": {"age": 1}, "title": "t"}), &[]);
-    erases::<RenamedAny>(json!({"old": ["a", {"b": 1}]}), &[]);
-    erases::<Untagged>(json!({"boss": {"age": 1}, "title": "t"}), &[]);
-    erases::<External>(json!({"Old": {"age": 1}}), &[]);
-    erases::<Sparse>(json!({"tags": [], "note": null}), &[]);
-    erases::<BTreeMap<u32, String>>(json!({"5": "five"}), &[]);
-    erases::<Preserving>(json!({"age": 1, "email": {"home": "e"}}), &[]);
-}
-
-#[test]
-fn what_the_caller_removes_is_not_reported() {
-    update(json!({"tags": ["a"], "note": "n"}), |it| *it = Sparse { tags: vec![], note: None }, &[]);
-    update(json!({"a": 1, "b": 2}), HashMap::<String, u32>::clear, &[]);
-    update(json!({"members": [{"age": 1}]}), |team: &mut Team| team.members.clear(), &[]);
-    update(json!({"lead": {"age": 1, "email": "e"}}), |team: &mut Team| team.lead = None, &[]);
-    update(json!({"A": {"age": 1, "email": "e"}}), |it| *it = External::B(User { age: 1 }), &[]);
-    update(json!({"lead": {"age": 1}, "name": "n"}), |team: &mut Team| team.lead = None, &["name"]);
-}
-
-#[test]
-fn an_ordinary_update_is_not_decoded_again() {
-    let stored = encode_value(&json!({"a": 1, "b": [{"c": "short"}]})).unwrap();
-    let written = Any::Map(vec![
-        (Any::Text("b".into()), decode_value(&encode_value(&json!([{"c": "longer"}])).unwrap()).unwrap()),
-        (Any::Text("a".into()), Any::Unsigned(1_000)),
-    ]);
-    assert!(erased_names(&stored, &encode_value(&written).unwrap(), |_| panic!("decoded")).is_empty());
-}
-
-#[test]
-fn invalid_bytes_are_not_reported() {
-    let written = encode_value(&User { age: 1 }).unwrap();
-    for stored in [&[][..], &[0x81], &[0xdf, 0xff, 0xff, 0xff, 0xff], &vec![0x91; 100_000]] {
-        assert!(erased_names(stored, &written, without_unknown_fields::<User>).is_empty());
+fn fields_never_cross_to_another_variant() {
+    let old = user(1, "e");
+    update(&json!({"A": old}), |it| *it = External::B(TWO), json!({"B": TWO}));
+    let tagged = |tag| json!({"type": tag, "id": 1, "age": 1, "email": "e"});
+    for tag in ["A", "C", "D"] {
+        update(&tagged(tag), |it| *it = Internal::B { age: 1 }, json!({"type": "B", "age": 1}));
     }
+    update(&json!({"t": "A", "c": old}), |it| *it = Adjacent::B(TWO), json!({"t": "B", "c": TWO}));
+    let (single, pair) = (Untagged::Single { lead: TWO }, Untagged::Pair { lead: TWO, deputy: TWO });
+    update(&json!({"lead": old, "due": 1}), |it| *it = pair, json!({"lead": TWO, "deputy": TWO}));
+    update(&json!({"lead": old, "deputy": old, "due": 1}), |it| *it = single, json!({"lead": TWO}));
 }
 
-/// The guide recommends this pattern, and states its limit.
 #[test]
-fn a_flattened_map_preserves_everything_but_huge_integers() {
+fn an_unknown_variant_survives_until_it_is_replaced() {
+    let ticket = |state, title| json!({"state": state, "title": title});
+    update(&ticket("Parked", "a"), |it: &mut Ticket| it.title = "b".into(), ticket("Parked", "b"));
+    update(&ticket("Parked", "a"), |it: &mut Ticket| it.state = State::Open, ticket("Open", "a"));
+    update(&ticket("Shut", "a"), |_: &mut Ticket| (), ticket("Closed", "a"));
+    let newer = json!({"type": "Z", "size": 1});
+    update(
+        &json!([newer]),
+        |it: &mut Vec<_>| it.push(Internal::C(TWO)),
+        json!([newer, {"type": "C", "age": 2}]),
+    );
+}
+
+#[test]
+fn what_the_application_removes_stays_removed() {
+    let old = user(1, "e");
+    update(
+        &json!({"lead": old, "deputy": old}),
+        |it: &mut Team| it.lead = None,
+        json!({"lead": null, "deputy": old}),
+    );
+    update(
+        &json!({"a": old, "b": old}),
+        |it: &mut HashMap<String, User>| _ = it.remove("a"),
+        json!({"b": old}),
+    );
+    update(&json!({"note": "n", "due": 1}), |it: &mut Sparse| it.note = None, json!({"due": 1}));
+    update(
+        &json!({"tags": [], "note": null, "obsolete": 1, "due": 1}),
+        |_: &mut Sparse| (),
+        json!({"due": 1}),
+    );
+    update(&json!({"a": 1, "b": {"c": 2}}), |it: &mut Json| *it = json!({"b": {}}), json!({"b": {}}));
+}
+
+#[test]
+fn a_renamed_field_is_not_duplicated_and_keeps_what_it_contains() {
+    for years in [0, 1] {
+        update(
+            &json!({"years": years, "due": 1}),
+            |it: &mut RenamedScalar| it.age = 2,
+            json!({"age": 2, "due": 1}),
+        );
+    }
+    let stored = json!({"vice": user(1, "v"), "boss": user(1, "b"), "aide": user(1, "a")});
+    let expected = json!({"deputy": user(1, "v"), "lead": user(2, "b"), "aide": user(1, "a")});
+    update(&stored, |it: &mut Renamed| it.lead = TWO, expected);
+    update(&json!({"Old": user(1, "e")}), |it| *it = External::B(TWO), json!({"B": user(2, "e")}));
+    // An unknown field that resembles a missing one isn't its old name.
+    let expected = json!({"aide": user(0, "a"), "lead": null, "deputy": {"age": 0}});
+    update(&json!({"aide": user(0, "a")}), |_: &mut Team| (), expected);
+}
+
+#[test]
+fn a_list_item_keeps_its_fields_only_if_it_is_the_same_item() {
+    type List = Vec<User>;
+    let [a, b, c] = [user(1, "a"), user(2, "b"), user(3, "c")];
+    let list = json!([a, b, c]);
+    update(&list, |it: &mut List| it.reverse(), json!([c, b, a]));
+    update(&list, |it: &mut List| _ = it.remove(0), json!([b, c]));
+    update(&list, |it: &mut List| it.insert(0, User { age: 9 }), json!([{"age": 9}, a, b, c]));
+    update(&list, |it: &mut List| it[1].age = 9, json!([a, {"age": 9}, c]));
+    update(&list, |it: &mut List| it[0] = TWO, json!([TWO, TWO, c]));
+    update(&list, |it: &mut [User; 3]| it.swap(0, 2), json!([c, b, a]));
+    update(&json!([a]), |it: &mut List| it[0] = TWO, json!([TWO]));
+
+    let twin = user(2, "twin");
+    update(&json!([b, twin]), |it: &mut List| it.push(TWO), json!([b, twin, TWO]));
+    update(&json!([b, twin, c]), |it: &mut List| _ = it.remove(0), json!([TWO, c]));
+    update(&json!([b, b, c]), |it: &mut List| _ = it.remove(0), json!([b, c]));
+
+    // A set sorts its items when it is decoded.
+    update(&json!([c, a, b]), |_: &mut BTreeSet<User>| (), json!([a, b, c]));
+    update(&json!([c, a, b]), |it: &mut HashSet<User>| _ = it.remove(&TWO), json!([a, c]));
+}
+
+#[test]
+fn unknown_fields_keep_their_exact_types() {
     types! {
         struct Newer<T> { age: u32, added: T }
     }
-    let added = (Some(None::<u8>), bytes::Bytes::from("ab"), BTreeMap::from([(-5, 0.5f32)]), u64::MAX);
-    let stored = encode_value(&Newer { age: 1, added: added.clone() }).unwrap();
-    let written = encode_readable_value::<Preserving, Preserving>(&decode_value(&stored).unwrap()).unwrap();
-    assert_eq!(decode_value(&written).map(|newer: Newer<_>| newer.added), Ok(added));
+    let added = (Some(None::<u8>), Bytes::from("ab"), BTreeMap::from([(-5, 0.5f32)]), u128::MAX, f64::NAN);
+    let stored = |age| encode_value(&Newer { age, added: &added }).unwrap();
+    assert_eq!(written(&stored(1), |it| *it = TWO), stored(2));
+}
 
-    let huge = encode_value(&Newer { age: 1, added: u128::MAX }).unwrap();
-    assert!(decode_value::<Preserving>(&huge).is_err());
+#[test]
+fn unknown_fields_count_toward_the_size_limit() {
+    let stored = encode_value(&user(1, &"e".repeat(100))).unwrap();
+    let error = Encoder::new(100).value_replacing::<User, _>(&TWO, Original::new::<User>(&stored).as_ref());
+    assert!(error.unwrap_err().exceeding_length().is_some());
+}
+
+#[test]
+fn a_value_that_the_type_cannot_read_is_replaced() {
+    let deep = vec![0x91; 100_000];
+    for stored in [&[0x81][..], &[0xdf, 0xff, 0xff, 0xff, 0xff], &deep, b"\x81\xa1x\x01"] {
+        let original = Original::new::<User>(&Bytes::copy_from_slice(stored));
+        assert_eq!(
+            Encoder::UNLIMITED.value_replacing::<User, _>(&TWO, original.as_ref()),
+            encode_value(&TWO)
+        );
+    }
+}
+
+#[test]
+fn the_number_of_decodings_does_not_grow_with_the_value() {
+    thread_local!(static DECODINGS: Cell<u32> = const { Cell::new(0) });
+
+    #[derive(Serialize)]
+    struct Counted(BTreeMap<String, RenamedScalar>);
+
+    impl<'de> Deserialize<'de> for Counted {
+        fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+            DECODINGS.set(DECODINGS.get() + 1);
+            Deserialize::deserialize(deserializer).map(Counted)
+        }
+    }
+
+    let decodings = |length: u32, stored: Json, expected: Json| {
+        let all = |item: &Json| (0..length).map(|id| (id.to_string(), item.clone())).collect::<Json>();
+        update(&all(&stored), |_: &mut Counted| DECODINGS.set(0), all(&expected));
+        DECODINGS.get()
+    };
+    // Every write is decoded once to check it. With nothing unknown, an update adds only one decoding.
+    assert_eq!(decodings(100, json!({"age": 1}), json!({"age": 1})), 2);
+    let with_alias = |length| decodings(length, json!({"years": 1, "due": 2}), json!({"age": 1, "due": 2}));
+    assert_eq!(with_alias(100), with_alias(1));
 }

@@ -12,13 +12,13 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use atomix_resource::encoding::{EncodingError, decode_value, encode_readable_value};
+use atomix_resource::encoding::{EncodingError, Original, decode_value, encode_readable_value};
 use atomix_resource::fencing::{Fenceable, Fenced, Fencing, FencingToken};
 use atomix_resource::receipts::{Keyable, KeyedRequest};
 use atomix_resource::turns::Updates;
 use atomix_resource::{
-    Apply, Bytes, Consistency, Effect, ErasedFields, Handle, Index, Lifetime, ResourceError, ResourceHandle,
-    Rewrite, Session, Sharing, Transaction, Ttl, ValueWatch, Version, Versioned, WatchEvent, open,
+    Apply, Bytes, Consistency, Effect, Handle, Index, Lifetime, ResourceError, ResourceHandle, Session,
+    Sharing, Transaction, Ttl, ValueWatch, Version, Versioned, WatchEvent, open,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -44,7 +44,6 @@ pub struct DistributedValue<T> {
     /// The TTL settings for writes through this handle.
     lifetime: Lifetime,
     updates: Arc<Updates>,
-    erased_fields: ErasedFields,
     types: PhantomData<fn() -> T>,
 }
 
@@ -109,12 +108,11 @@ impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
     /// `None` to remove the value. If another client writes in the meantime, `change` is called again with
     /// the newer value, so it shouldn't have side effects.
     ///
-    /// Unlike `set`, this method does nothing until you await it. Like `set`, it replaces the value's TTL.
-    /// Use [`DistributedValue::keeping_ttl`] to preserve the TTL.
+    /// Unlike `set`, this method does nothing until you await it.
     ///
-    /// If the stored value has fields that `T` doesn't have, for example because a newer release of your
-    /// application added them, the update erases those fields. The handle logs a warning the first time this
-    /// happens. "Changing a stored type" in the guide to maps and watches shows how to preserve such fields.
+    /// The value keeps its expiry time, unless this handle is from [`with_ttl`](Self::with_ttl). It also
+    /// keeps any fields that `T` doesn't have, such as those that a newer release of your application added.
+    /// See "Changing a stored type" in the guide to maps and watches.
     ///
     /// # Errors
     /// - Fails with [`ValueError::Unreadable`] if the current value can't be decoded. Nothing is written in
@@ -146,13 +144,12 @@ assert_eq!(seats.try_update(book).await?, Err("sold out"));
         &self,
         mut change: impl FnMut(Option<T>) -> Result<Option<T>, E>,
     ) -> Result<Result<Option<T>, E>, ValueError> {
-        self.exchange(|held| {
+        self.exchange(self.lifetime.for_update(), |held| {
             let new = match change(read(held)?) {
                 Ok(new) => new,
                 Err(refusal) => return Ok((None, Err(refusal))),
             };
-            let value = new.as_ref().map_or(Ok(None), |new| encoded::<T, T>(&self.handle, new))?;
-            Ok((Some(value), Ok(new)))
+            Ok((Some(self.replacing(new.as_ref(), held)?), Ok(new)))
         })
         .await
     }
@@ -164,13 +161,14 @@ assert_eq!(seats.try_update(book).await?, Err("sold out"));
     ///
     /// Values are compared by their encodings. If the encodings differ, the current value is decoded as a
     /// `T`, encoded again and compared once more, so the comparison still works after you change the type.
+    /// Fields that `T` doesn't have aren't compared, so the value keeps them. Like `set`, this method
+    /// replaces the value's TTL.
     ///
     /// # Errors
     /// Fails for the same reasons as [`DistributedValue::update`].
     pub async fn compare_and_set(&self, old: Option<&T>, new: Option<&T>) -> Result<bool, ValueError> {
         let old = old.map_or(Ok(None), |old| encoded::<T, T>(&self.handle, old))?;
-        let new = new.map_or(Ok(None), |new| encoded::<T, T>(&self.handle, new))?;
-        self.exchange(|held| {
+        self.exchange(self.lifetime, |held| {
             let is_equal = match (held, &old) {
                 (None, None) => true,
                 (Some(held), Some(old)) if held == old => true,
@@ -180,7 +178,7 @@ assert_eq!(seats.try_update(book).await?, Err("sold out"));
                 }
                 _ => false,
             };
-            Ok((is_equal.then(|| new.clone()), is_equal))
+            Ok((is_equal.then(|| self.replacing(new, held)).transpose()?, is_equal))
         })
         .await
     }
@@ -232,7 +230,7 @@ impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
     /// Use this method instead of [`set_for`](Self::set_for) to set a TTL with other kinds of writes, such as
     /// `update`.
     ///
-    /// Writing the value again discards its previous TTL, unless you write it through a handle from
+    /// Each write through the new handle restarts the TTL, unless you also call
     /// [`keeping_ttl`](DistributedValue::keeping_ttl).
     #[must_use]
     pub fn with_ttl(&self, ttl: Duration) -> Self {
@@ -240,7 +238,7 @@ impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
     }
 
     /// Returns a new handle to the same resource. When you overwrite the value through the new handle, the
-    /// value keeps its expiry time.
+    /// value keeps its expiry time, as it does with a plain [`update`](Self::update).
     ///
     /// An existing value that has no TTL remains without one. If you combine this method with
     /// [`with_ttl`](DistributedValue::with_ttl), that TTL only applies when no value was set before the
@@ -356,7 +354,7 @@ assert!(!owner.remove_if(seen.version).await?); // `seen.version` is now out of 
     /// Stores `value` if the current value still has the given `version` (compare-and-swap).
     ///
     /// Returns the new version. If the value was written or removed after you read `version`, returns `None`
-    /// and changes nothing.
+    /// and changes nothing. Like `set`, this method replaces the whole value and its TTL.
     ///
     /// # Errors
     /// Fails for the same reasons as [`DistributedValue::set`].
@@ -369,18 +367,10 @@ assert!(!owner.remove_if(seen.version).await?); // `seen.version` is now out of 
         T: Borrow<Q>,
         Q: Serialize + ?Sized,
     {
-        let value = encoded::<T, Q>(&self.handle, value);
-        let rewrite = value.as_ref().ok().and_then(|value| self.rewrite(value.as_ref()));
-        let replace = self.write(value, When::Version(version.index()));
+        let replace = self.write(encoded::<T, Q>(&self.handle, value), When::Version(version.index()));
         async move {
             let (index, written) = replace.await?;
-            if !written.is_done {
-                return Ok(None);
-            }
-            if let Some((rewrite, before)) = rewrite.zip(written.before) {
-                rewrite.check(&before.value);
-            }
-            Ok(Some(index.into()))
+            Ok(written.is_done.then(|| index.into()))
         }
     }
 
@@ -446,6 +436,7 @@ impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
     /// The write is `None` to leave the value unchanged, or `Some(None)` to clear it.
     async fn exchange<R>(
         &self,
+        lifetime: Lifetime,
         mut decide: impl FnMut(Option<&Bytes>) -> Result<(Option<Option<Bytes>>, R), ValueError>,
     ) -> Result<R, ValueError> {
         let mut update = self.updates.begin(self.handle.session(), &[]).await;
@@ -454,31 +445,32 @@ impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
             let (write, result) = update.decide(|| decide(held.as_ref().map(|held| &held.value)))?;
             let Some(value) = write else { return Ok(result) };
             let when = held.as_ref().map_or(When::Absent, |held| When::Version(held.version));
-            let rewrite = self.rewrite(value.as_ref());
-            let write = self.write(Ok(value), when);
+            let write = self.write_with(value, when, lifetime);
             update.end_turn();
             if write.await?.1.is_done {
-                if let Some((rewrite, held)) = rewrite.zip(held) {
-                    rewrite.check(&held.value);
-                }
                 return Ok(result);
             }
         }
     }
 
-    /// Prepares a check for whether writing `value` would erase stored fields that the type `T` doesn't have.
-    /// See [`ErasedFields::rewrite`].
-    fn rewrite(&self, value: Option<&Bytes>) -> Option<Rewrite> {
-        self.erased_fields.rewrite::<T>(value?)
+    /// Encodes a value that was derived from `stored`, and adds the stored fields that `T` doesn't have.
+    fn replacing(&self, value: Option<&T>, stored: Option<&Bytes>) -> Result<Option<Bytes>, ResourceError> {
+        let original = stored.and_then(Original::new::<T>);
+        let encode = |value| self.handle.encoder().value_replacing::<T, T>(value, original.as_ref());
+        value.map(encode).transpose().map_err(EncodingError::not_sent)
     }
 
     /// Submits a write immediately.
     fn write(&self, value: Result<Option<Bytes>, ResourceError>, when: When) -> WriteFuture<Written> {
-        let value = match value {
-            Ok(value) => value,
-            Err(error) => return Box::pin(std::future::ready(Err(error.into()))),
-        };
-        let Lifetime { keep_ms, keeps_deadline } = self.lifetime;
+        match value {
+            Ok(value) => self.write_with(value, when, self.lifetime),
+            Err(error) => Box::pin(std::future::ready(Err(error.into()))),
+        }
+    }
+
+    /// Like `write`, but with other TTL settings.
+    fn write_with(&self, value: Option<Bytes>, when: When, lifetime: Lifetime) -> WriteFuture<Written> {
+        let Lifetime { keep_ms, keeps_deadline } = lifetime;
         let may_replace = value.is_some() && when != When::Absent;
         if keeps_deadline && may_replace {
             self.send(SetKeeping { value, when, keep_ms })
@@ -533,7 +525,6 @@ impl<T> ResourceHandle for DistributedValue<T> {
     fn from_handle(handle: Handle<Value>) -> Self {
         DistributedValue {
             updates: Updates::of(&handle),
-            erased_fields: ErasedFields::new(handle.path()),
             handle,
             consistency: Consistency::default(),
             fence: None,
@@ -545,12 +536,7 @@ impl<T> ResourceHandle for DistributedValue<T> {
 
 impl<T> Clone for DistributedValue<T> {
     fn clone(&self) -> Self {
-        DistributedValue {
-            handle: self.handle.clone(),
-            updates: self.updates.clone(),
-            erased_fields: self.erased_fields.clone(),
-            ..*self
-        }
+        DistributedValue { handle: self.handle.clone(), updates: self.updates.clone(), ..*self }
     }
 }
 

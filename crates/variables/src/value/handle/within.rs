@@ -4,7 +4,7 @@ use std::borrow::Borrow;
 use std::fmt;
 use std::time::Duration;
 
-use atomix_resource::encoding::{decode_value, encode_value};
+use atomix_resource::encoding::{EncodingError, decode_value, encode_value};
 use atomix_resource::transaction::{EffectId, Scope};
 use atomix_resource::{Bytes, Lifetime, ResourceError, TransactionError, Version, Versioned};
 use serde::Serialize;
@@ -63,7 +63,7 @@ impl<T: Serialize + DeserializeOwned> ValueWithin<'_, T> {
         let rewrites = self.scope.rewrites();
         self.scope.read_before(method, &Get {}).and_then_keeping(move |held| {
             let Some(held) = held else { return Ok(None) };
-            rewrites.note_read(&Bytes::new(), &held.value);
+            rewrites.note_read::<T>(&Bytes::new(), &held.value);
             read(Some(&held.value))
                 .map(|value| value.map(|value| Versioned { value, version: held.version.into() }))
         })
@@ -98,12 +98,15 @@ impl<T: Serialize + DeserializeOwned> ValueWithin<'_, T> {
     }
 
     /// Stores `value` when the transaction commits.
+    ///
+    /// If the transaction has read the value and hasn't cleared it, the value keeps any fields that `T`
+    /// doesn't have. Its TTL is replaced, as it is by [`DistributedValue::set`].
     pub fn set<Q>(&self, value: &Q) -> &Self
     where
         T: Borrow<Q>,
         Q: Serialize + ?Sized,
     {
-        self.write("set", encoded::<T, Q>(&self.value.handle, value), self.value.lifetime)
+        self.write("set", self.encode(value), self.value.lifetime)
     }
 
     /// Stores `value` when the transaction commits, and makes it expire after `ttl`.
@@ -112,12 +115,19 @@ impl<T: Serialize + DeserializeOwned> ValueWithin<'_, T> {
         T: Borrow<Q>,
         Q: Serialize + ?Sized,
     {
-        self.write("set_for", encoded::<T, Q>(&self.value.handle, value), Lifetime::of(ttl))
+        self.write("set_for", self.encode(value), Lifetime::of(ttl))
     }
 
     /// Removes the value when the transaction commits.
     pub fn clear(&self) -> &Self {
+        self.scope.rewrites().forget_all();
         self.write("clear", Ok(None), Lifetime::default())
+    }
+
+    /// Encodes a value for writing. If the transaction has read the value, adds the unknown fields.
+    fn encode<Q: Serialize + ?Sized>(&self, value: &Q) -> Result<Option<Bytes>, ResourceError> {
+        let value = self.scope.rewrites().encode::<T, Q>(self.value.handle.encoder(), &Bytes::new(), value);
+        value.map(Some).map_err(EncodingError::not_sent)
     }
 
     fn write(
@@ -142,7 +152,6 @@ impl<T: Serialize + DeserializeOwned> ValueWithin<'_, T> {
                 lifetime = if first.value.is_some() { first.lifetime } else { new };
             }
         }
-        self.scope.rewrites().note_write(&Bytes::new(), self.value.rewrite(value.as_ref()));
         let Lifetime { keep_ms, keeps_deadline } = lifetime;
         let when = When::Always;
         let id = if keeps_deadline {

@@ -57,7 +57,8 @@ fn merged((first, first_keeps): (Write, bool), (second, second_keeps): (Write, b
 
 #[derive(Clone, Debug)]
 pub(super) enum Backend<'a> {
-    Table(Scope<'a, Table>),
+    /// A table, and the function that labels a part with its key.
+    Table(Scope<'a, Table>, fn(&'static str, Bytes) -> Label),
     /// A legacy map, and its path for error messages.
     Legacy(Scope<'a, MapState>, &'a str),
 }
@@ -66,7 +67,7 @@ pub(super) enum Backend<'a> {
 macro_rules! either {
     ($backend:expr, $scope:ident => $expression:expr) => {
         match $backend {
-            Backend::Table($scope) => $expression,
+            Backend::Table($scope, _) => $expression,
             Backend::Legacy($scope, _) => $expression,
         }
     };
@@ -75,7 +76,7 @@ macro_rules! either {
 impl<'a> Backend<'a> {
     pub(super) fn new(map: &'a MapBackend, transaction: &'a Transaction) -> Self {
         match map {
-            MapBackend::Table(table) => Backend::Table(table.within(transaction)),
+            MapBackend::Table(table) => Backend::Table(table.within(transaction), Label::with_key),
             MapBackend::Legacy(map) => Backend::Legacy(map.within(transaction), map.path()),
         }
     }
@@ -84,7 +85,7 @@ impl<'a> Backend<'a> {
     /// omits the key, which can't be displayed without knowing its type.
     pub(super) fn label(&self, method: &'static str, key: &Bytes) -> Label {
         match self {
-            Backend::Table(_) => Label::with_key(method, key.clone()),
+            Backend::Table(_, label) => label(method, key.clone()),
             Backend::Legacy(..) => method.into(),
         }
     }
@@ -96,7 +97,7 @@ impl<'a> Backend<'a> {
     /// See [`Scope::rewrites`]. Returns `None` for a legacy map, whose values have no field names.
     pub(super) fn rewrites(&self) -> Option<Rewrites> {
         match self {
-            Backend::Table(scope) => Some(scope.rewrites()),
+            Backend::Table(scope, _) => Some(scope.rewrites()),
             Backend::Legacy(..) => None,
         }
     }
@@ -112,7 +113,7 @@ impl<'a> Backend<'a> {
     pub(super) fn get(&self, method: &'static str, key: Bytes) -> Read<Option<Entry>> {
         let label = self.label(method, &key);
         match self {
-            Backend::Table(scope) => scope.read_before(label, &table::Get { key }),
+            Backend::Table(scope, _) => scope.read_before(label, &table::Get { key }),
             Backend::Legacy(scope, _) => scope.read_before(label, &op::Get { key }),
         }
     }
@@ -120,14 +121,14 @@ impl<'a> Backend<'a> {
     pub(super) fn contains(&self, method: &'static str, key: Bytes) -> Read<bool> {
         let label = self.label(method, &key);
         match self {
-            Backend::Table(scope) => scope.read_before(label, &table::Contains { key }),
+            Backend::Table(scope, _) => scope.read_before(label, &table::Contains { key }),
             Backend::Legacy(scope, _) => scope.read_before(label, &op::ContainsKey { key }),
         }
     }
 
     pub(super) fn len(&self) -> Read<u64> {
         match self {
-            Backend::Table(scope) => scope.read_before("len", &table::Len {}),
+            Backend::Table(scope, _) => scope.read_before("len", &table::Len {}),
             Backend::Legacy(scope, _) => scope.read_before("len", &op::Len),
         }
     }
@@ -140,7 +141,7 @@ impl<'a> Backend<'a> {
         last: Option<&Bytes>,
     ) -> Result<Read<Page>, TransactionError> {
         match self {
-            Backend::Table(scope) => {
+            Backend::Table(scope, _) => {
                 let span = last.map_or_else(|| span.clone(), |last| span.beyond(last, false));
                 Ok(scope.read_before(method, &table::Range { span, is_backwards: false, limit: u64::MAX }))
             }
@@ -152,7 +153,7 @@ impl<'a> Backend<'a> {
     pub(super) fn require_presence(&self, method: &'static str, key: Bytes, is_present: bool) {
         let label = self.label(method, &key);
         match self {
-            Backend::Table(scope) => scope.require(label, &table::Contains { key }, &is_present),
+            Backend::Table(scope, _) => scope.require(label, &table::Contains { key }, &is_present),
             Backend::Legacy(scope, _) => scope.require(label, &op::ContainsKey { key }, &is_present),
         }
     }
@@ -160,7 +161,7 @@ impl<'a> Backend<'a> {
     pub(super) fn require_version(&self, key: Bytes, version: Index) {
         let label = self.label("require_version", &key);
         match self {
-            Backend::Table(scope) => scope.require_version(label, &table::Get { key }, version),
+            Backend::Table(scope, _) => scope.require_version(label, &table::Get { key }, version),
             Backend::Legacy(scope, _) => scope.require_version(label, &op::Get { key }, version),
         }
     }
@@ -168,7 +169,7 @@ impl<'a> Backend<'a> {
     pub(super) fn require_value(&self, key: Bytes, value: Bytes, reencode: fn(&[u8]) -> Option<Bytes>) {
         let label = self.label("require_value", &key);
         match self {
-            Backend::Table(scope) => scope.require_value(label, &table::Get { key }, value, reencode),
+            Backend::Table(scope, _) => scope.require_value(label, &table::Get { key }, value, reencode),
             // Postcard has only one encoding of each value, so there is nothing to re-encode.
             Backend::Legacy(scope, _) => scope.require_value(label, &op::Get { key }, value, |_| None),
         }
@@ -196,10 +197,10 @@ impl<'a> Backend<'a> {
         let Write { key, value, when, keep_ms } = write.clone();
         let label = self.label(method, &key);
         let id = match (self, value) {
-            (Backend::Table(scope), value) if keeps_deadline && when != When::Absent => {
+            (Backend::Table(scope, _), value) if keeps_deadline && when != When::Absent => {
                 scope.try_write(label, fence, table::WriteKeeping { key, value, when, keep_ms }, refused)
             }
-            (Backend::Table(scope), value) => {
+            (Backend::Table(scope, _), value) => {
                 scope.try_write(label, fence, Write { key, value, when, keep_ms }, refused)
             }
             (Backend::Legacy(_, path), _) if keep_ms.is_some() => {
@@ -218,7 +219,7 @@ impl<'a> Backend<'a> {
 
     pub(super) fn clear(&self, fence: Option<FencingToken>) {
         if let Some(rewrites) = self.rewrites() {
-            rewrites.note_clear();
+            rewrites.forget_all();
         }
         let overlay = Overlay { is_cleared: true, writes: BTreeMap::new() };
         let earlier = self.effects(|effects| replace(effects, Effects { overlay, writes: BTreeMap::new() }));
@@ -226,7 +227,7 @@ impl<'a> Backend<'a> {
             either!(self, scope => scope.withdraw(id));
         }
         match self {
-            Backend::Table(scope) => scope.write("clear", fence, table::Clear {}),
+            Backend::Table(scope, _) => scope.write("clear", fence, table::Clear {}),
             Backend::Legacy(scope, _) => scope.write("clear", fence, op::Clear),
         };
     }

@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use atomix_resource::encoding::{decode_value, encode_value};
+use atomix_resource::encoding::{EncodingError, decode_value, encode_value};
+use atomix_resource::transaction::Label;
 use atomix_resource::{Index, Lifetime, ResourceError, Transaction, TransactionError, Version, Versioned};
 use bytes::Bytes;
 use futures_util::future::Either;
@@ -15,6 +16,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use self::backend::{Backend, Overlay};
+use super::encoding::Encoding;
 use super::range::{KeyRange, Read};
 use super::read::read_pair;
 use super::{DistributedMap, example};
@@ -53,6 +55,15 @@ assert_eq!(map.get("bob").await?, Some(30));
     #[must_use]
     pub fn within<'a>(&'a self, transaction: &'a Transaction) -> MapWithin<'a, K, V> {
         MapWithin { map: self, backend: Backend::new(&self.backend, transaction) }
+    }
+
+    /// Like `within`, but for the table of a multimap, whose keys are pairs of a key and a value.
+    pub(crate) fn pairs_within<'a>(&'a self, transaction: &'a Transaction) -> MapWithin<'a, K, V> {
+        let mut within = self.within(transaction);
+        if let Backend::Table(_, label) = &mut within.backend {
+            *label = Label::with_pair;
+        }
+        within
     }
 }
 
@@ -182,7 +193,7 @@ where
             let decode = move |entry: Option<Entry>| {
                 let Some(entry) = entry else { return Ok(None) };
                 if let Some(rewrites) = &rewrites {
-                    rewrites.note_read(&key, &entry.value);
+                    rewrites.note_read::<V>(&key, &entry.value);
                 }
                 let value = read_entry(encoding, &key, &entry);
                 value.map(|value| Some(Versioned { value, version: entry.version.into() }))
@@ -239,8 +250,8 @@ where
                 }
             }
             if let Some(rewrites) = backend.rewrites() {
-                for (key, entry) in &entries {
-                    rewrites.note_read(key, &entry.value);
+                for (key, entry) in entries.iter().filter(|(key, _)| !writes.contains_key(*key)) {
+                    rewrites.note_read::<V>(key, &entry.value);
                 }
             }
             for (key, value) in writes.into_iter().filter(|(key, _)| span.contains(key)) {
@@ -304,6 +315,9 @@ where
     }
 
     /// Stores `value` under `key` when the transaction commits.
+    ///
+    /// If the transaction has read the entry and hasn't removed it, the entry keeps its [unknown
+    /// fields](crate::map#unknown-fields). Its TTL is replaced, as it is by [`DistributedMap::put`].
     pub fn put<Q, W>(&self, key: &Q, value: &W) -> &Self
     where
         K: Borrow<Q>,
@@ -363,22 +377,35 @@ where
         W: Serialize + ?Sized,
     {
         let Lifetime { keep_ms, keeps_deadline } = ttl.map_or(self.map.lifetime, Lifetime::of);
-        self.add(method, self.map.encode_entry(key, value), |(key, value)| {
-            self.write(method, Write { key, value: Some(value), when, keep_ms }, keeps_deadline);
+        self.add(method, self.encode_entry(key, value), |(key, value)| {
+            let write = Write { key, value: Some(value), when, keep_ms };
+            self.backend.write(method, self.map.fence, write, keeps_deadline);
         })
     }
 
     pub(crate) fn unset<Q: Serialize + ?Sized>(&self, key: &Q) -> &Self {
         self.add("remove", self.map.backend.encoding().key(key), |key| {
-            self.write("remove", Write { key, value: None, when: When::Always, keep_ms: None }, false);
+            if let Some(rewrites) = self.backend.rewrites() {
+                rewrites.forget(&key);
+            }
+            let write = Write { key, value: None, when: When::Always, keep_ms: None };
+            self.backend.write("remove", self.map.fence, write, false);
         })
     }
 
-    fn write(&self, method: &'static str, write: Write, keeps_deadline: bool) {
-        if let Some(rewrites) = self.backend.rewrites() {
-            rewrites.note_write(&write.key, write.value.as_ref().and_then(|value| self.map.rewrite(value)));
-        }
-        self.backend.write(method, self.map.fence, write, keeps_deadline);
+    /// Encodes a key and value for writing. If the transaction has read the key, adds the unknown fields.
+    fn encode_entry<Q, W>(&self, key: &Q, value: &W) -> Result<(Bytes, Bytes), ResourceError>
+    where
+        Q: Serialize + ?Sized,
+        W: Serialize + ?Sized,
+    {
+        let encoding = self.map.backend.encoding();
+        let (Encoding::SelfDescribing(encoder), Some(rewrites)) = (encoding, self.backend.rewrites()) else {
+            return self.map.encode_entry(key, value);
+        };
+        let key = encoding.new_key::<K, Q>(key)?;
+        let value = rewrites.encode::<V, W>(encoder, &key, value).map_err(EncodingError::not_sent)?;
+        Ok((key, value))
     }
 
     /// Calls `add` to add a condition or write to the transaction. If its arguments couldn't be encoded,

@@ -23,7 +23,8 @@ fn raise(count: Option<u64>) -> Option<u64> {
     Some(count? + 1)
 }
 
-/// Calls `write` once the update has sent its read. Within the closure, it would count as the update's mistake.
+/// Calls `write` once the update has sent its read. Within the closure, it would count as the update's
+/// mistake.
 async fn with_rival<F: Future>(update: F, write: impl FnOnce()) -> F::Output {
     let (mut update, mut write) = (pin!(update), Some(write));
     poll_fn(|cx| {
@@ -51,13 +52,14 @@ impl User {
         self.outlast(|ttl| value.set_for(&1, ttl), async || value.get().await).await
     }
 
-    /// Keeps, renews and ends the deadline of an entry. The update usually meets a conflict, and so takes a turn.
+    /// Keeps, renews and ends the deadline of an entry. The update usually meets a conflict, and so takes a
+    /// turn.
     pub(super) async fn keep_entry(&mut self) -> Pass {
         let map = DistributedMap::<u64, u64>::open(&self.session, "/sim/current/lasting-map").await?;
         let own = self.random.next();
         let keeping = map.keeping_ttl();
         map.put_for(&own, &1, LONG).await?;
-        with_rival(keeping.update(&own, raise), || drop(keeping.put(&own, &2))).await?;
+        with_rival(map.update(&own, raise), || drop(keeping.put(&own, &2))).await?;
         let kept = map.ttl(&own).await?;
         map.renew(&own, 2 * LONG).await?;
         let renewed = map.ttl(&own).await?;
@@ -77,7 +79,7 @@ impl User {
         let value = DistributedValue::<u64>::open(&self.session, &path).await?;
         let keeping = value.keeping_ttl();
         value.set_for(&1, LONG).await?;
-        with_rival(keeping.update(raise), || drop(keeping.set(&2))).await?;
+        with_rival(value.update(raise), || drop(keeping.set(&2))).await?;
         let kept = value.ttl().await?;
         value.renew(2 * LONG).await?;
         let renewed = value.ttl().await?;
