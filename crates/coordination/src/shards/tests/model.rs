@@ -343,7 +343,7 @@ impl Model {
         self.loopback.snapshot_and_restore(crate::register(Registry::new()));
         for shard in (0..MOST).map(ShardId::from) {
             let owner = ready(self.shards.owner(shard.clone())).unwrap();
-            assert_eq!(self.table.owner(shard.clone()), Ok(owner));
+            assert_eq!(self.table.owner(shard.clone()).unwrap(), owner);
             let held = self.held.get(&shard).map(|holding| (holding.name, holding.token.into()));
             assert_eq!(owner.as_ref().map(|owner| (owner.member(), owner.token())), held);
         }
