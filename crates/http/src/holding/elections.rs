@@ -59,8 +59,8 @@ impl ElectedLeader {
     params(At, Wait, SessionHeader, ContenderKey), request_body = Option<Candidacy>, responses(
     (status = 200, description = "The session is the leader", body = Grant),
     (status = 409, description = "Another client is the leader (`held`), or another request in this session \
-        was elected or is waiting (`already-held`). If the request timed out while waiting, the session keeps \
-        its place in line for up to 2 seconds"),
+        was elected or is waiting (`already-held`). If the request timed out while waiting, the session \
+        keeps its place in line for up to 2 seconds"),
 ))]
 async fn run_for_leader(
     request: SessionRequest,

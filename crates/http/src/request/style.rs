@@ -1,8 +1,8 @@
 //! Determines the [`Style`] of JSON that a request uses and asks for.
 //!
 //! There are two ways to ask for tags, because gateways without them must react differently. They reject an
-//! unknown query parameter, so they never store a tag as if it were an ordinary object. They ignore an unknown
-//! header, so a read still works, and the caller learns from the response which form it got.
+//! unknown query parameter, so they never store a tag as if it were an ordinary object. They ignore an
+//! unknown header, so a read still works, and the caller learns from the response which form it got.
 
 use axum::extract::Request;
 use axum::http::header::USER_AGENT;
