@@ -30,7 +30,9 @@ async fn every_write_rejects_a_ttl_of_zero_and_no_other() {
 #[tokio::test]
 async fn zero_is_not_mistaken_for_an_unlimited_queue_setting() {
     let (_cluster, shell) = served().await;
-    shell.run("tasks submit /t a --patience 0s").await.check(0, &["--patience none"]);
+    for line in ["tasks submit /t a --patience 0s", "tasks configure /t --time-limit 0s"] {
+        shell.run(line).await.check(2, &["for no limit, use `none`"]);
+    }
     shell.run("tasks configure /t --capacity 0").await.check(0, &["--capacity none"]);
     assert_eq!(shell.run("tasks configure /t --capacity none --patience 1s").await.err, "");
 }
@@ -83,7 +85,8 @@ async fn a_schedule_shows_its_next_runs_in_its_own_time_zone() {
         let schedule = ["tasks", "schedule", "/t", "n", "v", "--time-zone", "Asia/Tokyo", "--cron", cron];
         process::start(&[&schedule[..], &["--cluster", &all]].concat())
     };
-    start("*/90 * * * *").says("only minute 0. For a fixed interval, use --every").await;
+    start("*/90 * * * *").ended().await.check(2, &["can never apply", "only minute 0"]);
+    start("*/45 * * * *").says("minutes 0, 45. For a fixed interval, use --every").await;
     // It is still Friday in UTC.
     let mut schedule = start("0 30 1 ? * 6");
     schedule.says("01:30:00 JST, Saturday 2").await;
@@ -99,6 +102,7 @@ async fn a_stored_schedule_gets_a_warning_only_if_versions_disagree_about_it() {
         ("0 9 * * 5LL in Europe/Berlin", Some("can't run the schedule")),
         ("0 9 * * 5/2 in UTC", Some("write `5-7/2`")),
         ("*/45 9 * * 5-7/2 in UTC", None),
+        ("*/90 * * * * in UTC", None),
         ("every 60s", None),
     ];
     for (number, (times, warning)) in cases.into_iter().enumerate() {

@@ -6,7 +6,6 @@ use atomix_resource::encoding::EncodingError;
 use atomix_resource::grant::{Denied, Refusal};
 use atomix_resource::shortage::FullQueue;
 use atomix_resource::stream::StreamEnd;
-use atomix_resource::text::brief;
 use atomix_resource::{Effect, HasEffect, Reason, ResourceError};
 
 use super::op::{Full, Rejected};
@@ -28,7 +27,8 @@ pub enum QueueError {
     /// removes the item anyway, whereas [`DistributedQueue::take`](super::DistributedQueue::take) returns it
     /// to its position in the queue. You can use [`HasEffect::effect`] to tell the two cases apart.
     Unreadable {
-        /// The item's value, formatted as JSON.
+        /// The item's value, formatted as JSON. The error's message and `Debug` output leave it out, because
+        /// they often end up in logs.
         value: String,
         /// Why decoding failed, such as "missing field `age`".
         reason: EncodingError,
@@ -46,9 +46,7 @@ impl fmt::Display for QueueError {
             // Released Python clients match on this text, so never reword it.
             Self::Full => write!(f, "not done: the queue is full"),
             Self::TooManyWait => write!(f, "not done: too many clients are already waiting for items"),
-            Self::Unreadable { value, reason } => {
-                write!(f, "an item can't be read: {reason}; the stored value is {}", brief(value))
-            }
+            Self::Unreadable { reason, .. } => write!(f, "an item can't be read: {reason}"),
             Self::Ended(error) => fmt::Display::fmt(error, f),
             Self::Resource(error) => fmt::Display::fmt(error, f),
         }
@@ -116,14 +114,14 @@ impl HasEffect for QueueError {
     }
 }
 
-/// Formats the error like a derived `Debug` implementation, except that long item values are shortened.
+/// Formats the error like a derived `Debug` implementation, except that it leaves out an item's value.
 impl fmt::Debug for QueueError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             QueueError::Full => f.write_str("Full"),
             QueueError::TooManyWait => f.write_str("TooManyWait"),
-            QueueError::Unreadable { value, reason } => {
-                f.debug_struct("Unreadable").field("value", &brief(value)).field("reason", reason).finish()
+            QueueError::Unreadable { reason, .. } => {
+                f.debug_struct("Unreadable").field("reason", reason).finish_non_exhaustive()
             }
             QueueError::Ended(end) => f.debug_tuple("Ended").field(end).finish(),
             QueueError::Resource(error) => f.debug_tuple("Resource").field(error).finish(),

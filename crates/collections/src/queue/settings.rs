@@ -3,6 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
+use atomix_resource::ResourceError;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// The settings of a queue, which control retries, timeouts, capacity and the rate limit.
@@ -175,7 +176,8 @@ impl QueueSettings {
     }
 
     /// Sets the visibility timeout, which is how long a client can keep a task or item before the attempt
-    /// counts as failed and the queue offers it again. By default, there is no visibility timeout.
+    /// counts as failed and the queue offers it again. By default, there is no visibility timeout. Opening or
+    /// configuring a queue with a timeout of zero fails.
     ///
     /// The timeout doesn't cancel a worker's handler. The handler keeps running, and its result still counts,
     /// until the worker loses the task. That happens when the task is delivered again, becomes dead or is
@@ -217,7 +219,7 @@ impl QueueSettings {
     }
 
     /// Sets how long a handler can run before it is canceled and its attempt counts as failed. By default,
-    /// there is no time limit.
+    /// there is no time limit. Opening or configuring a queue with a limit of zero fails.
     ///
     /// Unlike the [visibility timeout](QueueSettings::patience), the time limit can't be extended by the
     /// handler.
@@ -280,6 +282,19 @@ impl QueueSettings {
     #[must_use]
     pub fn get_time_limit(&self) -> Option<Duration> {
         self.timing.time_limit_ms.map(Duration::from_millis)
+    }
+
+    /// Rejects a timeout of zero, which means "no limit" in many other systems, but would fail every attempt
+    /// as it starts. Only clients check this, because logs and snapshots can contain such settings.
+    pub(super) fn check(&self, path: &str) -> Result<(), ResourceError> {
+        let name = match (self.limits.patience_ms, self.timing.time_limit_ms) {
+            (Some(0), _) => "visibility timeout (patience)",
+            (_, Some(0)) => "time limit",
+            _ => return Ok(()),
+        };
+        Err(ResourceError::BadConfiguration(format!(
+            "{path} (a {name} of zero would fail every attempt; for no limit, remove the setting)"
+        )))
     }
 }
 

@@ -1,6 +1,6 @@
 //! Routes for inspecting tasks and schedules.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use atomix::Index;
 use atomix::queue::op::Selector;
@@ -207,7 +207,8 @@ async fn list_schedules(caller: Caller, At(path): At, _: NoParams) -> Result<Jso
     let list = |tasks: TaskQueue| async move { Ok(tasks.schedules().await?) };
     let schedules = caller.find(&path, list).await?.into_iter().flatten().map(|schedule| TaskSchedule {
         last_tick_ms: schedule.last_tick.and_then(unix_ms),
-        next_tick_ms: parse_schedule(&schedule.times)
+        next_tick_ms: Schedule::from_stored(&schedule.times)
+            .ok()
             .and_then(|parsed| parsed.next_after(SystemTime::now()))
             .and_then(unix_ms),
         name: schedule.name,
@@ -218,17 +219,4 @@ async fn list_schedules(caller: Caller, At(path): At, _: NoParams) -> Result<Jso
 
 fn unix_ms(time: SystemTime) -> Option<u64> {
     time.duration_since(UNIX_EPOCH).ok().map(milliseconds)
-}
-
-/// Parses the description that a queue stores for a schedule, which is the `Display` format of [`Schedule`].
-fn parse_schedule(times: &str) -> Option<Schedule> {
-    #[cfg(feature = "cron")]
-    if let Some((expression, zone)) = times.rsplit_once(" in ") {
-        return Schedule::cron(expression, zone).ok();
-    }
-    let interval = times.strip_prefix("every ")?.strip_suffix('s')?;
-    Some(Schedule::every(match interval.strip_suffix('m') {
-        Some(milliseconds) => Duration::from_millis(milliseconds.parse().ok()?),
-        None => Duration::from_secs(interval.parse().ok()?),
-    }))
 }

@@ -22,11 +22,11 @@ pub(crate) struct TaskSettings {
     pub(crate) attempts: Option<Bound<u32>>,
     /// Visibility timeout: how long a worker can keep a task before the attempt counts as failed and the
     /// queue offers the task again. Use `none` for no timeout [default: none]
-    #[arg(long, value_name = "DURATION", value_parser = |text: &str| bound(text, duration))]
+    #[arg(long, value_name = "DURATION", value_parser = |text: &str| bound(text, timeout))]
     pub(crate) patience: Option<Bound<Duration>>,
     /// How long an attempt can run before it is stopped and counts as failed, even with --extend. Use `none`
     /// for no limit [default: none]
-    #[arg(long, value_name = "DURATION", value_parser = |text: &str| bound(text, positive_duration))]
+    #[arg(long, value_name = "DURATION", value_parser = |text: &str| bound(text, timeout))]
     pub(crate) time_limit: Option<Bound<Duration>>,
     /// Delay before a failed task is retried. It starts at FIRST and doubles with each failure, up to
     /// LONGEST. Pass a single duration for a constant delay [default: 250ms..5m]
@@ -98,6 +98,12 @@ fn bound<T>(text: &str, parse: fn(&str) -> Result<T, String>) -> Result<Bound<T>
 fn attempts(text: &str) -> Result<u32, String> {
     let attempts = text.parse().ok().filter(|attempts| *attempts > 0);
     attempts.ok_or_else(|| format!("expected a number from 1 to {}, or `none`", u32::MAX))
+}
+
+fn timeout(text: &str) -> Result<Duration, String> {
+    Some(duration(text)?)
+        .filter(|time| !time.is_zero())
+        .ok_or_else(|| "the duration must be longer than zero; for no limit, use `none`".into())
 }
 
 fn capacity(text: &str) -> Result<u64, String> {

@@ -1,6 +1,6 @@
 //! The subcommands that run, list and forget schedules.
 
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use atomix::collections::queue::{Missed, Schedule, ScheduleInfo};
 use jiff::Timestamp;
@@ -123,8 +123,7 @@ pub(super) fn warn_of_stored(schedules: &[ScheduleInfo]) {
 }
 
 fn problems(times: &str) -> Vec<String> {
-    let Some((expression, zone)) = times.rsplit_once(" in ") else { return Vec::new() };
-    match Schedule::cron(expression, zone) {
+    match Schedule::from_stored(times) {
         Ok(schedule) => schedule.upgrade_warnings(),
         Err(error) => vec![format!(
             "this version of Atomix can't run the schedule or compute its next tick, so the schedule \
@@ -147,19 +146,7 @@ pub(super) fn as_json(ScheduleInfo { name, times, last_tick, .. }: &ScheduleInfo
 }
 
 fn next_tick(times: &str) -> Option<SystemTime> {
-    parse(times)?.next_after(SystemTime::now())
-}
-
-/// Parses the `Display` output of a schedule.
-fn parse(times: &str) -> Option<Schedule> {
-    let Some(interval) = times.strip_prefix("every ") else {
-        let (expression, zone) = times.rsplit_once(" in ")?;
-        return Schedule::cron(expression, zone).ok();
-    };
-    Some(Schedule::every(match interval.strip_suffix("ms") {
-        Some(number) => Duration::from_millis(number.parse().ok()?),
-        None => Duration::from_secs(interval.strip_suffix('s')?.parse().ok()?),
-    }))
+    Schedule::from_stored(times).ok()?.next_after(SystemTime::now())
 }
 
 /// Formats a time, followed by how far in the future or past it is.
@@ -172,6 +159,8 @@ fn with_distance(time: SystemTime) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     #[test]
@@ -190,17 +179,5 @@ mod tests {
             often.starts_with("Friday 2026-03-20 12:00:00.5 UTC, Friday 2026-03-20 12:00:01 UTC"),
             "{often}"
         );
-    }
-
-    #[test]
-    fn the_text_of_a_schedule_is_understood() {
-        let every = |time| Schedule::every(Duration::from_millis(time));
-        for schedule in
-            [every(1_500), every(60_000), Schedule::cron("30 2 * * MON", "Europe/Berlin").unwrap()]
-        {
-            let times = schedule.to_string();
-            assert_eq!(parse(&times).map(|parsed| parsed.to_string()), Some(times));
-        }
-        assert!(parse("every full moon").is_none());
     }
 }

@@ -31,7 +31,7 @@ pub(super) async fn open(atomix: &Atomix, path: &str, given: &TaskSettings) -> R
     if *given == TaskSettings::default() {
         return Ok(atomix.get(path).await?);
     }
-    warn_of_zeros(given);
+    warn_of_zero_capacity(given);
     let mut pauses = PAUSES.into_iter();
     loop {
         let mut found = QueueSettings::default();
@@ -97,7 +97,7 @@ async fn open_with(atomix: &Atomix, path: &str, wanted: QueueSettings) -> Result
 
 /// Runs `atomix tasks configure`.
 pub(super) async fn configure(ResourceQuery { at, json }: &ResourceQuery, given: &TaskSettings) -> Result {
-    warn_of_zeros(given);
+    warn_of_zero_capacity(given);
     let settings = at.open(async |tasks: AnyTasks| {
         let settings = changed(tasks.inspect().await?.settings, given);
         tasks.configure(settings).await?;
@@ -112,21 +112,15 @@ pub(super) async fn configure(ResourceQuery { at, json }: &ResourceQuery, given:
     Ok(())
 }
 
-/// Warns about limits of zero, which mean "unlimited" in many other systems. A worker that reopens its queue
-/// doesn't repeat the warnings.
-fn warn_of_zeros(given: &TaskSettings) {
+/// Warns about a capacity of zero, which means "unlimited" in many other systems. A worker that reopens its
+/// queue doesn't repeat the warning.
+fn warn_of_zero_capacity(given: &TaskSettings) {
     static WARNED: Once = Once::new();
-    WARNED.call_once(|| {
-        if given.patience == Some(Some(Duration::ZERO)) {
-            note(
-                "warning: with a patience of zero, every attempt times out as soon as it starts. For no timeout, \
-                 use --patience none",
-            );
-        }
-        if given.capacity == Some(Some(0)) {
+    if given.capacity == Some(Some(0)) {
+        WARNED.call_once(|| {
             note("warning: a queue with a capacity of zero rejects every task. For no limit, use --capacity none");
-        }
-    });
+        });
+    }
 }
 
 /// Returns the queue's current settings, overridden by any that were passed as flags.

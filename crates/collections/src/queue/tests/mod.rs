@@ -8,6 +8,7 @@ mod import;
 mod last_attempts;
 mod outcomes;
 mod pacing;
+mod rejected;
 mod released;
 mod task_model;
 mod tasks;

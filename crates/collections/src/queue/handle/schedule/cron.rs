@@ -31,6 +31,10 @@ pub enum ScheduleError {
     /// The time zone database has no zone with this name.
     #[error("unknown time zone {:?}; use a name such as \"Europe/Berlin\" or \"UTC\"", brief(.0))]
     TimeZone(String),
+    /// The cron expression has a step that can never apply, such as `*/90` for minutes. The string explains
+    /// what the step would match.
+    #[error("{0}")]
+    Step(String),
 }
 
 impl HasEffect for ScheduleError {

@@ -120,8 +120,9 @@ impl Schedule {
     /// # Steps and weekdays
     ///
     /// A step selects values within one field, so it isn't always an interval. For example, `*/45` in the
-    /// minute field matches minutes 0 and 45, and `*/90` matches only minute 0. A schedule with such a step
-    /// logs a warning when it starts. Use [`Schedule::every`] if you need a fixed interval.
+    /// minute field matches minutes 0 and 45, and the schedule logs a warning about that when it starts. A
+    /// step that can never reach a second value, such as `*/90` or `30/30`, is rejected, unless it is exactly
+    /// one cycle long, as `*/60` is. Use [`Schedule::every`] if you need a fixed interval.
     ///
     /// Weekdays are numbered as in crontab: 1 is Monday, and both 0 and 7 are Sunday. Quartz starts with 1
     /// for Sunday instead, so names such as `FRI` are safer. A weekday step without an end, such as `5/2`,
@@ -146,7 +147,30 @@ impl Schedule {
     /// Returns a [`ScheduleError`] if the expression or the time zone is invalid.
     #[cfg(feature = "cron")]
     pub fn cron(expression: &str, time_zone: &str) -> Result<Self, ScheduleError> {
-        Ok(Schedule::new(Times::Cron(cron::Cron::parse(expression, time_zone)?.into())))
+        let cron = cron::Cron::parse(expression, time_zone)?;
+        match steps::unusable(&cron.expression) {
+            Some(explanation) => Err(ScheduleError::Step(explanation)),
+            None => Ok(Schedule::new(Times::Cron(cron.into()))),
+        }
+    }
+
+    /// Parses [`ScheduleInfo::times`], so that tools can show a stored schedule's next run. Unlike
+    /// `Schedule::cron`, this accepts every step that the client that stored the schedule may have accepted.
+    ///
+    /// # Errors
+    /// Returns the reason if this version can't interpret the description.
+    #[doc(hidden)]
+    pub fn from_stored(times: &str) -> Result<Self, String> {
+        #[cfg(feature = "cron")]
+        if let Some((expression, zone)) = times.rsplit_once(" in ") {
+            let cron = cron::Cron::parse(expression, zone).map_err(|error| error.to_string())?;
+            return Ok(Schedule::new(Times::Cron(cron.into())));
+        }
+        let interval = times.strip_prefix("every ").and_then(|interval| match interval.strip_suffix("ms") {
+            Some(number) => number.parse().ok().map(Duration::from_millis),
+            None => interval.strip_suffix('s')?.parse().ok().map(Duration::from_secs),
+        });
+        interval.map(Schedule::every).ok_or_else(|| "its description has an unknown format".into())
     }
 
     /// Sets what the schedule does about the runs that it missed. The default is [`Missed::Latest`].
@@ -379,6 +403,16 @@ async fn sleep(session: &dyn Session, time: Duration) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[cfg(feature = "cron")]
+    #[test]
+    fn a_stored_schedule_is_understood_even_if_a_new_one_like_it_is_rejected() {
+        for times in ["every 1500ms", "every 60s", "30 2 * * MON in Europe/Berlin", "*/90 * * * * in UTC"] {
+            assert_eq!(Schedule::from_stored(times).unwrap().to_string(), times);
+        }
+        assert!(matches!(Schedule::cron("*/90 * * * *", "UTC"), Err(ScheduleError::Step(_))));
+        assert!(Schedule::from_stored("every full moon").is_err());
+    }
 
     #[test]
     fn an_interval_in_seconds_keeps_its_released_text() {

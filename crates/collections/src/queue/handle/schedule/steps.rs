@@ -1,7 +1,8 @@
-//! Warnings about cron steps that don't do what they appear to do.
+//! Finds cron steps that don't do what they appear to do.
 //!
 //! A step such as `*/45` looks like an interval, but it only selects values within its field: minutes 0 and
-//! 45 of every hour. Such expressions are valid and some people want them, so we warn instead of rejecting.
+//! 45 of every hour. Some people want that, so we only warn. A step such as `*/90` has no effect at all, so
+//! we reject it.
 
 use atomix_resource::text::brief;
 
@@ -52,6 +53,19 @@ pub(super) fn warnings(expression: &str, interval_option: &str) -> Vec<String> {
         .collect()
 }
 
+/// Explains the first step in a well-formed expression that can never apply, if there is one.
+pub(super) fn unusable(expression: &str) -> Option<String> {
+    // A weekday step such as `5/2` has its own warning, because some versions continued it to Sunday.
+    let step = steps(expression).find(|step| step.never_applies() && step.sunday_warning().is_none())?;
+    let (text, name, start) = (brief(step.text), step.field.name, step.start);
+    Some(format!(
+        "the cron step `{text}` can never apply: the count starts over every {}, so it would match only \
+         {name} {start}. Write `{start}` if you want that, or use a fixed interval (`Schedule::every` or \
+         `--every`) instead of a cron expression",
+        step.field.cycle
+    ))
+}
+
 /// Returns a warning for each step in a valid expression that older clients may run on different days.
 pub(super) fn upgrade_warnings(expression: &str) -> Vec<String> {
     steps(expression).filter_map(|step| step.sunday_warning()).collect()
@@ -99,6 +113,13 @@ impl<'a> Step<'a> {
         Some(Step { field, text, start, end, size: size.parse().ok().filter(|size| *size > 0)?, suffix })
     }
 
+    /// Returns whether the step is too large to reach a second value. A step of exactly one cycle, such as
+    /// `*/60` for minutes, doesn't count, because it reaches the first value of the next cycle.
+    fn never_applies(&self) -> bool {
+        let Step { field, start, end, size, .. } = *self;
+        size > end.unwrap_or(field.last).saturating_sub(start) && size != field.last - field.first + 1
+    }
+
     /// Warns about a weekday step such as `5/2`, which croner 5.1.0 to 5.1.2 continued to Sunday.
     fn sunday_warning(&self) -> Option<String> {
         let Step { field, start, end, size, suffix, .. } = *self;
@@ -121,10 +142,9 @@ impl<'a> Step<'a> {
         let Field { name, units, cycle, .. } = field;
         let period = field.last - field.first + 1;
         let is_misleading = match self.end {
-            // A range such as `9-17/2` leaves a gap on purpose. Warn only if the step is too large to reach a
-            // second value in the range.
-            Some(end) if start > field.first || end < field.last => size > end - start && size != period,
-            // `30/30` leaves out minute 0, because every hour starts at minute 30 again.
+            // A range such as `9-17/2` leaves a gap on purpose.
+            Some(end) if start > field.first || end < field.last => false,
+            // `10/10` leaves out minute 0, because every hour starts at minute 10 again.
             None if start >= field.first + size && size != period => true,
             // Months differ in length, so no step divides all of them.
             _ if *field == DAY => size > 1,
@@ -155,32 +175,43 @@ mod tests {
 
     fn warnings_of(expression: &str) -> Vec<String> {
         Cron::parse(expression, "UTC").expect(expression);
+        assert_eq!(unusable(expression), None);
         warnings(expression, "--every")
+    }
+
+    #[test]
+    fn a_step_that_can_never_apply_is_rejected() {
+        for (expression, words) in [
+            ("*/90 * * * *", "every hour, so it would match only minute 0."),
+            ("0/120 * * * *", "only minute 0"),
+            ("*/61,5 * * * *", "only minute 0"),
+            ("30/30 * * * *", "only minute 30"),
+            ("*/90 * * * * *", "only second 0"),
+            ("0 0 */36 * * * *", "only hour 0"),
+            ("0 9-17/12 * * *", "only hour 9"),
+            ("0 0 */45 * *", "only day 1"),
+            ("0 0 1 jul/18 *", "only month 7"),
+            ("0 0 * * */14", "only weekday 0"),
+            ("0 0 * * 7/2", "only weekday 7"),
+        ] {
+            Cron::parse(expression, "UTC").expect(expression);
+            let reason = unusable(expression).expect(expression);
+            assert!(reason.contains(words), "{expression}: {reason}");
+        }
     }
 
     #[test]
     fn a_misleading_step_gets_one_warning_that_says_what_it_matches() {
         for (expression, words) in [
-            (
-                "*/90 * * * *",
-                "90 minutes. The count starts over every hour, so the step matches only minute 0. For a",
-            ),
-            ("0/120 * * * *", "only minute 0"),
+            ("*/45 * * * *", "45 minutes. The count starts over every hour, so the step matches minutes 0"),
             ("/45 * * * *", "minutes 0, 45."),
             ("0-59/45 * * * *", "minutes 0, 45."),
             ("5,10/7 * * * *", "minutes 10, 17, ..., 59."),
-            ("30/30 * * * *", "only minute 30"),
             ("10/10 * * * *", "minutes 10, 20, 30, 40, 50."),
             ("0 0 1/1 * * ?", "hours 1, 2, ..., 23."),
-            ("*/90 * * * * *", "only second 0"),
-            ("0 0 */36 * * * *", "only hour 0"),
             ("0 */5 * * *", "hours 0, 5, 10, 15, 20."),
-            ("0 9-17/12 * * *", "only hour 9"),
             ("0 0 */14 * *", "days 1, 15, 29."),
             ("0 0 */31 * *", "only day 1"),
-            ("0 0 1 jul/18 *", "only month 7"),
-            ("0 0 * * */14", "only weekday 0"),
-            ("0 0 * * 7/2", "only weekday 7"),
             ("0 0 * * 5/2", "write `5-7/2`"),
             ("0 0 1 * +mon/1", "write `1-7/1`"),
             ("0 0 0 ? * FRI/2#L", "write `5-7/2#L`"),

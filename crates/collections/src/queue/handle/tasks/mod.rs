@@ -169,12 +169,16 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// ```
     ///
     /// # Errors
+    /// Returns [`ResourceError::BadConfiguration`] if the visibility timeout or the time limit is zero.
+    ///
     #[doc = atomix_resource::errors_doc!(effect)]
     pub fn configure(
         &self,
         settings: QueueSettings,
     ) -> impl Future<Output = Result<(), QueueError>> + Send + use<T> {
-        self.handle().command(&Reconfigure { settings: settings.into() }).reply()
+        let checked = settings.check(self.path());
+        let call = checked.map(|()| self.handle().command(&Reconfigure { settings: settings.into() }));
+        async move { call?.reply().await }
     }
 }
 
@@ -200,7 +204,8 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     ///
     /// # Errors
     /// Returns [`ResourceError::OtherConfiguration`] if the queue has conflicting settings. Use
-    /// [`DistributedTaskQueue::configure`] to change them.
+    /// [`DistributedTaskQueue::configure`] to change them. Returns [`ResourceError::BadConfiguration`] if the
+    /// visibility timeout or the time limit is zero.
     ///
     #[doc = atomix_resource::errors_doc!(open)]
     pub fn open(

@@ -1,9 +1,11 @@
 //! Opens a task queue, and reconciles the client's settings with those that the queue already has.
 
+use std::future::ready;
 use std::sync::Arc;
 
 use atomix_resource::text::brief;
 use atomix_resource::{Consistency, Handle, NotDone, ResourceError, Session, Sharing, open_checked};
+use futures_util::future::Either;
 
 use crate::queue::op::{Agree, Declare, QueueStatus, Status};
 use crate::queue::settings::QueueSettings;
@@ -18,7 +20,11 @@ pub(super) fn open(
     sharing: Sharing,
 ) -> impl Future<Output = Result<Handle<Queue>, ResourceError>> + Send + use<> {
     let own = wanted.filter(|wanted| *wanted != QueueSettings::default());
-    open_checked(session, path, &own, sharing, move |handle| async move { agree(&handle, wanted).await })
+    if let Err(error) = wanted.unwrap_or_default().check(path) {
+        return Either::Left(ready(Err(error)));
+    }
+    let check = move |handle| async move { agree(&handle, wanted).await };
+    Either::Right(open_checked(session, path, &own, sharing, check))
 }
 
 /// Proposes the `wanted` settings to the queue. Returns an error if the queue keeps settings that conflict

@@ -237,8 +237,8 @@ impl User {
         let limits = self.queue_settings();
         let wait = self.task_time();
         let settings = limits.backoff(wait, 2 * wait);
-        let settings =
-            if self.random.chance(0.5) { settings.time_limit(8 * self.task_time()) } else { settings };
+        let limit = self.random.chance(0.5).then(|| (8 * self.task_time()).max(Duration::from_millis(1)));
+        let settings = limit.map_or(settings, |limit| settings.time_limit(limit));
         let settings = if self.random.chance(0.2) { settings.rate_limit(4, wait) } else { settings };
         tasks.configure(settings).await?;
         let found = tasks.inspect().await?.settings;
