@@ -114,11 +114,8 @@ def test_a_new_installation_runs_the_programs(
         code = left.pop(name).replace("http://127.0.0.1:8700", url)
         return stack.enter_context(running(python, "-uc", code, cwd=tmp_path, stdout=subprocess.PIPE))
 
-    for name in ("readme", "package", "lock", "data", "producer", "transfer", "asyncio"):
+    for name in ("readme", "package", "lock", "data", "producer", "transfer", "asyncio", "fields"):
         assert start(name).wait(WAIT) == 0, name
-    # The new environment doesn't have pydantic.
-    code = f"import sys; sys.path.append({str(ROOT / 'python/src')!r})\n{left.pop('fields')}"
-    subprocess.run([sys.executable, "-c", code], check=True)
     assert read_line(start("leader")).startswith("leading")
     assert read_line(start("watch")) == "added tea {'cents': 310}"
     worker = start("worker")

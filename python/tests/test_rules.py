@@ -25,12 +25,14 @@ from atomix_client import (
     Undecodable,
     Unknown,
 )
-from atomix_client._codec import codec_of, dumps
+from atomix_client._codec import codec_of
 from atomix_client._core.holding import Holding
 from atomix_client._core.map_feed import Entry, MapFeed
 from atomix_client._core.outage import Outage
 from atomix_client._core.request import Reply, Request
 from atomix_client._core.settings import parse_urls
+from atomix_client._core.view_feed import ViewFeed
+from atomix_client._tagged import dumps
 from atomix_client._time import now
 from tests.soak.bugs import BUGS, copy_package
 
@@ -175,6 +177,35 @@ def test_a_copy_skips_what_its_read_includes_and_applies_each_step_of_a_transact
     ]:
         feed._apply(name, {"key": 1, "value": value, "version": version})
     assert [new.value for _, new in feed.items] == ["b", "c"]
+
+
+async def test_a_view_waits_for_a_transaction_that_fell_between_two_pages(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    # Version 7 removes `a` and changes `b` and `z`. The first read has the old `a` and `b`, and the new `z`.
+    reads = [{"a": 1, "b": 1, "z": 7}, {"b": 7, "z": 7}]
+
+    async def read(_: object) -> tuple[list[Entry], bool]:
+        return [Entry(key, version, version, True) for key, version in reads.pop(0).items()], False
+
+    monkeypatch.setattr(MapFeed, "_list", read)
+    feed = ViewFeed(Client(UNUSED)._link.local.transport, "/m", None)
+    shown = []
+    for name, key, version in [
+        ("ready", "", 0),
+        ("added", "x", 5),
+        ("removed", "x", 6),
+        ("removed", "a", 7),
+        ("updated", "b", 7),
+        ("updated", "z", 7),
+        ("updated", "b", 8),
+        ("updated", "z", 8),
+        ("settled", "", 0),
+    ]:
+        await feed._handle(name, {"key": key, "value": version, "version": version} if key else {})
+        feed._last_id = "1"
+        shown.append({it.key: it.value for it in feed.shown.values()})
+    assert shown == [*[{}] * 6, *[{"b": 7, "z": 7}] * 2, {"b": 8, "z": 8}]
 
 
 def test_the_planted_bugs_fit_the_source(tmp_path: Path) -> None:

@@ -21,7 +21,8 @@ import pytest
 from typing_extensions import TypeAliasType
 
 from atomix_client import Client, Value
-from atomix_client._codec import codec_of, dumps
+from atomix_client._codec import codec_of
+from atomix_client._tagged import dumps, tag, untag
 
 T = TypeVar("T")
 Id = NewType("Id", int)
@@ -70,6 +71,10 @@ class Derived:
         self.count += 1
         return self
 
+    def locked(self) -> "Derived":
+        self.lock = threading.RLock(), 1
+        return self
+
 
 class Row(TypedDict):
     x: int
@@ -106,7 +111,7 @@ Many = TypeAliasType("Many", list[T], type_params=(T,))
 
 
 def stored(kind: Any, value: Any) -> Any:
-    return codec_of(kind).decode(json.loads(dumps(codec_of(kind).encode(value))))
+    return codec_of(kind).decode(untag(json.loads(dumps(tag(codec_of(kind).encode(value))))))
 
 
 @pytest.mark.parametrize(
@@ -128,7 +133,7 @@ def stored(kind: Any, value: Any) -> Any:
         (dict[int | str, int], {1: 1}),
         (None, {1: 1, "1": 2}),
         (Doubling, Doubling(1)),
-        (Derived, Derived().counted()),
+        (Derived, Derived().locked()),
         (Model[pydantic.SecretStr], Model[pydantic.SecretStr](content=pydantic.SecretStr("a"))),
         (Model[Erase], Model[Erase](content=Suspend(7))),
     ],
@@ -154,6 +159,7 @@ def test_a_value_that_would_change_is_refused(kind: Any, value: Any) -> None:
         (dict[str, Any], OrderedDict(a=(1,)), {"a": [1]}),
         (None, {1: Erase(7)}, {"1": {"account": 7}}),
         (Derived, Derived(), Derived()),
+        (Derived, Derived().counted(), Derived().counted()),
         (Model[int], Model(content=1, cache=2), Model[int](content=1)),
         (datetime, datetime(2020, 1, 2, tzinfo=Folding()), datetime(2020, 1, 2, tzinfo=timezone.utc)),
         (Row | Annotated[int, "cents"], 1, 1),

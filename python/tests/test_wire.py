@@ -6,7 +6,7 @@ from contextlib import ExitStack, suppress
 
 import pytest
 
-from atomix_client import Client, NotDone, Unknown
+from atomix_client import Client, NotDone, Unavailable, Unknown
 from atomix_client._core.endpoint import Endpoint
 from tests.support.servers import WAIT, reserve_address
 
@@ -75,6 +75,42 @@ def test_ipv6_and_a_prefix_work_and_no_proxy_is_asked(
 def test_a_host_is_named_in_ascii_and_without_its_usual_port() -> None:
     endpoint = Endpoint("https://Bücher.invalid")
     assert (endpoint.authority, endpoint.port, endpoint.prefix) == ("xn--bcher-kva.invalid", 443, "")
+
+
+def limited(status: int, pause: str) -> bytes:
+    date = "Date: Mon, 04 Jan 2027 10:00:00 GMT"
+    return f"HTTP/1.1 {status} X\r\n{date}\r\nRetry-After: {pause}\r\nContent-Length: 0\r\n\r\n".encode()
+
+
+@pytest.mark.parametrize("pause", ["60", "Mon, 04 Jan 2027 10:01:00 GMT"])
+def test_retry_after_pauses_one_route_at_one_url(stack: ExitStack, pause: str) -> None:
+    port, requests = serve(stack, [limited(429, pause), limited(429, pause), WHOLE])
+    url = f"http://127.0.0.1:{port}"
+    with Client(url, timeout=1) as atomix:
+        for call in (atomix.number("/n").get, atomix.number("/n").watch):
+            with pytest.raises(Unavailable):
+                call()
+        assert len(requests) == 2
+        assert atomix.number("/other").get() == 17
+    busy, _ = serve(stack, [limited(429, pause)])
+    with Client([f"127.0.0.1:{busy}", url]) as atomix:
+        atomix._link.local.transport.url = f"http://127.0.0.1:{busy}"
+        assert atomix.number("/n").get() == 17
+
+
+@pytest.mark.parametrize(("status", "pause"), [(503, "600"), (429, "soon"), (429, "-1"), (429, "0.2")])
+def test_a_call_continues_after_other_pauses(stack: ExitStack, status: int, pause: str) -> None:
+    port, _ = serve(stack, [limited(status, pause), WHOLE])
+    with Client(f"127.0.0.1:{port}") as atomix:
+        assert atomix.number("/n").get() == 17
+
+
+def test_a_large_task_id_may_arrive_as_a_string(stack: ExitStack) -> None:
+    body = b'{"id":"9007199254740993","is_new":true,"data":1}'
+    port, _ = serve(stack, [HEAD + b"\r\n" + body])
+    with Client(f"127.0.0.1:{port}") as atomix:
+        task = atomix.task_queue("/q").get(1)
+        assert task and task.id == atomix.task_queue("/q").submit(1).id == 2**53 + 1
 
 
 def test_a_stream_waits_for_its_reader(atomix: Client, path: str, monkeypatch: pytest.MonkeyPatch) -> None:

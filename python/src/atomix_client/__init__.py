@@ -5,8 +5,8 @@ example acquires a cluster-wide lock and writes to a map. If the process stalls 
 the lock, the cluster rejects the late write:
 
     atomix = Client("http://127.0.0.1:8700")
-    with atomix.lock("/jobs/nightly") as guard:
-        atomix.map("/reports", str).fenced(guard).put("nightly", "done")
+    with atomix.lock("/jobs/nightly"):
+        atomix.map("/reports", str).put("nightly", "done")
 
 For asyncio, use `AsyncClient`, which has the same API. Its handle types are in `atomix_client.aio`.
 

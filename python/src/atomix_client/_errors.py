@@ -101,7 +101,18 @@ class Lost(AtomixError):
 
     Another client may have taken over, so you must stop the work that depends on it. The error message
     explains what happened.
+
+    A write inside the block of a lost lock, permit or leadership also raises this error. If the write was
+    already sent, and may have taken effect before the loss, the error is an `Unknown` as well.
     """
+
+
+class LostInDoubt(Lost, Unknown):
+    """A grant was lost while a write that it protects had an unknown outcome."""
+
+
+class LostFence(Lost, Fenced):
+    """A grant was lost before a write that the application fenced itself, and so expects `Fenced` from."""
 
 
 class Lagged(AtomixError):
@@ -113,4 +124,14 @@ class Lagged(AtomixError):
 
 
 class Undecodable(AtomixError):
-    """Raised when a stored key or value can't be converted to the type that its handle expects."""
+    """Raised when a stored key or value can't be converted to the type that its handle expects.
+
+    The message names the key, the field and the types. It never quotes the value, which may be secret.
+    """
+
+    original: Exception | None = None
+    """The exception that your codec, your class or a parser raised, if any. It may quote the stored value."""
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        # Leave out `original`, because task frameworks store pickled exceptions.
+        return type(self), (str(self), self.code)

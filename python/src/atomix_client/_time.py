@@ -36,4 +36,12 @@ def milliseconds(duration: Duration | None) -> int | None:
     """Converts a duration to milliseconds, rounding up so that a short duration doesn't become zero."""
     if duration is None:
         return None
-    return math.ceil(min(round(seconds(duration) * 1000, 6), 2**53 - 1))
+    number = seconds(duration)
+    return max(int(number > 0), math.ceil(min(round(number * 1000, 6), 2**53 - 1)))
+
+
+def limit(name: str, duration: Duration | None) -> int | None:
+    """Converts a TTL or a time limit to milliseconds. Rejects zero, which elsewhere often means no limit."""
+    if seconds(duration) == 0:
+        raise ValueError(f"`{name}` must be more than zero: for no limit, leave it out or pass None")
+    return milliseconds(duration)

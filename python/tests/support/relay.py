@@ -1,5 +1,6 @@
 """A TCP proxy in front of a server, which tests use to inject network faults."""
 
+import re
 import socket
 import threading
 import time
@@ -20,6 +21,8 @@ class Relay:
         """What the relay responds with instead of forwarding requests, like a proxy without a route."""
         self.own_prefix = b""
         """Limits `own_response` to the requests that start with these bytes."""
+        self.is_old = False
+        """Whether the server seems to run 0.1.6, because it doesn't recognize what was added since."""
         self.requests: list[bytes] = []
         threading.Thread(target=self._accept, daemon=True).start()
 
@@ -77,5 +80,7 @@ class Relay:
                     time.sleep(self.delay)
                     # A stream then resumes as at another server, which does not know its position.
                     data = data.replace(b"Last-Event-ID: ", b"Last-Event-ID: other")
+                    if self.is_old:
+                        data = re.sub(rb"(keep_ttl=|tagged=|batches=|Atomix-Accept:)", rb"x\1", data)
                 target.sendall(data)
         self._shut(source, target)

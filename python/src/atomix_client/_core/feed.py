@@ -10,6 +10,7 @@ from contextlib import closing
 from typing import Any
 
 from .._errors import Closed, Unavailable
+from .._tagged import untag, untag_response
 from .._time import now
 from .loop import happens, log, post, spawn
 from .rejection import SERVER_CERTIFICATE, Rejections, check_proxy_rejection
@@ -28,6 +29,8 @@ The server then buffers the events, and reports a gap if it has to drop some.
 """
 
 GAP: Any = object()
+_VALUE_EVENTS = ("value", "message")
+"""The events whose whole data is a stored value."""
 
 
 class Feed:
@@ -110,6 +113,10 @@ class Feed:
         if name == "message":
             self._push(data)
 
+    def _has_content(self) -> bool:
+        """Returns whether `open` may return, now that the stream has started."""
+        return True
+
     def _is_silent(self) -> bool:
         silent_at = self._silent_at
         return silent_at is not None and now() > silent_at
@@ -123,6 +130,8 @@ class Feed:
         while True:
             headers = {"Last-Event-ID": self._last_id} if self._last_id else {}
             request = Request("GET", self._route, self._query, headers=headers)
+            url, pause = self._transport.throttle.soonest(self._transport.settings.urls, url, request)
+            await asyncio.sleep(pause)
             try:
                 await self._connect(url, request, attempt_time)
             except Exception as error:
@@ -177,6 +186,7 @@ class Feed:
         with closing(await self._transport.begin(url, request, math.inf)) as wire:
             await wire.read_head()
             if wire.status != 200:
+                self._transport.throttle.note(url, request, wire.status, wire.headers)
                 reply = Reply(wire.status, await wire.read_body())
                 check_proxy_rejection(reply)
                 raise request.refusal(reply)
@@ -199,7 +209,10 @@ class Feed:
                         Reply(json.loads(fields["data"])["status"], fields["data"].encode())
                     )
                 if "event" in fields:
-                    await self._handle(fields["event"], json.loads(fields["data"]))
+                    data = json.loads(fields["data"])
+                    if wire.is_tagged and b'"$' in event:
+                        data = untag(data) if fields["event"] in _VALUE_EVENTS else untag_response(data)
+                    await self._handle(fields["event"], data)
                     self._last_id = fields.get("id", self._last_id)
             if len(self.items) >= BACKLOG:
                 self._drained.clear()
@@ -212,7 +225,8 @@ class Feed:
             await self._begin(self._last_id is None)
         if name in ("ready", "gap", "connected", "suspended"):
             self.is_connected = name != "suspended"
-            self._opened.set()
+            if self._has_content():
+                self._opened.set()
         else:
             self._apply(name, data)
 

@@ -1,9 +1,8 @@
 """Acquires and releases grants, and assigns each one to a session.
 
-The cluster treats two requests for the same lock from one session as a single request. When a second thread
-wants the lock, the client therefore uses a second session, and the cluster provides mutual exclusion between
-threads just as it does between processes. Only one caller at a time waits in the cluster for each lock. The
-others queue locally behind it.
+A session can have only one request for each lock. When a second thread wants the lock, the client therefore
+uses a second session, and the cluster provides mutual exclusion between threads just as it does between
+processes. Only one caller at a time waits in the cluster for each lock. The others queue locally behind it.
 """
 
 import asyncio
@@ -115,7 +114,9 @@ class Grants:
                     if holding.slot.take:
                         self._time_limits.watch(holding)
                     return True
-            elif reply.code == "refused" and "other parameters" in reply.detail:
+            elif reply.code == "already-held" or (
+                reply.code == "refused" and "other parameters" in reply.detail
+            ):
                 # A delayed request from an earlier caller occupies the slot. Release it and try again.
                 await session.release(holding)
             elif reply.code == "refused" and "Idempotency-Key" not in reply.detail:
@@ -242,6 +243,11 @@ class Grants:
         except AtomixError:
             if not holding.loss():
                 raise
+
+    def verify(self, holding: Holding) -> Job[None]:
+        """Returns a job that asks the cluster whether a grant is lost."""
+        timeout = self._transport.settings.session_timeout
+        return Job(self.refresh(holding), timeout, lambda: Unavailable(STALLED))
 
     def _owner(self, holding: Holding) -> Session:
         session = None if holding.is_inherited or holding.is_ended else self._session_of(holding)

@@ -44,6 +44,8 @@ class Holding:
         self, kind: str, path: str, query: Mapping[str, object] | None = None, body: Any = NO_BODY
     ) -> None:
         self.slot = Slot(kind, path, uuid.uuid4().hex if kind == "task" else None)
+        self.key = uuid.uuid4().hex
+        """The idempotency key that tells the cluster which requests are repeats of this one."""
         self.query = dict(query or {})
         self.body = body
         self.grant: dict[str, Any] = {}

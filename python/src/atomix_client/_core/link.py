@@ -81,6 +81,10 @@ class Link:
             check(self.settings.urls)
         return self._connection()
 
+    def is_same_cluster(self, other: "Link") -> bool:
+        """Returns whether two clients are known to use one cluster, because they share an address."""
+        return not set(self.settings.urls).isdisjoint(other.settings.urls)
+
     def close(self) -> Job[None]:
         return self._connection().close()
 

@@ -4,16 +4,17 @@ After a gap in the event stream, the feed reads the entries again and reports th
 """
 
 import json
-from collections import deque
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
-from .._codec import dumps
+from .._tagged import dumps
 from .feed import Feed
 from .request import Request
 from .transport import Transport
 
 PAGE = 1000
+SNAPSHOT_BYTES = 64 * 1024
+"""The JSON size up to which a page is a snapshot. A gateway builds larger ones from reads of 256 KiB."""
 
 
 class Entry(NamedTuple):
@@ -29,7 +30,7 @@ class Entry(NamedTuple):
 
 
 class MapFeed(Feed):
-    """A feed of `(old, new)` entry pairs. For a view, only the most recent pair is kept."""
+    """A feed of `(old, new)` entry pairs."""
 
     def __init__(
         self,
@@ -38,19 +39,17 @@ class MapFeed(Feed):
         query: Mapping[str, Any],
         *,
         current_first: bool = False,
-        is_view: bool = False,
     ) -> None:
         super().__init__(transport, f"maps/events{path}", query)
         self.entries: dict[str, Entry] = {}
         self._path = path
         self._selection = query
         self._current_first = current_first
-        if is_view:
-            self.items = deque(maxlen=1)
 
     async def _begin(self, is_first: bool) -> None:
         before = self.entries
-        self.entries = {dumps(entry.key): entry for entry in await self._list()}
+        listed, _ = await self._list()
+        self.entries = {dumps(entry.key): entry for entry in listed}
         if is_first and not self._current_first:
             return
         for name in before | self.entries:
@@ -59,23 +58,21 @@ class MapFeed(Feed):
             if not (old and new and (old.version, old.value) == (new.version, new.value)):
                 self._push((old, new))
 
-    async def _list(self) -> list[Entry]:
+    async def _list(self) -> tuple[list[Entry], bool]:
+        """Reads the entries, and returns them and whether they are all from the same moment."""
         if "key" in self._selection:
             request = Request("GET", f"maps/entry{self._path}", self._selection, accept=("not-found",))
             reply = await self._transport.call(request)
-            return (
-                [Entry(json.loads(self._selection["key"]), reply.data, reply.version, True)]
-                if reply.is_ok
-                else []
-            )
+            key = json.loads(self._selection["key"])
+            return [Entry(key, reply.value, reply.version, True)] if reply.is_ok else [], True
         entries: list[Entry] = []
         query = {**self._selection, "limit": PAGE}
         while True:
-            page = (await self._transport.call(Request("GET", f"maps/entries{self._path}", query))).data
-            entries += (Entry(it["key"], it["value"], it["version"], True) for it in page["entries"])
-            if page["next"] is None:
-                return entries
-            query["page"] = page["next"]
+            reply = await self._transport.call(Request("GET", f"maps/entries{self._path}", query))
+            entries += (Entry(it["key"], it["value"], it["version"], True) for it in reply.data["entries"])
+            if reply.data["next"] is None:
+                return entries, "page" not in query and len(reply.content) <= SNAPSHOT_BYTES
+            query["page"] = reply.data["next"]
 
     def _apply(self, name: str, data: Any) -> None:
         if name == "cleared":

@@ -13,8 +13,8 @@ from functools import cached_property
 from typing import Any
 from urllib.parse import quote, urlencode
 
-from .._codec import dumps
 from .._errors import AtomixError, Denied, Fenced, Lost, NotDone, ResultLost, Unavailable, Unknown
+from .._tagged import dumps, serialize, tag, untag, untag_response
 from .._time import milliseconds, now
 from .endpoint import Address
 from .settings import Identity
@@ -45,18 +45,34 @@ class Reply:
     etag: str = ""
     sent: float = 0
     """A time just before this attempt was sent. Validities are measured from here."""
+    is_tagged: bool = False
+    """Whether keys and values are in tagged JSON. They always are, unless the server runs 0.1.6."""
+
+    @cached_property
+    def json(self) -> Any:
+        return json.loads(self.content) if self.content else None
 
     @cached_property
     def data(self) -> Any:
-        return json.loads(self.content) if self.content else None
+        """The body of a response that has the API's own fields."""
+        return untag_response(self.json) if self.is_tagged and b'"$' in self.content else self.json
+
+    @property
+    def value(self) -> Any:
+        """The body of a response that is a stored value."""
+        return untag(self.json) if self.is_tagged and b'"$' in self.content else self.json
+
+    def as_tagged(self, part: Any) -> Any:
+        """Returns a stored value from `json` as tagged JSON."""
+        return part if self.is_tagged else tag(part)
 
     @cached_property
     def problem(self) -> dict[str, Any]:
         """The error body from an Atomix server. Empty for a success, or for an error from a proxy."""
         try:
             return (
-                self.data
-                if self.status >= 400 and isinstance(self.data, dict) and "effect" in self.data
+                self.json
+                if self.status >= 400 and isinstance(self.json, dict) and "effect" in self.json
                 else {}
             )
         except ValueError:
@@ -111,15 +127,19 @@ class Request:
         wait: float = 0,
         is_write: bool = False,
     ) -> None:
+        self.content: bytes | None
+        self.content, is_tagged = (None, False) if body is NO_BODY else serialize(body)
+        self.novelty = "store bytes, infinity or NaN" if is_tagged else None
+        """What this request needs that a 0.1.6 server lacks. Such a server rejects it as malformed."""
+        fields: dict[str, Any] = {**(query or {}), "tagged": is_tagged or None}
+        if is_tagged and fields.get("json_key"):
+            fields["key"] = dumps(tag(json.loads(fields["key"])))
         pairs = [
-            (name, it if isinstance(it, str) else dumps(it))
-            for name, it in (query or {}).items()
-            if it is not None
+            (name, it if isinstance(it, str) else dumps(it)) for name, it in fields.items() if it is not None
         ]
         self.method = method
         self.route = route
         self.target = f"/v1/{quote(route)}?{urlencode(pairs, quote_via=quote)}".removesuffix("?")
-        self.content = None if body is NO_BODY else dumps(body).encode()
         self.headers = dict(headers or {})
         self.accept = accept
         self.wait = wait
@@ -130,6 +150,14 @@ class Request:
         self.address: Address | None = None
         """The address that the latest attempt connected to, if it got that far."""
         self.parse: Callable[[Reply], Any] = lambda _: None
+        self.is_fenced = False
+        """Whether the body requires that a guard is held."""
+        self.check: Callable[[], None] = lambda: None
+        """Runs just before each attempt is sent, and raises an error to prevent it."""
+        self.protection: Any = None
+
+    def add_parameter(self, parameter: str) -> None:
+        self.target += f"{'&' if '?' in self.target else '?'}{parameter}"
 
     def prepare(self) -> None:
         """A hook that runs before each attempt."""
@@ -179,4 +207,4 @@ class Poll(Request):
         self.wait = min(self.wait, left, max(1, left / 3))
         self.target = self._plain_target
         if self.wait:
-            self.target += f"{'&' if '?' in self.target else '?'}wait_ms={milliseconds(self.wait)}"
+            self.add_parameter(f"wait_ms={milliseconds(self.wait)}")

@@ -61,12 +61,12 @@ class Session:
             holding.query,
             holding.body,
             headers={"Atomix-Session": self._id},
-            accept=("held", "lost", "refused"),
+            accept=("held", "already-held", "lost", "refused"),
             wait=wait,
             until=until,
         )
-        if take:
-            request.headers["Idempotency-Key"] = take
+        if kind != "membership":
+            request.headers["Idempotency-Key"] = take or holding.key
         return request
 
     def forget(self, holding: Holding) -> None:
@@ -160,10 +160,11 @@ class Session:
         for holding in held:
             grant = grants.get(holding.slot)
             cause = causes.get(holding.grant["grant"])
+            # A large token may be a string or a number, depending on the server.
             if (
                 grant
                 and not cause
-                and all(grant.get(it) == holding.grant.get(it) for it in ("token", "member"))
+                and all(str(grant.get(it)) == str(holding.grant.get(it)) for it in ("token", "member"))
             ):
                 holding.confirm(grant, reply.sent, self.valid_until)
             elif cause or not holding.is_completing:

@@ -39,7 +39,7 @@ class _Limit(NamedTuple):
 
 def _sequence(task: Holding) -> tuple[str, str | int]:
     """Identifies the attempts that must not overlap: those of one group, or else those of one task."""
-    return task.slot.path, task.grant.get("group") or task.grant["task"]
+    return task.slot.path, task.grant.get("group") or int(task.grant["task"])
 
 
 class _Lookup(NamedTuple):

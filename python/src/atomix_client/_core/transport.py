@@ -14,6 +14,7 @@ from .outage import Outage
 from .rejection import CLIENT_CERTIFICATE, NO_ROUTE, Rejected, Rejections, check_proxy_rejection
 from .request import Reply, Request
 from .settings import Identity, Settings
+from .throttle import Throttle
 from .wire import Wire
 
 ATTEMPT_TIME = 2.0
@@ -34,6 +35,7 @@ _HEADERS = [
     ("X-Requested-With", "atomix-client"),
     # Without this header, a proxy is allowed to compress the response.
     ("Accept-Encoding", "identity"),
+    ("Atomix-Accept", "tagged"),
 ]
 
 
@@ -51,6 +53,7 @@ class Transport:
         self.is_closed = False
         self.has_reached_cluster = False
         """Whether the cluster has ever responded, which shows that the client's settings were right."""
+        self.throttle = Throttle()
         self._warned_at = -math.inf
         self._outage = Outage()
         self._calls = asyncio.Semaphore(CALLS)
@@ -113,11 +116,17 @@ class Transport:
         url = self.url
         pauses = backoff()
         causes: dict[str, str] = {}
-        rejections = None
+        rejections = outdated = None
         code = None
         while (sent := now()) < deadline:
             if self.is_closed:
                 raise request.failure(Closed, "the client is closed")
+            request.check()
+            url, pause = self.throttle.soonest(self.settings.urls, url, request)
+            if pause:
+                causes.setdefault(url, "it responded with status 429, and `Retry-After` hasn't passed")
+                await asyncio.sleep(min(pause, 1, deadline - sent))
+                continue
             request.prepare()
             was_in_doubt = request.is_in_doubt
             failure = None
@@ -134,17 +143,14 @@ class Transport:
                 if isinstance(error, Rejected):
                     request.is_in_doubt = was_in_doubt
             else:
-                if reply.is_transient and reply.status >= 500:
-                    self._outage.failed(sent, now(), f"{url}: {reply.detail}")
-                else:
-                    self._outage.served(now())
-                is_decided = not (request.is_write and reply.leaves_doubt)
-                if reply.is_ok or (reply.code in request.accept and is_decided):
+                if self._is_answer(url, request, reply):
                     return reply
+                causes[url], code = reply.detail, reply.code
                 if not reply.is_transient:
-                    raise request.refusal(reply)
-                causes[url] = reply.detail
-                code = reply.code
+                    causes[url] = outdated = f"this server is too old to {request.novelty}: upgrade it"
+            # Another server may be newer. If the write is in doubt, only a newer one can tell its outcome.
+            if outdated and len(causes) == len(self.settings.urls) and not request.is_in_doubt:
+                raise request.failure(NotDone, outdated, "needs-upgrade")
             log.debug("%s %s failed at %s: %s", request.method, request.route, url, causes[url])
             following = self.avoid(url, request.address)
             rejections = rejections or self.track_rejections(sent)
@@ -159,6 +165,20 @@ class Transport:
         raise request.failure(
             Unavailable, f"the request didn't succeed on any server in time ({tried})", code
         )
+
+    def _is_answer(self, url: str, request: Request, reply: Reply) -> bool:
+        """Returns whether the caller gets `reply`, or `False` to try again. Raises a final error."""
+        if reply.is_transient and reply.status >= 500:
+            self._outage.failed(reply.sent, now(), f"{url}: {reply.detail}")
+        else:
+            self._outage.served(now())
+        is_decided = not (request.is_write and reply.leaves_doubt)
+        if reply.is_ok or (reply.code in request.accept and is_decided):
+            return True
+        is_server_too_old = request.novelty and reply.code == "malformed" and not reply.is_tagged
+        if not (reply.is_transient or is_server_too_old):
+            raise request.refusal(reply)
+        return False
 
     def _give_up(self, request: Request, url: str, rejected: Rejected) -> None:
         """Raises the error for a request that every server rejects, unless the request should keep trying."""
@@ -184,7 +204,9 @@ class Transport:
                 self._idle[wire] = (url, request.identity, loop.call_later(IDLE_TIME, self._discard, wire))
             else:
                 wire.close()
-        reply = Reply(wire.status, content, wire.headers.get(b"etag", b"").decode("latin-1"), sent)
+        self.throttle.note(url, request, wire.status, wire.headers)
+        etag = wire.headers.get(b"etag", b"").decode("latin-1")
+        reply = Reply(wire.status, content, etag, sent, wire.is_tagged)
         if reply.is_ok and content and b"json" not in wire.headers.get(b"content-type", b""):
             raise ConnectionError("the response isn't from the Atomix HTTP API")
         if reply.is_ok or (reply.problem and reply.code != "no-route"):
@@ -219,6 +241,7 @@ class Transport:
                     if not endpoint.addresses:
                         raise TimeoutError(f"the DNS lookup of {endpoint.host} hasn't finished") from None
                     raise
+            request.check()
             # Set the flag before checking the clock. A caller in another thread that finds the flag clear
             # after the deadline reports the write as not done, so we must never send it after that.
             request.is_in_doubt = True

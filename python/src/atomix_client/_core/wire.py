@@ -39,6 +39,11 @@ class Wire(asyncio.BufferedProtocol):
     def is_open(self) -> bool:
         return self._transport is not None and self._error is None
 
+    @property
+    def is_tagged(self) -> bool:
+        """Whether the response's keys and values are in tagged JSON."""
+        return self.headers.get(b"atomix-form") == b"tagged"
+
     async def connect(self, end: socket.socket, endpoint: Endpoint, tls: ssl.SSLContext | None) -> None:
         """Takes over a connected socket, and performs the TLS handshake if the URL requires one."""
         try:

@@ -5,13 +5,14 @@ from collections.abc import Mapping
 from functools import cached_property
 from typing import Any, Generic
 
-from .._codec import Codec, V
+from .._codec import Codec, V, decoded
 from .._core.holding import Holding
 from .._core.loop import log
+from .._core.protection import check_outside_transaction
 from .._errors import AtomixError, NotDone
 from .._failure import describe
 from .._records import Dead, Retry
-from .._time import Duration, milliseconds
+from .._time import Duration, milliseconds, seconds
 from . import _bridge
 from ._grant import Guard
 from ._handle import Handle
@@ -64,7 +65,7 @@ class Attempt(Guard, Generic[V]):
         Raises:
             Undecodable: The payload doesn't fit that type. A worker checks this before it calls your handler.
         """
-        return self._codec.decode(self._holding.grant.get("data"))
+        return decoded(self._codec, self._holding.grant.get("data"), self.path)
 
     @property
     def id(self) -> int:
@@ -104,7 +105,10 @@ class Attempt(Guard, Generic[V]):
 
         Raises:
             Lost: You no longer own the task.
+            ValueError: `by` is zero.
         """
+        if seconds(by) == 0:
+            raise ValueError("`by` must be more than zero: to give the task up, call `release` or `fail`")
         query = {"grant": self._holding.grant["grant"], "by_ms": milliseconds(by)}
         _bridge.run(self._grants.amend(self._holding, "POST", "tasks/extend", query))
 
@@ -121,6 +125,7 @@ class Attempt(Guard, Generic[V]):
             Unknown: The cluster didn't confirm the result within the client's `timeout`. The client keeps
                 sending the result in the background.
         """
+        check_outside_transaction(self._link, "this completion of a task")
         if self._holding.is_completing:
             # If the transaction committed, the release has no effect. Otherwise, it prevents a late commit.
             super().release()

@@ -53,6 +53,16 @@ def result_of(result: T) -> T:
     return result
 
 
+class Starting:
+    """The base class of watches, which start as early as possible."""
+
+    def _subscribe(self) -> None:
+        raise NotImplementedError
+
+    def _start(self) -> None:
+        self._subscribe()
+
+
 class Interruption:
     """Does nothing, because a thread can't be interrupted.
 

@@ -1,12 +1,14 @@
 # Generated from aio/_coordination.py by tools/generate.py. Don't edit.
 """Locks, semaphores, elections and groups."""
 
-from collections.abc import Iterator
+import weakref
+from collections.abc import Callable, Iterator
 from typing import Any, Generic
 
-from .._codec import Codec, V
+from .._codec import Codec, V, decoded
 from .._core.holding import ROUTES, Holding
 from .._core.link import Link
+from .._core.protection import GrantScope
 from .._records import Contender, Leader, Member
 from .._time import Duration
 from . import _bridge
@@ -101,7 +103,7 @@ class _WithData(Handle, Generic[V]):
         return {} if data is None else {"data": self._codec.encode(data)}
 
     def _data(self, found: Any) -> V | None:
-        return None if found.get("data") is None else self._codec.decode(found["data"])
+        return None if found.get("data") is None else decoded(self._codec, found["data"], self.path)
 
 
 class Election(_WithData[V]):
@@ -132,15 +134,24 @@ class Election(_WithData[V]):
         When the body of your loop finishes, the candidate resigns and runs for election again. Leaving the
         loop resigns without running again.
 
-        Losing the leadership doesn't raise an exception or cancel the loop's body, even with asyncio. You
-        must watch the guard, for example with `is_valid` or `lost`, and stop working when it is lost.
+        The loop's body protects its writes like a `with` block, so they raise `Lost` once the leadership is
+        lost. Catch that error inside the loop if you want to run for election again. Nothing else interrupts
+        the body, even with asyncio, so you must watch the guard with `is_valid` or `lost`.
 
         Args:
             data: What other clients see as `Leader.data`, such as this instance's address.
         """
+        # asyncio closes an abandoned generator only later, but the code after a `break` is already outside
+        # the loop. The weak reference dies immediately.
+        terms = self._terms(data, lambda: reference() is not None)
+        reference: Callable[[], object] = weakref.ref(terms)
+        return terms
+
+    def _terms(self, data: V | None, is_running: Callable[[], bool]) -> Iterator[Guard]:
         while True:
             term = self.lead(data).acquire()
             try:
+                GrantScope(self._link, term._holding, is_running).enter()
                 yield term
                 term.release()
             finally:

@@ -11,6 +11,7 @@ from .._core.holding import Holding
 from .._core.job import Job
 from .._core.link import Link
 from .._core.loop import happens
+from .._core.protection import FENCE, GrantScope
 from .._errors import Lost, NotAcquired
 from .._time import Duration, seconds
 from . import _bridge
@@ -30,11 +31,16 @@ class Grant:
     When you use a grant as a context manager, it is released at the end of the block. If the grant was lost
     in the meantime, leaving the block raises `Lost`, unless the block is already raising an exception.
 
+    The block of a lock, permit or leadership protects the writes that its own thread or asyncio task makes.
+    Once the grant is lost, they raise `Lost`. If the grant is a `Guard`, the client also fences the block's
+    transactions and its writes to maps, values and counters, so the cluster rejects one that arrives late.
+
     With asyncio, losing the grant also cancels the block. Synchronous code can't be interrupted, so it should
     call `check` between steps.
     """
 
     def __init__(self, link: Link, holding: Holding) -> None:
+        self._link = link
         self._connection = link.local
         self._grants = self._connection.grants
         self._holding = holding
@@ -68,7 +74,7 @@ class Grant:
 
         Call this before each step of your work, and pass the time that the step may take. The check uses the
         local clock and doesn't contact the cluster. Because the process can be paused right after a check,
-        you should also protect your writes with a `fenced` handle or `Guard.token`.
+        you should also protect your writes to other systems with `Guard.token`.
 
         Calls into C that hold the GIL can delay the background renewal. If that happened, this method first
         pauses briefly to let the renewal finish.
@@ -120,6 +126,8 @@ class Grant:
             self._interruption.end(None)
             self.release()
             raise self._lost()
+        if self._holding.slot.kind in ("lock", "permits", "leadership"):
+            GrantScope(self._link, self._holding).enter()
         return self
 
     def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
@@ -156,9 +164,10 @@ class Grant:
 class Guard(Grant):
     """A `Grant` that has a fencing token: an exclusive lock, a leadership or a task in progress.
 
-    A holder can stall and then continue writing after another client has taken over. To have such late writes
-    rejected, pass the guard to the `fenced` method of a map, value or counter. For data outside Atomix, use
-    `token`.
+    A holder can stall and then continue writing after another client has taken over. The block of a lock or
+    leadership rejects such late writes automatically. In a task handler, in another thread or asyncio task,
+    or without a block, pass the guard to the `fenced` method of a map, value or counter. For data outside
+    Atomix, use `token`.
     """
 
     @property
@@ -265,7 +274,10 @@ class Fenceable(Handle):
 
         Once the guard's lock, leadership or task has had a newer holder, writes through the returned handle
         raise `Fenced` and change nothing. This prevents a stalled process from overwriting its successor's
-        work. Reads are never checked, and the original handle continues to write without a fence.
+        work. Reads are never checked, and the original handle is unaffected.
+
+        You don't need this method inside the guard's own `with` block, unless the guard is a task's `Attempt`
+        or you write from another thread or asyncio task.
 
         You should finish your writes before you release the guard. After the release, they may raise `Fenced`
         even if there is no newer holder.
@@ -279,4 +291,4 @@ class Fenceable(Handle):
         return handle
 
     def _fence(self) -> dict[str, str]:
-        return {"Atomix-Fence": fence_of(self._guard)} if self._guard else {}
+        return {FENCE: fence_of(self._guard)} if self._guard else {}

@@ -1,20 +1,21 @@
 # Generated from aio/_map.py by tools/generate.py. Don't edit.
 """Maps."""
 
+import json
 from collections.abc import Callable, Iterator
 from typing import Any, Generic, overload
 
-from .._codec import Codec, K, V, dumps
+from .._codec import Codec, K, V, decoded
 from .._core.link import Link
 from .._core.map_feed import PAGE, Entry, MapFeed
 from .._core.request import Request
-from .._erased_fields import ErasedFields
 from .._records import Change, Versioned
-from .._time import Duration
+from .._tagged import dumps
+from .._time import Duration, limit
 from ._cell import Cell
 from ._grant import Fenceable
 from ._handle import nothing, write
-from ._transaction import Transaction, Within, timed
+from ._transaction import Part, Transaction, Within, timed
 from ._watch import View, Watch
 
 
@@ -24,15 +25,15 @@ class Map(Fenceable, Generic[K, V]):
     Get a handle with `Client.map`. Reads are linearizable, which means that a read sees every write that
     completed before the read started.
 
-    Methods that store a value accept a `ttl` (time to live), after which the cluster removes the entry.
-    Storing a value without a `ttl` removes any TTL that the entry had, so the entry no longer expires.
+    Methods that store a value accept a `ttl` (time to live), after which the cluster removes the entry. A
+    `ttl` of zero raises `ValueError`. If you pass no `ttl`, `update` keeps the entry's expiration time, and
+    the other methods store an entry that never expires.
     """
 
     def __init__(self, link: Link, path: str, keys: Codec[K], values: Codec[V]) -> None:
         super().__init__(link, path)
         self._keys = keys
         self._values = values
-        self._erased_fields = ErasedFields()
 
     @overload
     def get(self, key: K) -> V | None: ...
@@ -87,13 +88,15 @@ class Map(Fenceable, Generic[K, V]):
 
         `change` receives the current value, or `None` if the key isn't in the map. If a concurrent write
         changes the entry first, `change` is called again with the newer value, so it should have no side
-        effects. As with `put`, `ttl` replaces the entry's TTL.
+        effects. If it returns `None` for a key that isn't in the map, nothing is written.
 
-        If the stored value has fields that the handle's type doesn't have, the update erases them. The handle
-        logs a warning the first time this happens.
+        The entry keeps its expiration time, unless you pass `ttl`. It also keeps the fields that the handle's
+        type doesn't have, except inside a part that you remove or replace with another class. A list item
+        keeps them if you modify it in place or leave it unchanged.
 
         Raises:
             Conflict: Concurrent writes kept interfering for longer than the client's `timeout`.
+            TypeError: `change` returned `None`, and the handle has no type that allows `None`.
         """
         return self._cell(key).update(change, ttl)
 
@@ -163,7 +166,8 @@ class Map(Fenceable, Generic[K, V]):
         while True:
             page = self._get("maps/entries", **query)
             for entry in page["entries"]:
-                yield self._keys.decode(entry["key"]), self._values.decode(entry["value"])
+                place = self.path, dumps(entry["key"])
+                yield decoded(self._keys, entry["key"], *place), decoded(self._values, entry["value"], *place)
             if page["next"] is None:
                 return
             query["page"] = page["next"]
@@ -213,14 +217,7 @@ class Map(Fenceable, Generic[K, V]):
         return MapWithin(transaction, self)
 
     def _cell(self, key: K) -> Cell[V]:
-        return Cell(
-            self,
-            "maps/entry",
-            "maps/ttl",
-            {"key": dumps(self._keys.encode(key)), "json_key": True},
-            self._values,
-            self._erased_fields,
-        )
+        return Cell(self, "maps/entry", "maps/ttl", dumps(self._keys.encode(key)), self._values)
 
     def _watch(self, query: dict[str, Any], current_first: bool) -> Watch[Change[K, V]]:
         return Watch(
@@ -229,11 +226,12 @@ class Map(Fenceable, Generic[K, V]):
 
     def _change(self, pair: tuple[Entry | None, Entry | None]) -> Change[K, V]:
         old, new = pair
-        before, after = (self._values.decode(entry.value) if entry else None for entry in pair)
-        if new:
-            return Change("updated" if old else "added", self._keys.decode(new.key), after, before)
-        assert old
-        return Change("removed", self._keys.decode(old.key), None, before)
+        entry = new or old
+        assert entry
+        place = self.path, dumps(entry.key)
+        before, after = (decoded(self._values, it.value, *place) if it else None for it in pair)
+        key = decoded(self._keys, entry.key, *place)
+        return Change(("updated" if old else "added") if new else "removed", key, after, before)
 
 
 class MapWithin(Within, Generic[K, V]):
@@ -247,7 +245,7 @@ class MapWithin(Within, Generic[K, V]):
 
     def __init__(self, transaction: Transaction, handle: Map[K, V]) -> None:
         super().__init__(transaction, handle, handle._guard)
-        self._key = handle._keys.encode
+        self._keys = handle._keys
         self._values = handle._values
 
     @overload
@@ -260,8 +258,8 @@ class MapWithin(Within, Generic[K, V]):
         The result reflects this transaction's earlier writes. If a concurrent write changes the entry
         afterward, the commit or a later read in the transaction raises `Conflict`.
         """
-        row = self._transaction._read("map", {"path": self._path, "key": self._key(key)})
-        return self._values.decode(row["value"]) if row else default
+        found = self._transaction._get("map", self._place(key), self._values)
+        return found.value if found else default
 
     def require_absent(self, key: K) -> None:
         """Adds the condition that `key` isn't in the map."""
@@ -282,14 +280,26 @@ class MapWithin(Within, Generic[K, V]):
     def put(self, key: K, value: V, *, ttl: Duration | None = None) -> None:
         """Stores `value` under `key` when the transaction commits.
 
-        If you pass `ttl`, the entry expires after that time. Otherwise it never expires.
+        If you pass `ttl`, the entry expires after that time. Otherwise it never expires. If this transaction
+        has read the entry, it keeps the fields that the handle's type doesn't have, as with `Map.update`.
         """
-        self._do("map put", key=self._key(key), value=self._values.encode(value), **timed("ttl", ttl))
+        place = self._place(key)
+        data = self._transaction._encode(place, self._values, value)
+        self._do("map put", **place, value=data, **timed("ttl", limit("ttl", ttl)))
 
     def remove(self, key: K) -> None:
         """Removes the entry for `key` when the transaction commits."""
         self._do("map remove", key=self._key(key))
+        self._transaction._forget(self._place(key))
 
     def clear(self) -> None:
         """Removes all entries from the map when the transaction commits."""
         self._do("map clear")
+        self._transaction._forget({"path": self._path})
+
+    def _key(self, key: K) -> Any:
+        # Keys are plain JSON, in which bytes are a list.
+        return json.loads(dumps(self._keys.encode(key)))
+
+    def _place(self, key: K) -> Part:
+        return {"path": self._path, "key": self._key(key)}

@@ -4,7 +4,7 @@
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, Generic, Literal
 
-from .._codec import Codec, V
+from .._codec import Codec, V, decoded
 from .._core.grants import POLL_TIME
 from .._core.job import STALLED, Job
 from .._core.link import Link
@@ -12,7 +12,7 @@ from .._core.request import Poll, Request
 from .._errors import NotDone, ResultLost, Unavailable
 from .._records import Deferred, Outcome, QueueSettings, Submitted, Task, TaskCounts
 from .._signals import at_sigterm
-from .._time import Duration, milliseconds, now, seconds
+from .._time import Duration, limit, milliseconds, now, seconds
 from . import _bridge
 from ._attempt import Attempt
 from ._handle import Handle, is_ok, nothing, write
@@ -86,7 +86,9 @@ class TaskQueue(Handle, Generic[V]):
         query = {"delay_ms": milliseconds(delay), **_options(priority, key, rerun, group, headers)}
         query["keep_outcome"] = keep_outcome or None
         request = Request("POST", f"tasks/submit{self.path}", query, self._codec.encode(task))
-        return write(self._link, request, lambda reply: Submitted(reply.data["id"], reply.data["is_new"]))
+        return write(
+            self._link, request, lambda reply: Submitted(int(reply.data["id"]), reply.data["is_new"])
+        )
 
     def submit_and_wait(
         self,
@@ -114,7 +116,7 @@ class TaskQueue(Handle, Generic[V]):
             ResultLost: The task was submitted, but waiting for it failed, for example because the queue was
                 deleted.
         """
-        limit = seconds(timeout)
+        wait = seconds(timeout)
         submitted = self.submit(
             task,
             delay=delay,
@@ -127,13 +129,13 @@ class TaskQueue(Handle, Generic[V]):
         )
         name = f"task {submitted.id} of {self.path}"
         try:
-            outcome = self.wait(submitted.id, limit)
+            outcome = self.wait(submitted.id, wait)
         except NotDone as error:
             raise ResultLost(
                 f"{name} was submitted, but its outcome couldn't be retrieved: {error}", error.code
             ) from error
         if outcome is None:
-            raise TimeoutError(f"{name} didn't finish within {limit:g} s, and remains in the queue")
+            raise TimeoutError(f"{name} didn't finish within {wait:g} s, and remains in the queue")
         return outcome
 
     def wait(self, id: int, timeout: Duration | None = None) -> Outcome | None:
@@ -311,12 +313,15 @@ class TaskQueue(Handle, Generic[V]):
 
         You can call this method while the queue is in use. Any field that you leave out of `settings` is
         reset to its default. To change a single field, start from the result of the `settings` method.
+
+        Raises:
+            ValueError: `patience` or `time_limit` is zero. For no limit, use `None`.
         """
         rate = settings.rate_limit
         body = {
             "attempts": settings.attempts,
-            "patience_ms": milliseconds(settings.patience),
-            "time_limit_ms": milliseconds(settings.time_limit),
+            "patience_ms": limit("patience", settings.patience),
+            "time_limit_ms": limit("time_limit", settings.time_limit),
             "backoff_first_ms": milliseconds(settings.backoff[0]),
             "backoff_longest_ms": milliseconds(settings.backoff[1]),
             "capacity": settings.capacity,
@@ -348,8 +353,9 @@ class TaskQueue(Handle, Generic[V]):
         )
 
     def _task(self, found: Any) -> Task[V]:
-        names = ("id", "state", "attempts", "priority", "key", "group", "headers", "error")
-        return Task(data=self._codec.decode(found["data"]), **{name: found.get(name) for name in names})
+        names = ("state", "attempts", "priority", "key", "group", "headers", "error")
+        data = decoded(self._codec, found["data"], self.path)
+        return Task(int(found["id"]), data, **{name: found.get(name) for name in names})
 
 
 class TaskQueueWithin(Within, Generic[V]):
@@ -377,10 +383,10 @@ class TaskQueueWithin(Within, Generic[V]):
         Returns:
             A `Deferred` that provides the `Submitted` result after the commit.
         """
-        fields = timed("delay", delay or None) | _options(priority, key, rerun, group, headers)
+        fields = timed("delay", milliseconds(delay or None)) | _options(priority, key, rerun, group, headers)
         return self._defer(
             "tasks submit",
-            lambda row: Submitted(row["id"], row["added"]),
+            lambda row: Submitted(int(row["id"]), row["added"]),
             value=self._codec.encode(task),
             **fields,
         )

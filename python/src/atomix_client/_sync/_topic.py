@@ -4,7 +4,7 @@
 from collections.abc import Callable
 from typing import Generic
 
-from .._codec import Codec, V
+from .._codec import Codec, V, decoded
 from .._core.feed import Feed
 from .._core.link import Link
 from .._core.request import Request
@@ -41,20 +41,18 @@ class Topic(Handle, Generic[V]):
     def subscribe(self, *, on_gap: Callable[[], object] | None = None) -> Watch[V]:
         """Returns a `Watch` that yields the messages published to this topic.
 
-        The subscription starts when you open the watch or begin iterating over it.
-
         A subscriber can miss messages during a failover, or if it falls too far behind. By default, the watch
-        then raises `Lagged`.
-
-        To continue with later messages, pass `on_gap`. Alternatively, open the watch before your loop, catch
-        `Lagged`, and iterate again. You must open the watch yourself in that case, because a loop that opens
-        a watch also closes it.
+        then raises `Lagged`. To continue with later messages, pass `on_gap`, or catch the error and read from
+        the watch again.
 
         Args:
             on_gap: A function to call, without arguments, when messages may have been missed. The watch then
                 continues with later messages instead of raising `Lagged`.
         """
-        return Watch(self._link, lambda it: Feed(it, f"topics/events{self.path}"), self._codec.decode, on_gap)
+        route = f"topics/events{self.path}"
+        return Watch(
+            self._link, lambda it: Feed(it, route), lambda it: decoded(self._codec, it, self.path), on_gap
+        )
 
     def within(self, transaction: Transaction) -> "TopicWithin[V]":
         """Returns a handle that publishes to this topic as part of `transaction`."""

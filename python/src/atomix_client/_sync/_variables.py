@@ -4,12 +4,11 @@
 from collections.abc import Callable
 from typing import Generic, overload
 
-from .._codec import Codec, V
+from .._codec import Codec, V, decoded
 from .._core.link import Link
 from .._core.request import Request
-from .._erased_fields import ErasedFields
 from .._records import Deferred, Versioned
-from .._time import Duration
+from .._time import Duration, limit
 from ._cell import Cell
 from ._grant import Fenceable
 from ._handle import is_ok, nothing, write
@@ -23,14 +22,14 @@ class Value(Fenceable, Generic[V]):
     Get a handle with `Client.value`. The resource is empty until you set a value. Reads are linearizable,
     which means that a read sees every write that completed before the read started.
 
-    Methods that store a value accept a `ttl` (time to live), after which the cluster removes the value.
-    Storing a value without a `ttl` removes any previous TTL, so the value no longer expires.
+    Methods that store a value accept a `ttl` (time to live), after which the cluster removes the value. A
+    `ttl` of zero raises `ValueError`. If you pass no `ttl`, `update` keeps the value's expiration time, and
+    the other methods store a value that never expires.
     """
 
     def __init__(self, link: Link, path: str, codec: Codec[V]) -> None:
         super().__init__(link, path)
         self._codec = codec
-        self._erased_fields = ErasedFields()
 
     @overload
     def get(self) -> V | None: ...
@@ -80,14 +79,15 @@ class Value(Fenceable, Generic[V]):
         """Atomically replaces the stored value with `change(old)`, and returns the new value.
 
         `change` receives the current value, or `None` if no value is set. If a concurrent write changes the
-        value first, `change` is called again with the newer value, so it should have no side effects. As with
-        `set`, `ttl` replaces the previous TTL.
+        value first, `change` is called again with the newer value, so it should have no side effects. If it
+        returns `None` while no value is set, nothing is written.
 
-        If the stored value has fields that the handle's type doesn't have, the update erases them. The handle
-        logs a warning the first time this happens.
+        The value keeps its expiration time, unless you pass `ttl`. It also keeps the fields that the handle's
+        type doesn't have, as described for `Map.update`.
 
         Raises:
             Conflict: Concurrent writes kept interfering for longer than the client's `timeout`.
+            TypeError: `change` returned `None`, and the handle has no type that allows `None`.
         """
         return self._cell().update(change, ttl)
 
@@ -125,7 +125,9 @@ class Value(Fenceable, Generic[V]):
         it may skip values that were stored in between.
         """
         return watch_states(
-            self._link, f"values/events{self.path}", lambda it: None if it is None else self._codec.decode(it)
+            self._link,
+            f"values/events{self.path}",
+            lambda it: None if it is None else decoded(self._codec, it, self.path),
         )
 
     def within(self, transaction: Transaction) -> "ValueWithin[V]":
@@ -136,7 +138,7 @@ class Value(Fenceable, Generic[V]):
         return ValueWithin(transaction, self)
 
     def _cell(self) -> Cell[V]:
-        return Cell(self, "values/value", "values/ttl", {}, self._codec, self._erased_fields)
+        return Cell(self, "values/value", "values/ttl", None, self._codec)
 
 
 class ValueWithin(Within, Generic[V]):
@@ -158,8 +160,8 @@ class ValueWithin(Within, Generic[V]):
         The result reflects this transaction's earlier writes. If a concurrent write changes the value
         afterward, the commit or a later read in the transaction raises `Conflict`.
         """
-        row = self._transaction._read("value", {"path": self._path})
-        return self._codec.decode(row["value"]) if row else None
+        found = self._transaction._get("value", {"path": self._path}, self._codec)
+        return found.value if found else None
 
     def require_absent(self) -> None:
         """Adds the condition that no value is set."""
@@ -176,13 +178,16 @@ class ValueWithin(Within, Generic[V]):
     def set(self, value: V, *, ttl: Duration | None = None) -> None:
         """Stores `value` when the transaction commits.
 
-        If you pass `ttl`, the value expires after that time. Otherwise it never expires.
+        If you pass `ttl`, the value expires after that time. Otherwise it never expires. If this transaction
+        has read the value, it keeps the fields that the handle's type doesn't have, as with `Value.update`.
         """
-        self._do("value set", value=self._codec.encode(value), **timed("ttl", ttl))
+        data = self._transaction._encode({"path": self._path}, self._codec, value)
+        self._do("value set", value=data, **timed("ttl", limit("ttl", ttl)))
 
     def clear(self) -> None:
         """Removes the stored value when the transaction commits."""
         self._do("value clear")
+        self._transaction._forget({"path": self._path})
 
 
 class Number(Fenceable):

@@ -6,7 +6,7 @@
 import asyncio
 import inspect
 import sys
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine, Generator
 from contextlib import suppress
 from typing import Any, TypeVar
 
@@ -16,6 +16,7 @@ from .._core.session import CLOSING_TIME
 from .._time import now
 
 T = TypeVar("T")
+S = TypeVar("S", bound="Starting")
 
 
 async def run(job: Job[T]) -> T:
@@ -63,6 +64,19 @@ def check_function(function: object) -> None:
 async def result_of(result: Awaitable[T] | T) -> T:
     """Returns the result of an application's function, awaiting it if necessary."""
     return await result if inspect.isawaitable(result) else result
+
+
+class Starting:
+    """The base class of watches, which start as early as possible. With asyncio, you can await one."""
+
+    async def open(self: S) -> S:
+        raise NotImplementedError
+
+    def _start(self) -> None:
+        """Does nothing, because a plain call can't wait for the cluster."""
+
+    def __await__(self: S) -> Generator[Any, None, S]:
+        return self.open().__await__()
 
 
 class Interruption:

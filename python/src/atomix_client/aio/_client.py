@@ -12,7 +12,7 @@ from .._errors import Conflict, Unknown
 from .._time import Duration, now, seconds
 from . import _bridge
 from ._coordination import Election, Group, Lock, Semaphore
-from ._handle import read
+from ._handle import send_write
 from ._map import Map
 from ._tasks import TaskQueue
 from ._topic import Topic
@@ -33,7 +33,8 @@ class Client:
 
     Values are sent as JSON. Methods such as `map` take a `type` that tells the handle how to convert them.
     The type can be a dataclass, a pydantic model, a `TypedDict`, an enum, a built-in type such as
-    `list[int]`, or a custom `Codec`. Without a type, reads return what `json.loads` returns.
+    `list[int]`, or a custom `Codec`. Without a type, reads return what `json.loads` returns, except that
+    binary data is returned as `bytes`.
 
     A write raises `TypeError` if the value doesn't fit the type, or would be read back as a different value.
     Two differences are allowed: you can pass a tuple in place of a list, and a time zone is read back as a
@@ -205,11 +206,13 @@ class Client:
         Raises:
             Unknown: The outcome is still unknown, or the write can't be resent because it has no idempotency
                 key. For example, `Attempt.done` doesn't use one.
+            Lost: The write was made in the block of a lock, permit or leadership that has been lost.
         """
         request = error._request
-        if request is None or "Idempotency-Key" not in request.headers:
+        if request is None or request.protection is None:
             raise error
-        return request.parse(await read(self._link, request))
+        request.protection.begin_retry()
+        return request.parse(await send_write(self._link, request))
 
     async def close(self) -> None:
         """Releases everything that this client holds, and closes its watches and views.

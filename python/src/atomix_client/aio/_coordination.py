@@ -1,11 +1,13 @@
 """Locks, semaphores, elections and groups."""
 
-from collections.abc import AsyncIterator
+import weakref
+from collections.abc import AsyncIterator, Callable
 from typing import Any, Generic
 
-from .._codec import Codec, V
+from .._codec import Codec, V, decoded
 from .._core.holding import ROUTES, Holding
 from .._core.link import Link
+from .._core.protection import GrantScope
 from .._records import Contender, Leader, Member
 from .._time import Duration
 from . import _bridge
@@ -100,7 +102,7 @@ class _WithData(Handle, Generic[V]):
         return {} if data is None else {"data": self._codec.encode(data)}
 
     def _data(self, found: Any) -> V | None:
-        return None if found.get("data") is None else self._codec.decode(found["data"])
+        return None if found.get("data") is None else decoded(self._codec, found["data"], self.path)
 
 
 class Election(_WithData[V]):
@@ -125,21 +127,30 @@ class Election(_WithData[V]):
         body = self._body(data)
         return Claim(lambda: Guard(self._link, Holding("leadership", self.path, body=body)), timeout)
 
-    async def terms(self, data: V | None = None) -> AsyncIterator[Guard]:
+    def terms(self, data: V | None = None) -> AsyncIterator[Guard]:
         """Runs for election repeatedly, and yields a `Guard` each time this candidate is elected.
 
         When the body of your loop finishes, the candidate resigns and runs for election again. Leaving the
         loop resigns without running again.
 
-        Losing the leadership doesn't raise an exception or cancel the loop's body, even with asyncio. You
-        must watch the guard, for example with `is_valid` or `lost`, and stop working when it is lost.
+        The loop's body protects its writes like a `with` block, so they raise `Lost` once the leadership is
+        lost. Catch that error inside the loop if you want to run for election again. Nothing else interrupts
+        the body, even with asyncio, so you must watch the guard with `is_valid` or `lost`.
 
         Args:
             data: What other clients see as `Leader.data`, such as this instance's address.
         """
+        # asyncio closes an abandoned generator only later, but the code after a `break` is already outside
+        # the loop. The weak reference dies immediately.
+        terms = self._terms(data, lambda: reference() is not None)
+        reference: Callable[[], object] = weakref.ref(terms)
+        return terms
+
+    async def _terms(self, data: V | None, is_running: Callable[[], bool]) -> AsyncIterator[Guard]:
         while True:
             term = await self.lead(data).acquire()
             try:
+                GrantScope(self._link, term._holding, is_running).enter()
                 yield term
                 await term.release()
             finally:

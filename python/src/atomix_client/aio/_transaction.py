@@ -8,12 +8,14 @@ import re
 from collections.abc import Callable
 from typing import Any
 
-from .._codec import V, dumps
+from .._carry import Original
+from .._codec import Codec, V
 from .._core.link import Link
+from .._core.protection import TransactionScope
 from .._core.request import Reply, Request
-from .._errors import AtomixError, Conflict, Fenced, Lost, NotDone, Unmet
+from .._errors import AtomixError, Conflict, Fenced, Lost, NotDone, Unknown, Unmet
 from .._records import Deferred
-from .._time import Duration, milliseconds
+from .._tagged import dumps, tag
 from ._grant import Guard, fence_of
 from ._handle import Handle, nothing, read, write
 
@@ -22,8 +24,12 @@ Part = dict[str, Any]
 _HELD = {"lock": "lock held", "leadership": "election held", "task": "tasks held"}
 
 
-def timed(name: str, duration: Duration | None) -> Part:
-    return {} if duration is None else {name: f"{milliseconds(duration)}ms"}
+def timed(name: str, milliseconds: int | None) -> Part:
+    return {} if milliseconds is None else {name: f"{milliseconds}ms"}
+
+
+def _key_of(place: Part) -> str | None:
+    return dumps(place["key"]) if "key" in place else None
 
 
 class Transaction:
@@ -35,13 +41,19 @@ class Transaction:
     the transaction.
 
     When you use a transaction as a context manager, it commits at the end of the block. If the block raises
-    an exception, the writes are discarded instead.
+    an exception, the writes are discarded instead. Inside the block, a write that isn't part of the
+    transaction raises `RuntimeError`, because it couldn't be discarded. Other clients, threads and asyncio
+    tasks can write as usual.
     """
 
     def __init__(self, link: Link) -> None:
         self._link = link
         self._seen: list[Part] = []
         self._rows: dict[str, Any] = {}
+        self._originals: dict[tuple[str, str | None], Original[Any]] = {}
+        """The values that were read and not removed since, by path and key."""
+        self._plain_reads: dict[tuple[str, str | None], Part] = {}
+        """For each value that a 0.1.6 server sent, a condition that fails if a `null` stood for infinity."""
         self._conditions: list[Part] = []
         self._effects: list[Part] = []
         self._results: list[Any] = []
@@ -74,7 +86,8 @@ class Transaction:
             Unmet: A condition is false.
             Conflict: A concurrent write changed something that the transaction read.
             Fenced: A guard that the transaction requires is no longer held.
-            Lost: The worker lost a task that the transaction was supposed to complete.
+            Lost: The worker lost a task that the transaction was supposed to complete, or the commit is
+                inside the block of a lost lock.
             Unknown: The commit may have taken effect. Use `Client.retry` to find out.
             RuntimeError: The transaction has already finished.
         """
@@ -91,17 +104,19 @@ class Transaction:
         )
         if not self._effects:
             return self._conclude(await read(self._link, request))
+        request.is_fenced = any(condition["op"] in _HELD.values() for condition in conditions)
         fresh = [it._holding for it in self._attempts if not it._holding.is_completing]
         for holding in fresh:
             holding.is_completing = True
         try:
             return await write(self._link, request, self._conclude)
-        except (NotDone, Lost):
+        except (NotDone, Lost, RuntimeError) as error:
             for holding in fresh:
-                holding.is_completing = False
+                holding.is_completing = isinstance(error, Unknown)
             raise
 
     async def __aenter__(self) -> "Transaction":
+        TransactionScope(self._link, lambda: not self._is_over).enter()
         return self
 
     async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
@@ -132,7 +147,14 @@ class Transaction:
                 f"{self._seen[position]['path']} changed after the transaction read it: use `transact` "
                 "to retry conflicts automatically"
             )
-        is_fence = self._conditions[position - len(self._seen)]["op"] in _HELD.values()
+        condition = self._conditions[position - len(self._seen)]
+        if any(condition is it for it in self._plain_reads.values()):
+            return NotDone(
+                f"{condition['path']}: the server that sent this value is too old to keep its infinity or "
+                "NaN: upgrade it",
+                "needs-upgrade",
+            )
+        is_fence = condition["op"] in _HELD.values()
         return Fenced(reply.detail, "fenced") if is_fence else Unmet(reply.detail, reply.code)
 
     def _check_open(self) -> None:
@@ -148,8 +170,36 @@ class Transaction:
         self._effects.append(effect)
         return Deferred(self._results, len(self._effects) - 1, parse)
 
+    async def _get(self, kind: str, place: Part, codec: Codec[V]) -> Original[V] | None:
+        """Reads a value, and remembers it in case the transaction writes it back."""
+        row = await self._read(kind, place)
+        if row is None:
+            return None
+        original = Original(codec, row["value"], place["path"], _key_of(place))
+        self._originals[place["path"], _key_of(place)] = original
+        return original
+
+    def _encode(self, place: Part, codec: Codec[V], value: V) -> Any:
+        """Encodes a value. If the transaction has read its place, the parts that it didn't touch are kept."""
+        data = codec.encode(value)
+        if (original := self._originals.get(at := (place["path"], _key_of(place)))) is None:
+            return data
+        if at in self._plain_reads:
+            self._require(self._plain_reads[at])
+        return original.merged_with(value, data)
+
+    def _forget(self, place: Part) -> None:
+        """Notes the removal of one key, or of everything at the path if `place` has no key."""
+        if "key" in place:
+            self._originals.pop((place["path"], _key_of(place)), None)
+        else:
+            self._originals = {at: it for at, it in self._originals.items() if at[0] != place["path"]}
+
     async def _read(self, kind: str, place: Part) -> Any:
-        """Returns the row at `place` with this transaction's writes applied, or `None` if it is absent."""
+        """Returns the row at `place` with this transaction's writes applied, or `None` if it is absent.
+
+        The row's value is tagged JSON, unless it is a counter's.
+        """
         self._check_open()
         name = dumps([kind, place])
         if name not in self._rows:
@@ -160,6 +210,11 @@ class Transaction:
             if not reply.is_ok:
                 raise self._unmet(reply)
             row = self._rows[name] = reply.data["read"][0]
+            if row and kind != "long":
+                if not reply.is_tagged and "null" in dumps(row["value"]):
+                    equals = {"op": f"{kind} equals", **place, "value": row["value"]}
+                    self._plain_reads[place["path"], _key_of(place)] = equals
+                row = self._rows[name] = {**row, "value": reply.as_tagged(reply.json["read"][0]["value"])}
             if row is None:
                 self._seen.append({"op": f"{kind} absent", **place})
             elif kind == "long":
@@ -174,7 +229,7 @@ class Transaction:
             if effect["op"] == "long add":
                 row = {"value": row["value"] + effect["value"]}
             else:
-                row = effect if "value" in effect else None
+                row = {"value": tag(effect["value"])} if "value" in effect else None
         return row
 
 

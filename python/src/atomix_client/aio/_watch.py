@@ -4,13 +4,15 @@ from collections.abc import AsyncIterator, Callable, ItemsView, Iterator, Mappin
 from typing import Any, Generic, TypeVar
 from weakref import finalize
 
-from .._codec import Codec, K, V, dumps
+from .._codec import Codec, K, V, decoded
 from .._core.feed import GAP, Feed, StateFeed
 from .._core.job import Job
 from .._core.link import Link
-from .._core.map_feed import Entry, MapFeed
+from .._core.map_feed import Entry
 from .._core.transport import Transport
+from .._core.view_feed import ViewFeed
 from .._errors import Closed, Lagged
+from .._tagged import dumps
 from .._time import Duration, now, seconds
 from . import _bridge
 
@@ -24,6 +26,8 @@ class Subscription:
         self._link = link
         self._make = make
         self._feed: Feed | None = None
+        self._is_claimed = False
+        """Whether the application opened this subscription, and so is responsible for closing it."""
 
     @property
     def is_stale(self) -> bool:
@@ -44,6 +48,11 @@ class Subscription:
         Raises:
             Unavailable: No server accepted the subscription within the client's `timeout`.
         """
+        await self._subscribe()
+        self._is_claimed = True
+        return self
+
+    async def _subscribe(self) -> None:
         if self._feed is None:
             connection = self._link.local
             feed = self._feed = self._make(connection.transport)
@@ -54,7 +63,6 @@ class Subscription:
                 self._feed = None
                 raise
             finalize(self, feed.close).atexit = False
-        return self
 
     def close(self) -> None:
         """Closes this watch or view, and discards any events that you haven't read yet.
@@ -89,17 +97,20 @@ class Subscription:
                 raise TimeoutError("no event arrived in time")
 
 
-class Watch(Subscription, Generic[V]):
+class Watch(Subscription, _bridge.Starting, Generic[V]):
     """A stream of events from a resource, such as changes to a map or messages on a topic.
 
     Iterate over the watch to receive its events, or call `next` to receive one at a time. The watch
     reconnects automatically if its connection breaks.
 
-    A watch doesn't subscribe until you start reading from it. To subscribe earlier, enter the watch as a
-    context manager or call `open`. For example, you should do so before you trigger the change that you want
-    to observe.
+    The synchronous client subscribes before it returns a watch, so you receive every later event, even if you
+    only start reading afterward. The asyncio client subscribes when you await the watch, enter it as a
+    context manager or start reading from it. Subscribing raises `Unavailable` if no server responds in time.
 
-    If you iterate over a watch that isn't open yet, leaving the loop closes the watch.
+    The watch buffers about a thousand unread events, and the server buffers some more. Beyond that, a topic's
+    watch raises `Lagged`, and other watches skip to the current state.
+
+    If the first thing that you do with a watch is to iterate over it, leaving the loop closes the watch.
     """
 
     def __init__(
@@ -112,6 +123,7 @@ class Watch(Subscription, Generic[V]):
         super().__init__(link, make)
         self._parse = parse
         self._on_gap = on_gap
+        self._start()
 
     async def next(self, timeout: Duration | None = None) -> V:
         """Waits for the next event and returns it, opening the watch first if necessary.
@@ -138,7 +150,7 @@ class Watch(Subscription, Generic[V]):
         return self._parse(item)
 
     async def __aiter__(self) -> AsyncIterator[V]:
-        is_owner = self._feed is None
+        is_owner = not self._is_claimed
         await self.open()
         self._opened().check()
         try:
@@ -147,6 +159,10 @@ class Watch(Subscription, Generic[V]):
         except Closed as error:
             if error.code == "forked":
                 raise
+        except Lagged:
+            # The application may want to continue after the gap.
+            is_owner = False
+            raise
         finally:
             if is_owner:
                 self.close()
@@ -160,16 +176,19 @@ class View(Subscription, Mapping[K, V]):
     """A read-only local copy of a map that the client keeps up to date.
 
     Get a view with `Map.view`, enter it as a context manager or call `open`, and then read it like a
-    dictionary. Reading raises `RuntimeError` before the view is opened, and `Closed` after it is closed.
+    dictionary. Reading raises `RuntimeError` before the view is opened. Once the view can no longer be
+    updated, for example because it or its client was closed or the map was deleted, every read fails.
 
     Reads don't contact the cluster, so they keep working during an outage, but the data may be out of date.
     Use `is_stale` to find out whether the view has lost contact with the cluster.
 
-    A view applies changes one entry at a time, so you may see only some of a transaction's writes.
+    A view applies all of a transaction's writes together. It can change between two reads, so use `copy` to
+    read several entries from the same moment.
     """
 
     def __init__(self, link: Link, path: str, prefix: str | None, keys: Codec[K], values: Codec[V]) -> None:
-        super().__init__(link, lambda transport: MapFeed(transport, path, {"prefix": prefix}, is_view=True))
+        super().__init__(link, lambda transport: ViewFeed(transport, path, prefix))
+        self._path = path
         self._keys = keys
         self._values = values
 
@@ -191,7 +210,8 @@ class View(Subscription, Mapping[K, V]):
     def copy(self) -> dict[K, V]:
         """Returns the view's current entries as a new dictionary, which later changes don't affect."""
         return {
-            self._keys.decode(it.key): self._values.decode(it.value) for it in self._entries().copy().values()
+            decoded(self._keys, it.key, self._path, name): decoded(self._values, it.value, self._path, name)
+            for name, it in self._entries().items()
         }
 
     def items(self) -> ItemsView[K, V]:
@@ -203,19 +223,28 @@ class View(Subscription, Mapping[K, V]):
         return self.copy().values()
 
     def __getitem__(self, key: K) -> V:
-        entry = self._entries().get(dumps(self._keys.encode(key)))
+        name, feed = dumps(self._keys.encode(key)), self._live()
+        with feed.lock:
+            entry = feed.shown.get(name)
         if entry is None:
             raise KeyError(key)
-        return self._values.decode(entry.value)
+        return decoded(self._values, entry.value, self._path, name)
 
     def __iter__(self) -> Iterator[K]:
-        return (self._keys.decode(entry.key) for entry in self._entries().copy().values())
+        return (decoded(self._keys, it.key, self._path, name) for name, it in self._entries().items())
 
     def __len__(self) -> int:
-        return len(self._entries())
+        feed = self._live()
+        with feed.lock:
+            return len(feed.shown)
 
     def _entries(self) -> dict[str, Entry]:
+        feed = self._live()
+        with feed.lock:
+            return feed.shown.copy()
+
+    def _live(self) -> ViewFeed:
         feed = self._opened()
-        assert isinstance(feed, MapFeed)
+        assert isinstance(feed, ViewFeed)
         feed.check()
-        return feed.entries
+        return feed

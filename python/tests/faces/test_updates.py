@@ -1,0 +1,74 @@
+"""`update` and transactions keep what they didn't touch, and other writes replace everything."""
+
+import math
+from dataclasses import dataclass, replace
+from typing import Any
+
+import pytest
+
+from atomix_client import QueueSettings
+from atomix_client.aio import Client
+
+
+@dataclass
+class User:
+    logins: int
+
+
+NEWER = {"logins": 1, "blocked": True}
+
+
+async def test_unknown_fields_survive_only_a_read_modify_write(atomix: Client, path: str) -> None:
+    stored, users = atomix.map(path), atomix.map(path, User)
+    versions = {
+        key: await stored.put(key, NEWER) for key in ("update", "read", "put", "if", "blind", "removed")
+    }
+    await users.update("update", lambda old: replace(old or User(0), logins=2))
+    await users.put("put", User(2))
+    await users.replace_if("if", User(2), version=versions["if"])
+    await atomix.value(f"{path}/v").set(NEWER)
+    async with atomix.transaction() as txn:
+        value = atomix.value(f"{path}/v", User).within(txn)
+        assert (
+            await value.get() == await users.within(txn).get("read") == await users.within(txn).get("removed")
+        )
+        value.set(User(2))
+        users.within(txn).remove("removed")
+        for key in ("read", "blind", "removed"):
+            users.within(txn).put(key, User(2))
+    assert await atomix.value(f"{path}/v").get() == NEWER | {"logins": 2}
+    assert {key: "blocked" in it async for key, it in stored.items() if it["logins"] == 2} == {
+        key: key in ("update", "read") for key in versions
+    }
+
+
+async def test_an_update_that_returns_nothing_erases_nothing(atomix: Client, path: str) -> None:
+    await atomix.map(path).put("ada", ["tea"])
+    kinds: list[Any] = [None, list[str], list[str] | None]
+    untyped, typed, optional = (atomix.map(path, kind) for kind in kinds)
+    for carts, key in ((untyped, "ada"), (typed, "ada"), (typed, "bob")):
+        with pytest.raises(TypeError, match="returned None"):
+            await carts.update(key, lambda _: None)
+    for carts in (untyped, optional):
+        assert await carts.update("bob", lambda _: None) is None
+    assert [pair async for pair in untyped.items()] == [("ada", ["tea"])]
+    await optional.update("ada", lambda _: None)
+    assert [pair async for pair in untyped.items()] == [("ada", None)]
+
+
+async def test_a_limit_of_zero_is_rejected(atomix: Client, path: str) -> None:
+    table, jobs = atomix.map(path, int), atomix.task_queue(f"{path}/jobs", int)
+    await table.put("a", 1)
+    for call in (
+        lambda: table.put("a", 2, ttl=0),
+        lambda: table.update("a", lambda _: 2, ttl=0),
+        lambda: table.renew("a", 0),
+        lambda: jobs.configure(QueueSettings(time_limit=0)),
+        lambda: jobs.configure(QueueSettings(patience=0)),
+    ):
+        with pytest.raises(ValueError, match="more than zero"):
+            await call()
+    with pytest.raises(ValueError, match="more than zero"):
+        table.within(atomix.transaction()).put("a", 2, ttl=0)
+    assert (await table.get("a"), await table.ttl("a")) == (1, math.inf)
+    await table.put("a", 2, ttl=1e-12)

@@ -1,0 +1,89 @@
+"""Watches start when they are created, and views show only states that the map really had."""
+
+from functools import partial
+
+import pytest
+
+from atomix_client import Closed, Lagged, NotDone
+from atomix_client.aio import Client
+from tests.support.relay import Relay
+from tests.support.servers import WAIT, Dev, cli
+from tests.support.tasks import sleep, together, until
+
+
+async def test_a_watch_has_the_events_before_its_first_read(atomix: Client, path: str) -> None:
+    topic, table = atomix.topic(f"{path}/t", int), atomix.map(path, int)
+    messages, changes, one = await topic.subscribe(), await table.watch(), await table.watch_key("a")
+    await topic.publish(1)
+    await table.put("a", 2)
+    assert [await messages.next(WAIT), (await changes.next(WAIT)).value, (await one.next(WAIT)).value] == [
+        1,
+        2,
+        2,
+    ]
+    unopened = table.watch(current_first=True)
+    async for change in unopened:
+        assert change.value == 2
+        break
+    await until(lambda: unopened.is_stale)
+
+
+async def test_a_loop_can_continue_after_a_gap(atomix: Client, relay: Relay, path: str) -> None:
+    async with Client(relay.url) as far:
+        messages = far.topic(path, int).subscribe()
+
+        async def read() -> None:
+            with pytest.raises(Lagged):
+                async for _ in messages:
+                    pytest.fail("nothing was published")
+
+        async def interrupt() -> None:
+            await until(lambda: not messages.is_stale)
+            relay.cut()
+            relay.heal()
+
+        await together(read, interrupt)
+        await atomix.topic(path, int).publish(1)
+        assert await messages.next(WAIT) == 1
+
+
+async def test_a_view_answers_during_an_outage_but_not_after_its_end(
+    atomix: Client, dev: Dev, relay: Relay, path: str
+) -> None:
+    await atomix.map(path, int).put("a", 1)
+    async with Client(relay.url) as far:
+        waiting = await far.map(path, int).view().open()
+        relay.cut()
+        await until(lambda: waiting.is_stale)
+        assert waiting == {"a": 1}
+    deleted = await atomix.map(path, int).view().open()
+    cli(f"delete {path} --force --cluster {dev.address}")
+    await until(lambda: deleted.is_stale)
+    for view, error in ((waiting, Closed), (deleted, NotDone)):
+        for read in (view.copy, view.__len__, view.__iter__, partial(view.get, "a")):
+            with pytest.raises(error):
+                read()
+
+
+@pytest.mark.parametrize("size", [300, 1100])
+async def test_a_view_shows_whole_transactions(atomix: Client, path: str, size: int) -> None:
+    routes = atomix.map(path, int, key=int)
+
+    async def replace(*generations: int) -> None:
+        for generation in generations:
+            async with atomix.transaction() as txn:
+                routes.within(txn).clear()
+                for key in range(size):
+                    routes.within(txn).put(key, generation)
+
+    async def read() -> None:
+        async with routes.view() as view:
+            seen = None
+            while seen != {4}:
+                table = view.copy()
+                seen = set(table.values())
+                assert len(table) == size and len(seen) == 1
+                await sleep(0.01)
+
+    await replace(0)
+    await together(lambda: replace(1, 2, 3, 4), read)
