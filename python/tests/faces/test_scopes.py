@@ -105,6 +105,14 @@ async def test_a_fence_goes_only_where_it_can_be_checked(
         ]
 
 
+async def test_a_full_transaction_fits_in_a_block(atomix: Client, path: str) -> None:
+    number = atomix.number(f"{path}/n")
+    async with atomix.lock(path), atomix.transaction() as txn:
+        for _ in range(4096):
+            number.within(txn).add()
+    assert await number.get() == 4096
+
+
 async def test_retries_stop_when_the_lock_is_lost(relay: Relay, path: str) -> None:
     async with Client(relay.url, timeout=WAIT) as far:
         jobs = far.task_queue(f"{path}/jobs", int)

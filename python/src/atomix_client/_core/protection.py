@@ -9,7 +9,6 @@ from .request import Request
 from .scopes import Scope, current
 
 FENCE = "Atomix-Fence"
-_FENCEABLE = ("maps/", "values/", "numbers/", "transactions")
 
 
 class GrantScope(Scope):
@@ -48,7 +47,7 @@ class Protection:
         self._is_retry = False
         self.fence: GrantScope | None = None
         """The block whose fencing token we added. A request can carry only one."""
-        if request.route.startswith(_FENCEABLE) and FENCE not in request.headers:
+        if request.takes_fence and FENCE not in request.headers:
             guards = (it for it in self._scopes if it.holding.grant.get("fence"))
             self.fence = next((it for it in guards if it.link.is_same_cluster(link)), None)
         if self.fence:

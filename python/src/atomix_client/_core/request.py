@@ -150,6 +150,7 @@ class Request:
         self.address: Address | None = None
         """The address that the latest attempt connected to, if it got that far."""
         self.parse: Callable[[Reply], Any] = lambda _: None
+        self.takes_fence = route.startswith(("maps/", "values/", "numbers/", "transactions"))
         self.is_fenced = False
         """Whether the body requires that a guard is held."""
         self.check: Callable[[], None] = lambda: None

@@ -22,6 +22,7 @@ from ._handle import Handle, nothing, read, write
 
 Part = dict[str, Any]
 
+_MAX_PARTS = 4096
 _HELD = {"lock": "lock held", "leadership": "election held", "task": "tasks held"}
 
 
@@ -106,6 +107,8 @@ class Transaction:
         if not self._effects:
             return self._conclude(read(self._link, request))
         request.is_fenced = any(condition["op"] in _HELD.values() for condition in conditions)
+        # A fence counts as a part, and completing a task as two. A full transaction must still commit.
+        request.takes_fence = len(conditions) + len(self._effects) + len(self._attempts) < _MAX_PARTS
         fresh = [it._holding for it in self._attempts if not it._holding.is_completing]
         for holding in fresh:
             holding.is_completing = True
