@@ -150,6 +150,8 @@ KEPT: list[tuple[Any, Any, Callable[[Any], Any], Any]] = [
     (None, RUST, lambda old: old | {"e": 1}, RUST | {"e": 1}),
     (Line, line(1) | RUST, lambda _: Line(5), line(5) | RUST),
     (dict[int, int], {"$map": [[7, 1]]}, lambda old: old | {8: 2}, {"$map": [[7, 1], [8, 2]]}),
+    (dict[str, Line], {"x": A, "y": B}, lambda old: {"x": old["y"], "z": old["x"]}, {"x": B, "z": A}),
+    (list[list[Line]], [[A, B]], lambda old: [[old[0].pop()], [old[0].pop()]], [[B], [A]]),
 ]
 DROPPED: list[tuple[Any, Any, Callable[[Any], Any], Any]] = [
     (None, A, lambda old: {"cents": 1}, line(1)),
@@ -167,12 +169,20 @@ DROPPED: list[tuple[Any, Any, Callable[[Any], Any], Any]] = [
         ["2026-01-01T00:00:00+00:00"],
     ),
     (None, {"limit": {"$f64": "inf"}}, lambda _: {"limit": None}, {"limit": None}),
+    (dict[str, Line], {"x": A}, lambda old: {"x": Line(9), "y": old["x"]}, {"x": line(9), "y": A}),
+    (Order, {"finest": A}, lambda old: old, {"finest": A}),
+    (Doubled, line(1), in_place(lambda old: setattr(old, "cents", 5)), line(5)),
+    (Doubled, line(1), in_place(lambda old: setattr(old, "twice", 5)), line(1) | {"twice": 5}),
 ]
 
 
 @pytest.mark.parametrize(("kind", "stored", "change", "expected"), KEPT + DROPPED)
 def test_an_update_writes(kind: Any, stored: Any, change: Callable[[Any], Any], expected: Any) -> None:
     assert updated(kind, stored, change) == expected
+
+
+def test_a_random_default_is_stored_beside_unknown_fields() -> None:
+    assert updated(Traced, A, lambda old: old).keys() == {"cents", "note", "trace"}
 
 
 def test_tags_are_used_only_if_needed_and_never_confused_with_data() -> None:

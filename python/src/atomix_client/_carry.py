@@ -8,10 +8,12 @@ of it that survives the round trip, and the *new* value.
 import dataclasses
 import json
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Hashable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from typing import Any, Generic
+from functools import cached_property
+from typing import Any, Generic, NamedTuple
 
+from ._annotations import reachable
 from ._codec import Codec, V, decoded
 from ._decoding import typed_dicts
 from ._encoding import name_of, plain
@@ -48,8 +50,8 @@ def _member(owner: Any, data: Any) -> Any:
 class _Node:
     """A part of an encoded value.
 
-    `source` is the application's object, which identifies a list item. `copy` is what a reader would get,
-    and its class identifies the variant of a union.
+    `source` is the application's object, which identifies the part even if it has moved. `copy` is what a
+    reader would get, and its class identifies the variant of a union.
     """
 
     def __init__(self, data: Any, source: Any, copy: Any, classes: Mapping[int, tuple[Any, type]]) -> None:
@@ -58,6 +60,7 @@ class _Node:
         self.kind = classes[id(copy)][1] if id(copy) in classes else type(copy)
         self.fields: dict[str, _Node] = {}
         self.items: list[_Node] = []
+        self.assigned = {name: getattr(source, name, None) for name in _assigned_fields(type(source))}
         if isinstance(data, dict):
             sources, copies = _member(source, data), _member(copy, data)
             self.fields = {
@@ -66,6 +69,20 @@ class _Node:
         elif isinstance(data, list):
             parts = zip(data, _member(source, data), _member(copy, data), strict=True)
             self.items = [_Node(*part, classes) for part in parts]
+
+    def containers(self) -> Iterator["_Node"]:
+        if isinstance(self.data, dict | list):
+            yield self
+            for part in (*self.fields.values(), *self.items):
+                yield from part.containers()
+
+
+class _Place(NamedTuple):
+    """A part of the value that was read."""
+
+    stored: Any
+    known: _Node
+    path: _Path
 
 
 class Original(Generic[V]):
@@ -77,13 +94,24 @@ class Original(Generic[V]):
         self._classes: dict[int, tuple[Any, type]] = {}
         self._ignored: set[_Path] | None = None
         self._known: _Node | None = None
+        self._places: dict[int, _Place] = {}
+        """Where each of the application's objects was read from, by object ID."""
+        self._present: set[int] = set()
+        """The IDs of the objects in the new value."""
+        self._omits_defaults = True
+        self.earlier: Original[Any] | None = None
+        """The previous read of the same entry, whose objects the application may write back instead."""
         self.value = self._decode(untag(stored), path, key)
         # Encode the value now, because the application may modify it in place. If the value can't be written
         # as it is, we can't tell which parts the application changes.
         with suppress(Exception):
             known = plain(codec.encode(self.value))
-            if _text(known) != _text(exact(stored)):
+            has_assigned = any(map(_assigned_fields, reachable(codec._kind, [])))
+            if has_assigned or _text(known) != _text(exact(stored)):
                 self._known = _Node(known, self.value, self.value, self._classes)
+                for place in _places(_Place(stored, self._known, ())):
+                    if place.known.source is not None:
+                        self._places[id(place.known.source)] = place
 
     def merged_with(self, value: Any, data: Any) -> Any:
         """Returns what to store for the new `value`, whose encoding is `data`."""
@@ -95,9 +123,34 @@ class Original(Generic[V]):
         except Exception:
             # The value was written through a handle with another type.
             return data
-        merged = self._merge(self._stored, self._known, _Node(new, value, copy, self._classes), ())
-        # Whatever we restored must not change what the application itself reads.
-        return merged if self._read_alike(untag(tag(merged)), new) else data
+        root = _Node(new, value, copy, self._classes)
+        present = {id(node.source) for node in root.containers() if node.source is not None}
+        read: Original[Any] | None = self
+        while read and present.isdisjoint(read._places):
+            read = read.earlier
+        return (read or self)._merged(root, present)
+
+    def _merged(self, new: _Node, present: set[int]) -> Any:
+        assert self._known
+        self._present = present
+        self._drop_derived_fields(new)
+        for omits_defaults in (True, False):
+            self._omits_defaults = omits_defaults
+            merged = self._merge(new, _Place(self._stored, self._known, ()))
+            # Whatever we restored must not change what the application itself reads.
+            if self._read_alike(untag(tag(merged)), new.data):
+                return merged
+        return new.data
+
+    def _drop_derived_fields(self, new: _Node) -> None:
+        """Leaves out `init=False` fields that weren't stored or assigned, so that readers compute them."""
+        for node in new.containers():
+            if node.assigned and (place := self._places.get(id(node.source))):
+                for name, item in place.known.assigned.items():
+                    is_stored = name in (fields_of(place.stored) or ())
+                    if not is_stored and _is_same(node.assigned[name], item):
+                        node.data.pop(name, None)
+                        node.fields.pop(name, None)
 
     def _decode(self, data: Any, path: str, key: str | None) -> V:
         token = typed_dicts.set(self._classes)
@@ -106,19 +159,25 @@ class Original(Generic[V]):
         finally:
             typed_dicts.reset(token)
 
-    def _merge(self, stored: Any, known: _Node, new: _Node, path: _Path) -> Any:
-        fields = fields_of(stored)
-        if fields is not None and isinstance(known.data, dict) and isinstance(new.data, dict):
-            if known.kind is not new.kind:
-                return new.data
-            return with_keys_of(stored, self._merge_fields(fields, known, new, path))
+    def _merge(self, new: _Node, former: _Place | None) -> Any:
+        """Merges one part. `former` is what was in its position, which counts unless that has moved."""
+        place = self._places.get(id(new.source)) if isinstance(new.data, dict | list) else None
+        if place is None and former and id(former.known.source) not in self._present:
+            place = former
+        if isinstance(new.data, dict) and not (place and _is_same_variant(place, new)):
+            return {name: self._merge(node, None) for name, node in new.fields.items()}
+        if place is None:
+            return [self._merge(item, None) for item in new.items] if new.items else new.data
+        stored, known, _ = place
+        if isinstance(new.data, dict):
+            return with_keys_of(stored, self._merge_fields(place, new))
         if isinstance(stored, list) and isinstance(known.data, list) and isinstance(new.data, list):
-            places = _aligned(stored, known)
-            items = list(new.data)
-            for index, old in _same_items(stored, places, known, new):
-                place = places[old]
-                items[index] = self._merge(stored[place], known.items[old], new.items[index], (*path, place))
-            return items
+            items = _items(place)
+            olds = {at: it for at, it in items.items() if id(it.known.source) not in self._present}
+            news = [at for at, it in enumerate(new.items) if id(it.source) not in self._places]
+            same = dict(_equal_items(olds, news, known, new))
+            return [self._merge(item, same.get(at)) for at, item in enumerate(new.items)]
+        fields = fields_of(stored)
         is_bytes = isinstance(untag(stored), bytes)
         is_converted = (fields is not None or isinstance(known.data, dict | list)) and not is_bytes
         if _text(known.data) == _text(new.data) and not is_converted:
@@ -128,22 +187,38 @@ class Original(Generic[V]):
                 return bytes(new.data)
         return new.data
 
-    def _merge_fields(self, stored: dict[str, Any], known: _Node, new: _Node, path: _Path) -> dict[str, Any]:
-        fields = dict(new.data)
-        for name, node in new.fields.items():
-            if name in stored and name in known.fields:
-                fields[name] = self._merge(stored[name], known.fields[name], node, (*path, name))
+    def _merge_fields(self, place: _Place, new: _Node) -> dict[str, Any]:
+        stored, known, formers = fields_of(place.stored) or {}, place.known, _fields(place)
+        fields = {name: self._merge(node, formers.get(name)) for name, node in new.fields.items()}
         if _may_be_another_variant(known, new):
             return fields
+        carried = {}
         for name, item in stored.items():
             if name in fields:
                 continue
-            if _is_assigned_field(new.source, name):
-                with suppress(AttributeError, TypeError):
-                    fields[name] = plain(getattr(new.source, name))
-            elif name not in known.fields and (*path, name) in self._ignored_fields():
-                fields[name] = exact(item)
-        return fields
+            if name in new.assigned:
+                with suppress(TypeError):
+                    fields[name] = plain(new.assigned[name])
+            elif name not in known.fields and (*place.path, name) in self._ignored_fields():
+                carried[name] = exact(item)
+        if carried and self._omits_defaults:
+            # A newer release may have renamed a field. Don't add its default under the former name.
+            for name in (fields.keys() & known.fields.keys()) - stored.keys():
+                if _text(known.data[name]) == _text(new.data[name]) and name not in self._random_fields:
+                    del fields[name]
+        return fields | carried
+
+    @cached_property
+    def _random_fields(self) -> set[str]:
+        """The names of the fields that differ between two reads, because their default does."""
+        assert self._known
+        again = _Node(self._read(untag(self._stored)), None, None, {})
+        return {
+            name
+            for first, second in zip(self._known.containers(), again.containers(), strict=False)
+            for name in first.fields.keys() & second.fields.keys()
+            if _text(first.data[name]) != _text(second.data[name])
+        }
 
     def _ignored_fields(self) -> set[_Path]:
         """Returns the stored fields that the type ignores.
@@ -153,7 +228,12 @@ class Original(Generic[V]):
         """
         if self._ignored is None:
             assert self._known
-            paths = list(_missing_fields(self._stored, self._known, ()))
+            paths: list[_Path] = [
+                (*path, name)
+                for stored, known, path in _places(_Place(self._stored, self._known, ()))
+                if isinstance(known.data, dict)
+                for name in (fields_of(stored) or {}).keys() - known.fields.keys()
+            ]
             if not self._are_ignored(paths):
                 by_name = defaultdict(list)
                 for path in paths:
@@ -171,13 +251,13 @@ class Original(Generic[V]):
             parent[name] = _PROBE
         return self._read_alike(probed, untag(self._stored))
 
-    def _read_alike(self, data: Any, reference: Any) -> bool:
-        def read(it: Any) -> Any:
-            return plain(self._codec.encode(self._codec.decode(plain(it))))
+    def _read(self, data: Any) -> Any:
+        return plain(self._codec.encode(self._codec.decode(plain(data))))
 
+    def _read_alike(self, data: Any, reference: Any) -> bool:
         try:
-            expected, found = read(reference), read(data)
-            return _text(found) == _text(expected) or _agrees(found, expected, read(reference))
+            expected, found = self._read(reference), self._read(data)
+            return _text(found) == _text(expected) or _agrees(found, expected, self._read(reference))
         except Exception:
             return False
 
@@ -199,22 +279,42 @@ def _may_be_another_variant(known: _Node, new: _Node) -> bool:
     return is_classless and bool(old_names - new_names and new_names - old_names)
 
 
-def _is_assigned_field(source: Any, name: str) -> bool:
-    """Returns whether `name` is a field with `init=False`, which the encoding leaves out if it can."""
-    fields = dataclasses.fields(source) if dataclasses.is_dataclass(source) else ()
-    return any(field.name == name and not field.init for field in fields)
+def _is_same_variant(place: _Place, new: _Node) -> bool:
+    is_object = fields_of(place.stored) is not None and isinstance(place.known.data, dict)
+    return is_object and place.known.kind is new.kind
 
 
-def _missing_fields(stored: Any, known: _Node, path: _Path) -> Iterator[_Path]:
-    if (fields := fields_of(stored)) is not None and isinstance(known.data, dict):
-        for name, item in fields.items():
-            if name in known.fields:
-                yield from _missing_fields(item, known.fields[name], (*path, name))
-            else:
-                yield (*path, name)
-    elif isinstance(stored, list):
-        for index, place in _aligned(stored, known).items():
-            yield from _missing_fields(stored[place], known.items[index], (*path, place))
+def _is_same(now: Any, before: Any) -> bool:
+    """Returns whether an attribute is certainly unchanged. A mutable one may have changed in place."""
+    return now is before and isinstance(now, Hashable)
+
+
+def _assigned_fields(kind: Any) -> list[str]:
+    """Returns the fields with `init=False`, which the encoding leaves out if it can."""
+    fields = dataclasses.fields(kind) if dataclasses.is_dataclass(kind) else ()
+    return [field.name for field in fields if not field.init]
+
+
+def _fields(place: _Place) -> dict[str, _Place]:
+    stored, known = fields_of(place.stored) or {}, place.known.fields
+    return {name: _Place(stored[name], known[name], (*place.path, name)) for name in known if name in stored}
+
+
+def _items(place: _Place) -> dict[int, _Place]:
+    stored, known, path = place
+    if not (isinstance(stored, list) and isinstance(known.data, list)):
+        return {}
+    return {
+        at: _Place(stored[old], known.items[at], (*path, old)) for at, old in _aligned(stored, known).items()
+    }
+
+
+def _places(place: _Place) -> Iterator[_Place]:
+    """Yields an object or list, and all those that it contains."""
+    if isinstance(place.known.data, dict | list):
+        yield place
+        for part in (*_fields(place).values(), *_items(place).values()):
+            yield from _places(part)
 
 
 def _aligned(stored: list[Any], known: _Node) -> dict[int, int]:
@@ -239,28 +339,17 @@ def _aligned(stored: list[Any], known: _Node) -> dict[int, int]:
     return {index: places[key] for index, key in enumerate(new) if repeats[key] == 1}
 
 
-def _same_items(
-    stored: list[Any], places: dict[int, int], known: _Node, new: _Node
-) -> Iterator[tuple[int, int]]:
-    """Yields the index of each new item that is certainly one of the known items, and that item's index."""
-    by_identity = {
-        id(item.source): index
-        for index, item in enumerate(known.items)
-        if index in places and item.source is not None and isinstance(item.data, dict | list)
-    }
-    found = {
-        at: by_identity[id(it.source)] for at, it in enumerate(new.items) if id(it.source) in by_identity
-    }
-    yield from found.items()
-    is_unchanged = _text(known.data) == _text(new.data) and all(at == old for at, old in found.items())
-    taken = set(found.values())
-    equals: dict[str, tuple[list[int], list[int]]] = defaultdict(lambda: ([], []))
-    for index in sorted(places.keys() - taken):
-        equals[_text(known.data[index])][0].append(index)
-    for index, item in enumerate(new.data):
-        if index not in found:
-            equals[_text(item)][1].append(index)
-    for olds, news in equals.values():
-        are_alike = len({json.dumps(stored[places[old]], sort_keys=True) for old in olds}) == 1
-        if (is_unchanged and olds == news) or (are_alike and len(news) <= len(olds)):
-            yield from zip(news, olds, strict=False)
+def _equal_items(
+    olds: dict[int, _Place], news: list[int], known: _Node, new: _Node
+) -> Iterator[tuple[int, _Place]]:
+    """Pairs the index of each new item with an equal old item, unless it could also be another one."""
+    is_unchanged = list(olds) == news and _text(known.data) == _text(new.data)
+    equals: dict[str, tuple[list[_Place], list[int]]] = defaultdict(lambda: ([], []))
+    for place in olds.values():
+        equals[_text(place.known.data)][0].append(place)
+    for index in news:
+        equals[_text(new.data[index])][1].append(index)
+    for places, indexes in equals.values():
+        are_alike = len({json.dumps(place.stored, sort_keys=True) for place in places}) == 1
+        if is_unchanged or (are_alike and len(indexes) <= len(places)):
+            yield from zip(indexes, places, strict=False)

@@ -92,7 +92,13 @@ def allows_none(codec: Codec[Any]) -> bool:
 
 
 def is_untyped(codec: Codec[Any]) -> bool:
-    return codec._kind is Any
+    """Returns whether the handle has no type, or a custom codec that accepts any data."""
+    if codec._kind is not None:
+        return codec._kind is Any
+    try:
+        return all(codec.decode(codec.encode(data)) == data for data in ("", [0], {"": 0}))
+    except Exception:
+        return False
 
 
 def codec_of(kind: ValueType[V], *, is_exact: bool = True) -> Codec[V]:

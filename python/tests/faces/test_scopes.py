@@ -45,6 +45,15 @@ async def test_a_lost_block_rejects_only_its_own_writes(atomix: Client, dev: Dev
     assert (await jobs.counts()).due == 0
 
 
+async def test_releasing_a_lost_lock_does_not_end_its_block(atomix: Client, path: str) -> None:
+    with pytest.raises(Lost, match="changed nothing"):
+        async with atomix.lock(path) as guard:
+            lose(guard)
+            await guard.release()
+            await atomix.number(f"{path}/n").add()
+    assert await atomix.number(f"{path}/n").add() == 1
+
+
 async def test_a_write_that_the_application_fenced_still_raises_fenced(atomix: Client, path: str) -> None:
     with pytest.raises(Fenced) as error:
         async with atomix.lock(path) as guard:

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from atomix_client import QueueSettings
+from atomix_client import Codec, QueueSettings
 from atomix_client.aio import Client
 
 
@@ -42,11 +42,23 @@ async def test_unknown_fields_survive_only_a_read_modify_write(atomix: Client, p
     }
 
 
+async def test_a_transaction_can_write_back_an_earlier_read(atomix: Client, path: str) -> None:
+    await atomix.value(path).set([NEWER])
+    async with atomix.transaction() as txn:
+        value = atomix.value(path, list[User]).within(txn)
+        users, _ = await value.get(), await value.get()
+        assert users
+        users[0].logins = 2
+        value.set([*users])
+    assert await atomix.value(path).get() == [NEWER | {"logins": 2}]
+
+
 async def test_an_update_that_returns_nothing_erases_nothing(atomix: Client, path: str) -> None:
     await atomix.map(path).put("ada", ["tea"])
     kinds: list[Any] = [None, list[str], list[str] | None]
     untyped, typed, optional = (atomix.map(path, kind) for kind in kinds)
-    for carts, key in ((untyped, "ada"), (typed, "ada"), (typed, "bob")):
+    lenient = atomix.map(path, Codec[Any](lambda it: it, lambda it: it))
+    for carts, key in ((untyped, "ada"), (lenient, "ada"), (typed, "ada"), (typed, "bob")):
         with pytest.raises(TypeError, match="returned None"):
             await carts.update(key, lambda _: None)
     for carts in (untyped, optional):

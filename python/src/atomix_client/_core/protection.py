@@ -14,8 +14,9 @@ FENCE = "Atomix-Fence"
 class GrantScope(Scope):
     """The block of a lock, permit or leadership."""
 
-    def __init__(self, link: Link, holding: Holding, is_running: Callable[[], bool] = lambda: True) -> None:
-        super().__init__(lambda: not holding.is_ended and is_running())
+    def __init__(self, link: Link, holding: Holding, is_running: Callable[[], bool]) -> None:
+        # Releasing the grant ends the block's protection early, unless the grant was already lost.
+        super().__init__(lambda: is_running() and (not holding.is_ended or holding.loss() is not None))
         self.link = link
         self.holding = holding
 

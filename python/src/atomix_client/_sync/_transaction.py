@@ -180,6 +180,7 @@ class Transaction:
         if row is None:
             return None
         original = Original(codec, row["value"], place["path"], _key_of(place))
+        original.earlier = self._originals.get((place["path"], _key_of(place)))
         self._originals[place["path"], _key_of(place)] = original
         return original
 

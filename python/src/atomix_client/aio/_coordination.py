@@ -147,13 +147,17 @@ class Election(_WithData[V]):
         return terms
 
     async def _terms(self, data: V | None, is_running: Callable[[], bool]) -> AsyncIterator[Guard]:
+        def enter(term: Guard) -> None:
+            GrantScope(self._link, term._holding, lambda: is_running() and not term._is_block_over).enter()
+
         while True:
             term = await self.lead(data).acquire()
             try:
-                GrantScope(self._link, term._holding, is_running).enter()
+                enter(term)
                 yield term
                 await term.release()
             finally:
+                term._is_block_over = True
                 # The garbage collector may run this block in any thread, so release without waiting.
                 term._grants.abandon(term._holding)
 

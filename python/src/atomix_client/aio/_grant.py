@@ -44,6 +44,7 @@ class Grant:
         self._grants = self._connection.grants
         self._holding = holding
         self._interruption: _bridge.Interruption | None = None
+        self._is_block_over = False
         self.path = holding.slot.path
         """The path of the resource that this grant belongs to."""
 
@@ -126,7 +127,7 @@ class Grant:
             await self.release()
             raise self._lost()
         if self._holding.slot.kind in ("lock", "permits", "leadership"):
-            GrantScope(self._link, self._holding).enter()
+            GrantScope(self._link, self._holding, lambda: not self._is_block_over).enter()
         return self
 
     async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
@@ -141,6 +142,7 @@ class Grant:
             raise self._lost() from error
 
     def _disarm(self, error: BaseException | None) -> bool:
+        self._is_block_over = True
         return self._interruption is not None and self._interruption.end(error)
 
     async def _leave(self, error: BaseException | None) -> None:
