@@ -386,6 +386,11 @@ impl Links {
         self.listening = None;
     }
 
+    /// Lets connections that are closed from now on take at least this long to send their queued frames.
+    pub fn extend_linger(&mut self, linger: Duration) {
+        self.limits.linger = self.limits.linger.max(linger);
+    }
+
     /// Stops listening, and closes all connections after sending their queued frames.
     pub async fn close_all(&mut self) {
         self.listening = None;

@@ -207,8 +207,7 @@ impl Replica {
     /// # Errors
     /// If the server had already stopped on its own, returns the reason.
     pub async fn shutdown(self) -> Result<(), Error> {
-        // If the cluster doesn't respond in time, the session is left to expire.
-        let _ = timeout(CLOSE_TIMEOUT, self.atomix().close()).await;
+        self.close_client().await;
         let Replica { server, data_dir, .. } = self;
         server.shutdown().await.map_err(|error| Error::stopped(data_dir.as_deref(), error))
     }
@@ -225,9 +224,21 @@ impl Replica {
     /// Fails if the replica wasn't [started](ReplicaBuilder::start) from seeds, or if no leader removed it in
     /// time. The server is stopped even if this method fails.
     pub async fn leave(self) -> Result<(), Error> {
-        let _ = timeout(CLOSE_TIMEOUT, self.atomix().close()).await;
+        self.close_client().await;
         let Replica { server, data_dir, .. } = self;
         server.leave().await.map_err(|error| Error::stopped(data_dir.as_deref(), error))
+    }
+
+    /// Closes the replica's own client. If the cluster doesn't respond in time, the session expires.
+    async fn close_client(&self) {
+        let atomix = self.atomix();
+        let mut closing = std::pin::pin!(atomix.close());
+        let is_done = timeout(CLOSE_TIMEOUT, &mut closing).await.is_ok();
+        let has_ended = *atomix.states().borrow() == crate::ClientState::Ended;
+        if !is_done && has_ended {
+            // The session is closed, but a bus is still delivering one-way messages.
+            let _ = closing.await;
+        }
     }
 
     /// Returns the maximum time that a stopping server waits for another member to take over as a voter. The

@@ -93,6 +93,20 @@ fn a_view_fails_only_while_a_lost_guard_blocks_the_recovery() {
 }
 
 #[tokio::test]
+async fn a_task_that_waits_for_a_change_learns_that_its_guard_blocks_the_recovery() {
+    let loopback = loopback();
+    let client = loopback.recovering();
+    let view = table::<u8>(&(client.clone() as Arc<dyn Session>)).view().await.unwrap();
+    let _guard = client.guard();
+    loopback.expire(client.id());
+    tokio::task::yield_now().await;
+    assert!(!view.has_changed());
+    client.set_overdue();
+    tokio::task::yield_now().await;
+    assert!(view.has_changed() && view.len().is_err());
+}
+
+#[tokio::test]
 async fn a_view_that_has_missed_events_catches_up_although_no_task_waits() {
     let loopback = loopback();
     let slow = loopback.session();

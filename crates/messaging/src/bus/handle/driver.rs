@@ -174,6 +174,7 @@ impl Driver {
             // Free the address, which the application may want to open again.
             self.links.stop_listening();
             self.deliver_one_way().await;
+            self.links.extend_linger(self.core.time_to_send(self.begin.elapsed()));
         }
         self.core.end_all(self.begin.elapsed());
         self.process_outputs();

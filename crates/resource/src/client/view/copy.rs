@@ -235,6 +235,11 @@ impl<R: Content> LocalCopy<R> {
             feed.push_sized(changes.to_vec(), bytes);
             !feed.has_lagged()
         });
+        self.wake_waiters();
+    }
+
+    /// Wakes the tasks that are waiting for a new version.
+    pub(super) fn wake_waiters(&self) {
         self.status.send_modify(|status| status.version += 1);
     }
 }

@@ -178,6 +178,9 @@ impl<R: Content> View<R> {
     /// As with tokio's `watch` channel, this method returns immediately if the view changed since the
     /// previous call. It is cancel safe: if you drop the future, no change is marked as seen.
     ///
+    /// It also counts as a change when a lost guard has blocked the client's recovery for a second, because
+    /// reads of the view then fail.
+    ///
     /// # Errors
     /// Returns [`StreamEnd::Ended`] if the view has [ended](View::end) and this clone has seen all changes.
     pub async fn changed(&self) -> Result<(), StreamEnd> {

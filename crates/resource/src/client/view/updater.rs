@@ -98,6 +98,7 @@ impl<R: Content> Updater<R> {
 
     /// Retries loading the contents until the copy is in sync or the view has ended.
     async fn catch_up(&self, takes_lock: bool) {
+        self.report_blocked_recovery().await;
         let mut backoff = Backoff::default();
         while self.handle.recovered().await {
             let read_lock = if takes_lock { Some(self.read_lock.lock().await) } else { None };
@@ -108,6 +109,16 @@ impl<R: Content> Updater<R> {
             backoff.pause(&**self.handle.session()).await;
         }
         self.copy().end(CLIENT_ENDED);
+    }
+
+    /// Waits for the next session, and reports a change if a lost guard delays it for too long. The task that
+    /// waits for a change may be the one that holds the guard, and its next read then fails.
+    async fn report_blocked_recovery(&self) {
+        let Some(client) = self.handle.session().client() else { return };
+        if client.recovered(|| client.is_overdue() || !client.state().is_final()).await && client.is_overdue()
+        {
+            self.copy().wake_waiters();
+        }
     }
 
     /// Tries once to load the contents. Returns `true` if the copy is in sync or the view has ended.

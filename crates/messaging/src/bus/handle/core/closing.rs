@@ -78,6 +78,14 @@ impl Core {
         self.requests.values().rev().map(until).find(|until| *until > now)
     }
 
+    /// Returns how much longer the connections should keep sending, because the other clients may not have
+    /// read all one-way requests yet.
+    pub fn time_to_send(&self, now: Duration) -> Duration {
+        let is_remote = |request: &Request| !matches!(request.stage, RequestStage::Sent { link: None, .. });
+        let closing = self.closing.as_ref().filter(|_| self.requests.values().any(is_remote));
+        closing.map_or(Duration::ZERO, |closing| closing.until.saturating_sub(now))
+    }
+
     /// Finishes all outstanding requests because the bus is closing. Any responses and one-way requests that
     /// are still waiting are sent first.
     pub fn end_all(&mut self, now: Duration) {
