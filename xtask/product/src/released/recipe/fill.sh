@@ -238,7 +238,7 @@ odd_tokens() (
 absent_caller() {
     local lock=locks/holder/over-http$at/lock grant
     http POST sessions --fail | field session >"$OWN_DATA/absent.session"
-    grant=$(in_session $HALF PUT $lock --fail | field grant)
+    grant=$(in_session $HALF PUT $lock | field grant)
     in_session absent PUT "$lock?wait_ms=200" | grep '"status":409'
     in_session $HALF DELETE "$lock?grant=$grant" --fail; in_session $HALF PUT $lock --fail
     in_session absent DELETE sessions/current --fail; rm "$OWN_DATA/absent.session"
