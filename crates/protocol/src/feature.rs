@@ -171,12 +171,11 @@ features! {
     Skips: "(0.2.0 skips)", V0_2_0, Registry;
     /// A custom command that returns an error is rolled back.
     Rollback: "(0.2.0 rollback)", V0_2_0, Registry;
-    /// A write can keep the deadline of the entry that it replaces.
-    KeptDeadlines: "(0.2.0 kept deadlines)", V0_2_0, Registry;
     /// A request for a lock, permits or leadership that a gateway's caller already holds is only a retry if it
     /// has the same idempotency key.
     AlreadyHeld: "(0.2.0 already held)", V0_2_0, Registry;
-    /// A task's last attempt waits with a backoff, and users can cancel running tasks and run delayed ones.
+    /// A task's last attempt waits with a backoff, and never for a worker that is stopping. A rerun keeps the
+    /// earlier due time and the higher priority.
     TaskControl: "(0.2.0 task control)", V0_2_0, Registry;
     /// Shards are assigned by rules that bound piles, starvation and the damage of a crash loop.
     ShardBounds: "(0.2.0 shard bounds)", V0_2_0, Registry;

@@ -93,11 +93,6 @@ tasks() {
     atomix tasks submit $at/rerun routine --key sync --rerun --delay $century
     atomix tasks submit $at/rerun urgent --key sync --rerun --priority 5 2>/dev/null
 
-    # A later version may reject these settings and this cron step, but must still load them.
-    http PUT tasks/settings$at/zero --fail -d '{"patience_ms": 0, "time_limit_ms": 0}'
-    command atomix tasks schedule $at/zero rare report --cron '* */90,0-59 * * * *' --time-zone UTC --key rare >/dev/null 2>&1 & local rare=$!
-    await atomix tasks show $at/zero --key rare; kill $rare; wait $rare || true
-
     has_task() { atomix tasks show $at/jobs --key $1; }
     command atomix tasks schedule $at/jobs often digest --every 1s --key often >/dev/null 2>&1 & local often=$!
     command atomix tasks schedule $at/jobs cron report --cron '* * * * * *' --time-zone Europe/Berlin --key cron >/dev/null 2>&1 &

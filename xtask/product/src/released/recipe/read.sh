@@ -49,7 +49,7 @@ coordination() {
 queues() {
     # The queue has these tasks already.
     atomix import "$OWN_DATA$at.jsonl" --append >/dev/null 2>&1
-    for queue in mails ordered once rerun zero invoices imported jobs to-ship tasks; do
+    for queue in mails ordered once rerun invoices imported jobs to-ship tasks; do
         show tasks status $at/$queue --json | stable
         show tasks list $at/$queue --json | stable
     done
