@@ -39,11 +39,13 @@ pub trait Operation: Serialize + DeserializeOwned {
     /// resource type.
     const NUMBER: u16;
     /// The type of the response. If the resource can reject the operation, this type should be a `Result`.
-    /// The servers roll back a command of a custom resource that returns `Err`.
     type Reply: Serialize + DeserializeOwned;
 
-    /// Returns whether a response is the `Err` of a `Result`.
-    #[doc(hidden)]
+    /// Returns whether a response rejects the command. The servers roll back a rejected command of a custom
+    /// resource.
+    ///
+    /// [`operations!`](crate::operations) makes this return `true` for the `Err` of a `Result`. If you
+    /// implement the trait by hand, you should do the same.
     fn is_refusal(_reply: &Self::Reply) -> bool {
         false
     }
