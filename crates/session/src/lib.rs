@@ -23,7 +23,7 @@ mod server;
 
 pub use client::completion::Completion;
 pub use client::core;
-pub use client::locals::Locals;
+pub use client::locals::{ClosingDelay, Locals};
 #[doc(hidden)]
 pub use client::marks;
 pub use client::outcome::{NotDone, Outcome, SessionError};

@@ -4,6 +4,7 @@ use std::any::{Any, TypeId};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::Duration;
 
 use tokio::sync::watch;
 
@@ -21,8 +22,24 @@ struct LocalTable {
     values: BTreeMap<(Arc<str>, TypeId), Weak<dyn Any + Send + Sync>>,
     /// The number of entries that remained after the last sweep. The next sweep runs when this has doubled.
     swept: usize,
-    /// Has one receiver for each task that closing the client must wait for.
-    unfinished: watch::Sender<()>,
+    /// Has one receiver for each task that closing the client must wait for. The value is the longest time
+    /// that one of those tasks has asked for.
+    unfinished: watch::Sender<Duration>,
+}
+
+/// Makes closing the client wait until this value is dropped.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct ClosingDelay {
+    time: watch::Sender<Duration>,
+    _unfinished: watch::Receiver<Duration>,
+}
+
+impl ClosingDelay {
+    /// Asks the client to wait at least this long after its session has closed.
+    pub fn ask_for(&self, time: Duration) {
+        self.time.send_modify(|longest| *longest = time.max(*longest));
+    }
 }
 
 impl Locals {
@@ -62,11 +79,19 @@ impl Locals {
     /// Makes closing the client wait until the returned value is dropped.
     ///
     /// This is for a task that has work to finish outside the cluster, such as delivering a bus's messages.
-    /// The session closes first, and the task must then finish within a limited time.
+    /// The session closes first, and the task must then say how much time it needs.
     #[doc(hidden)]
     #[must_use]
-    pub fn delay_closing(&self) -> impl Send + use<> {
-        self.unfinished().subscribe()
+    pub fn delay_closing(&self) -> ClosingDelay {
+        let time = self.unfinished();
+        ClosingDelay { _unfinished: time.subscribe(), time }
+    }
+
+    /// Returns the longest time that was passed to [`ClosingDelay::ask_for`].
+    #[doc(hidden)]
+    #[must_use]
+    pub fn closing_time(&self) -> Duration {
+        *self.unfinished().borrow()
     }
 
     /// Waits until all values from [`Locals::delay_closing`] have been dropped.
@@ -75,7 +100,7 @@ impl Locals {
         self.unfinished().closed().await;
     }
 
-    fn unfinished(&self) -> watch::Sender<()> {
+    fn unfinished(&self) -> watch::Sender<Duration> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).unfinished.clone()
     }
 }

@@ -77,9 +77,18 @@ async fn a_stuck_consumer_delays_closing_only_until_the_timeout() -> Result {
     let cluster = atomix_sim::cluster(1).await?;
     let _stuck: Consumer<(u32, String), ()> = open(&cluster, "one").await?.1.consumer("jobs").await?;
     let (client, bus) = open(&cluster, "job").await?;
-    send_backlog(&bus, 3 * SECOND);
+    send_backlog(&bus, 9 * SECOND);
     let begun = Instant::now();
     client.close().await?;
-    assert!((2 * SECOND..5 * SECOND).contains(&begun.elapsed()), "{:?}", begun.elapsed());
+    assert!((8 * SECOND..11 * SECOND).contains(&begun.elapsed()), "{:?}", begun.elapsed());
     Ok(())
+}
+
+/// A bus's task never finishes if the application no longer drives the runtime on which it opened the bus.
+#[tokio::test]
+async fn a_task_that_never_finishes_delays_closing_only_briefly() -> Result {
+    let cluster = atomix_sim::cluster(1).await?;
+    let client = cluster.client().await?;
+    let _delay = client.session().await?.locals().expect("a client has them").delay_closing();
+    Ok(timeout(6 * SECOND, client.close()).await??)
 }

@@ -100,7 +100,11 @@ impl Driver {
                 || view.end().is_some_and(|end| end.is_denied());
             // Don't keep the session open, and with it the client's locks, just to deliver messages.
             drop((session, view));
-            self.close(instructions, !is_forbidden).await;
+            self.begin_closing(instructions);
+            if let Some(delay) = &delay {
+                delay.ask_for(self.core.time_to_send(self.begin.elapsed()));
+            }
+            self.close(!is_forbidden).await;
             drop(delay);
         }
     }
@@ -159,7 +163,7 @@ impl Driver {
         }
     }
 
-    async fn close(mut self, mut instructions: mpsc::UnboundedReceiver<Instruction>, delivers: bool) {
+    fn begin_closing(&mut self, mut instructions: mpsc::UnboundedReceiver<Instruction>) {
         instructions.close();
         let now = self.begin.elapsed();
         // Process the remaining instructions, because the application may have sent a one-way request just
@@ -170,6 +174,9 @@ impl Driver {
         self.core.begin_closing(now);
         self.process_outputs();
         self.consumers.with(Inbox::end);
+    }
+
+    async fn close(mut self, delivers: bool) {
         if delivers {
             // Free the address, which the application may want to open again.
             self.links.stop_listening();
