@@ -2,12 +2,16 @@
 //!
 //! The migration keeps a view of the old map. Each call to `catch_up` compares the view with the contents
 //! that were last copied, and writes the differences to the new map.
+//!
+//! A view doesn't show TTLs, so we ask for the TTL of each entry that we copy. It doesn't show `renew` or
+//! `persist` either, so `finish` asks again for every entry.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 
-use atomix_resource::{Effect, OrdMap};
+use atomix_resource::{Effect, Lifetime, OrdMap, Ttl};
 use bytes::Bytes;
+use futures_util::future::OptionFuture;
 use imbl::ordmap::DiffItem;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -41,9 +45,12 @@ where
     ///    lock](https://docs.rs/atomix-coordination) for reading, and to acquire that lock for writing now.
     /// 3. Call [`Copying::finish`], and have all clients write to this map from then on.
     ///
-    /// Keys that exist only in this map are kept. The entries' TTLs aren't copied; each entry gets this
-    /// handle's TTL instead, if the handle has one. Values keep their [unknown
+    /// Keys that exist only in this map are kept. Values keep their [unknown
     /// fields](crate::map#unknown-fields).
+    ///
+    /// Each entry keeps its remaining TTL, unless this handle has a TTL, which it then gets instead. Reading
+    /// an entry's TTL is as expensive as a write. Only `finish` copies the effect of `renew` and `persist`,
+    /// so it reads the TTL of every entry again.
     ///
     /// If your application crashes during the migration, `old` is unchanged. You must
     /// [`clear`](DistributedMap::clear) this map before you start again, because it may contain keys that
@@ -69,10 +76,11 @@ assert_eq!(map.entries().await?, [("b".to_owned(), 2)]);
         old: &DistributedMap<K, V>,
     ) -> impl Future<Output = Result<Copying<K, V>, MapError>> + Send + use<K, V> {
         let view = old.view();
-        let old = old.backend.clone();
+        let old = old.clone();
         let new = self.clone();
         async move {
-            let mut copying = Copying { old, view: view.await?, new, copied: vec![OrdMap::new()] };
+            let (view, copied) = (view.await?, vec![OrdMap::new()]);
+            let mut copying = Copying { old, view, new, copied, expiring: BTreeSet::new() };
             copying.catch_up().await?;
             Ok(copying)
         }
@@ -85,13 +93,15 @@ assert_eq!(map.entries().await?, [("b".to_owned(), 2)]);
 /// [`finish`](Self::finish).
 #[must_use = "later changes to the old map aren't copied unless you call `catch_up` or `finish`"]
 pub struct Copying<K, V> {
-    old: MapBackend,
+    old: DistributedMap<K, V>,
     view: MapView<K, V>,
     new: DistributedMap<K, V>,
     /// Snapshots of the old map: one from the last successful `catch_up`, and one from each later call that
     /// didn't finish. An unfinished call may have copied only some keys, so `catch_up` must compare the
     /// current contents with every snapshot.
     copied: Vec<OrdMap<Bytes, Entry>>,
+    /// The keys that were ever copied with a TTL. Their copies may have expired or have an outdated TTL.
+    expiring: BTreeSet<Bytes>,
 }
 
 impl<K, V> Copying<K, V>
@@ -106,45 +116,81 @@ where
     /// Fails for the same reasons as [`DistributedMap::copy_from`]. After an error, you can call this method
     /// again to copy whatever is still missing.
     pub async fn catch_up(&mut self) -> Result<usize, MapError> {
+        self.copy(false).await
+    }
+
+    /// Copies the keys that have changed, and returns their number. If `is_last` is set, also brings the TTLs
+    /// of the other keys up to date.
+    async fn copy(&mut self, is_last: bool) -> Result<usize, MapError> {
         self.view.refresh().await?;
         let held = self.view.held();
-        let mut writes = Writes::default();
-        let mut number = 0;
         if !self.copied.last().is_some_and(|last| last.ptr_eq(&held)) {
             self.copied.push(held.clone());
         }
-        for change in self.copied.iter().flat_map(|copied| copied.diff(&held)).collect::<Vec<_>>() {
-            match self.submit(change) {
-                Ok(write) => writes.outstanding.push_back(write),
-                Err(error) => writes.failure = Some(error.with_effect(Effect::NotDone)),
+        let changed: BTreeMap<_, _> = (self.copied.iter().flat_map(|copied| copied.diff(&held)))
+            .map(|change| match change {
+                DiffItem::Add(key, entry)
+                | DiffItem::Update { new: (key, entry), .. }
+                | DiffItem::Remove(key, entry) => (key.clone(), entry.clone()),
+            })
+            .collect();
+        let copies_ttls =
+            matches!(self.old.backend, MapBackend::Table(_)) && self.new.lifetime.keep_ms.is_none();
+        let mut entries = Vec::from_iter(&changed);
+        if is_last && copies_ttls {
+            entries.extend(held.iter().filter(|(key, _)| !changed.contains_key(*key)));
+        }
+        let mut writes = Writes::default();
+        'batches: for batch in entries.chunks(MAX_OUTSTANDING) {
+            let mut ttls = Vec::new();
+            for &(key, _) in batch {
+                let is_needed = copies_ttls && held.contains_key(key);
+                ttls.push(OptionFuture::from(is_needed.then(|| self.old.time_left(Ok(key.clone())))));
             }
-            number += 1;
-            writes.wait_until(MAX_OUTSTANDING - 1).await;
-            if writes.failure.is_some() {
-                break;
+            for (&(key, entry), ttl) in batch.iter().zip(ttls) {
+                let assumed = if held.contains_key(key) { Ttl::Unlimited } else { Ttl::Absent };
+                let write = match ttl.await.unwrap_or(Ok(assumed)) {
+                    Ok(Ttl::Unlimited) if !changed.contains_key(key) && !self.expiring.contains(key) => {
+                        continue;
+                    }
+                    Ok(ttl) => self.submit(key, entry, ttl),
+                    Err(error) => Err(error),
+                };
+                match write {
+                    Ok(write) => writes.outstanding.push_back(write),
+                    Err(error) => writes.failure = Some(error.with_effect(Effect::NotDone)),
+                }
+                writes.wait_until(MAX_OUTSTANDING - 1).await;
+                if writes.failure.is_some() {
+                    break 'batches;
+                }
             }
         }
         writes.finish().await?;
-        self.copied = vec![held];
-        Ok(number)
+        self.copied = vec![held.clone()];
+        Ok(changed.len())
     }
 
-    /// Submits the write that copies one change.
-    fn submit(&self, change: DiffItem<'_, '_, Bytes, Entry>) -> Result<PendingWrite, MapError> {
-        match change {
-            DiffItem::Add(key, entry) | DiffItem::Update { new: (key, entry), .. } => {
-                let (key, value): (K, V) = read_pair(self.old.encoding(), key, entry)?;
-                let encoding = self.new.backend.encoding();
-                let stored = matches!(self.old, MapBackend::Table(_)).then_some(&entry.value);
-                let (key, value) =
-                    (encoding.new_key::<K, K>(&key)?, encoding.value_replacing(&value, stored)?);
-                Ok(self.new.submit(key, Some(value), When::Always))
+    /// Submits the write that copies one entry, or removes it if `ttl` says that the entry is gone.
+    fn submit(&mut self, key: &Bytes, entry: &Entry, ttl: Ttl) -> Result<PendingWrite, MapError> {
+        let old = &self.old.backend;
+        let lifetime = match ttl {
+            Ttl::Absent => {
+                let key: K = read_key(old.encoding(), key, entry)?;
+                return Ok(self.new.unset(&key, When::Always)?);
             }
-            DiffItem::Remove(key, entry) => {
-                let key: K = read_key(self.old.encoding(), key, entry)?;
-                Ok(self.new.unset(&key, When::Always)?)
+            Ttl::Remaining(remaining) => {
+                self.expiring.insert(key.clone());
+                Lifetime::of(remaining)
             }
-        }
+            Ttl::Unlimited if self.expiring.contains(key) => Lifetime::default(),
+            Ttl::Unlimited => self.new.lifetime,
+        };
+        let (key, value): (K, V) = read_pair(old.encoding(), key, entry)?;
+        let encoding = self.new.backend.encoding();
+        let stored = matches!(old, MapBackend::Table(_)).then_some(&entry.value);
+        let (key, value) = (encoding.new_key::<K, K>(&key)?, encoding.value_replacing(&value, stored)?);
+        Ok(self.new.submit_with(key, Some(value), When::Always, lifetime))
     }
 
     /// Copies the remaining changes and completes the migration.
@@ -156,7 +202,7 @@ where
     /// Fails for the same reasons as [`DistributedMap::copy_from`]. After an error, you must clear the new
     /// map and start the migration again.
     pub async fn finish(mut self) -> Result<(), MapError> {
-        self.catch_up().await.map(drop)
+        self.copy(true).await.map(drop)
     }
 }
 
@@ -197,7 +243,7 @@ impl Writes {
 impl<K, V> fmt::Debug for Copying<K, V> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Copying")
-            .field("from", &self.old.path())
+            .field("from", &self.old.backend.path())
             .field("to", &self.new)
             .finish_non_exhaustive()
     }

@@ -111,3 +111,36 @@ fn earlier_servers_take_heartbeats_and_refuse_the_other_calls() {
     }
     assert_eq!(ready(map.get(&0)), Ok(Some(1)));
 }
+
+#[test]
+fn a_copy_keeps_each_ttl_unless_its_handle_has_one() {
+    let loopback = loopback();
+    let session = loopback.session();
+    let open = |path| ready(DistributedMap::<u8, u8>::open(&session, path)).unwrap();
+    let seconds = |map: &DistributedMap<u8, u8>| {
+        let left =
+            |key| ready(map.ttl(&key)).unwrap().remaining().map(|left| left.as_millis().div_ceil(1_000));
+        [0, 1, 2, 3, 4].map(left)
+    };
+    let (old, new, other) = (open("/old"), open("/new"), open("/other"));
+    for key in [0, 1] {
+        ready(old.put(&key, &0)).unwrap();
+    }
+    for (key, ttl) in [(2, 9), (3, 9), (4, 1)] {
+        ready(old.put_for(&key, &0, ttl * SECOND)).unwrap();
+    }
+    let copying = ready(new.copy_from(&old)).unwrap();
+    assert_eq!(seconds(&new), [None, None, Some(9), Some(9), Some(1)]);
+
+    // A view doesn't see these changes, and the copy of the last key expires in the meantime.
+    ready(old.renew(&1, 5 * SECOND)).unwrap();
+    ready(old.persist(&3)).unwrap();
+    ready(old.renew(&4, 6 * SECOND)).unwrap();
+    loopback.advance(2 * SECOND);
+    ready(copying.finish()).unwrap();
+    assert_eq!(seconds(&new), [None, Some(3), Some(7), None, Some(4)]);
+    assert_eq!(ready(new.len()), Ok(5));
+
+    ready(ready(other.with_ttl(60 * SECOND).copy_from(&old)).unwrap().finish()).unwrap();
+    assert_eq!(seconds(&other), [Some(60); 5]);
+}
