@@ -40,6 +40,7 @@ const CASES: &[(&str, bool, Option<u64>)] = &[
     ("transaction", true, None),
     ("transaction that reads a version", true, None),
     ("transaction that writes twice", true, None),
+    ("transaction that requires the value", true, None),
     ("transaction that reads the field", false, None),
     ("transaction that only requires a version", false, None),
     ("transaction that first clears", false, None),
@@ -94,6 +95,7 @@ async fn write_map(atomix: &Atomix, case: &str) -> Outcome<(Option<NewerUser>, T
         "transaction that reads a version" => _ = within.get_versioned(&0).await?,
         "transaction that reads the field" => _ = new.within(&txn).get(&0).await?,
         "transaction that only requires a version" => _ = within.require_version(&0, version),
+        "transaction that requires the value" => _ = within.require_value(&0, &OLD),
         _ => _ = within.get(&0).await?,
     }
     match case {
@@ -125,6 +127,7 @@ async fn write_value(atomix: &Atomix, case: &str) -> Outcome<(Option<NewerUser>,
         "transaction that reads a version" => _ = within.get_versioned().await?,
         "transaction that reads the field" => _ = new.within(&txn).get().await?,
         "transaction that only requires a version" => _ = within.require_version(version),
+        "transaction that requires the value" => _ = within.require_value(&OLD),
         _ => _ = within.get().await?,
     }
     match case {

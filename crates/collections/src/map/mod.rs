@@ -125,16 +125,23 @@
 //!
 //! During a rolling deployment, a stored value can have fields that only a newer release of your application
 //! knows. `update`, `try_update`, `replace_value` and `copy_from` carry those fields over to the new value,
-//! and so does a transaction that writes a key after reading it. The same goes for an unknown variant that
-//! your type reads as its `#[serde(other)]` variant. Other writes, such as `put` and `replace_if`, store
-//! exactly the value that you pass.
+//! and so does a transaction that writes a key that it has read or checks with `require_value`. The same goes
+//! for an unknown variant that your type reads as its `#[serde(other)]` variant. Other writes, such as `put`
+//! and `replace_if`, store exactly the value that you pass.
+//!
+//! An unknown field may be a field that the newer release renamed with `#[serde(alias)]`. A struct with
+//! unknown fields therefore doesn't gain a field that wasn't stored, unless you change that field. If the
+//! older release does change a renamed field, both names are stored, and the newer release can't decode the
+//! entry until you overwrite it. To rename such a field, you should keep its stored name with
+//! `#[serde(rename)]`.
 //!
 //! An unknown field belongs to the struct that contains it. If you remove that struct or change an enum to
 //! another variant, the field is removed too.
 //!
 //! An item of a list or set has no identity other than its content, so it loses its unknown fields if you
 //! change it. It also loses them if it could be confused with an equal item, unless you only append to the
-//! list. If you change items individually, you should store them in a map by their IDs.
+//! list. If you change items individually, you should store them in a map by their IDs. Items of a set
+//! also lose their unknown fields if they differ only in fields that decoding changes, such as renamed ones.
 //!
 //! # Fencing
 //!

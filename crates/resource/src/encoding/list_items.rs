@@ -2,7 +2,7 @@
 //!
 //! The terms *stored*, *known* and *written* are explained in [`unknown_fields`](super::unknown_fields).
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::shape::hash;
 use super::tree::{Content, Node};
@@ -11,12 +11,15 @@ use super::tree::{Content, Node};
 ///
 /// That is the case if the application left the item unchanged, and it can't be confused with another item.
 /// Position alone proves nothing, because the application may have inserted, removed or sorted items.
+///
+/// `keeps_order` says whether decoding leaves the items in their stored order. It is only called if needed.
 pub(super) fn same_items<'a>(
     stored: &'a [Node<'a>],
     known: &'a [Node<'a>],
     written: &'a [Node<'a>],
+    keeps_order: impl FnOnce() -> bool,
 ) -> Vec<[&'a Node<'a>; 3]> {
-    let old = origins(stored, known).into_iter().zip(known);
+    let old = origins(stored, known, keeps_order).into_iter().zip(known);
     let is_only_appended =
         known.len() <= written.len() && known.iter().zip(written).all(|(old, new)| old.digest == new.digest);
     if is_only_appended {
@@ -44,7 +47,12 @@ pub(super) fn same_items<'a>(
 /// Returns the stored item that each known item was decoded from.
 ///
 /// A set can change the order of its items, so we match them by the scalars that decoding left unchanged.
-fn origins<'a>(stored: &'a [Node<'a>], known: &[Node<'_>]) -> Vec<Option<&'a Node<'a>>> {
+/// If those don't tell two different items apart, only their order can.
+fn origins<'a>(
+    stored: &'a [Node<'a>],
+    known: &[Node<'_>],
+    keeps_order: impl FnOnce() -> bool,
+) -> Vec<Option<&'a Node<'a>>> {
     if stored.len() != known.len() {
         return vec![None; known.len()];
     }
@@ -71,7 +79,23 @@ fn origins<'a>(stored: &'a [Node<'a>], known: &[Node<'_>]) -> Vec<Option<&'a Nod
     for item in stored {
         by_signature.entry(signature(item)).or_default().push_back(item);
     }
+    let (in_stored, in_known) = (shared_signatures(stored, &signature), shared_signatures(known, &signature));
+    if !in_stored.is_disjoint(&in_known) && !keeps_order() {
+        for ambiguous in in_stored.intersection(&in_known) {
+            by_signature.remove(ambiguous);
+        }
+    }
     known.iter().map(|item| by_signature.get_mut(&signature(item))?.pop_front()).collect()
+}
+
+/// Returns the signatures that several different items have.
+fn shared_signatures(items: &[Node<'_>], signature: &dyn Fn(&Node<'_>) -> u64) -> BTreeSet<u64> {
+    let mut first = BTreeMap::new();
+    let signed = items.iter().map(|item| (signature(item), item.digest));
+    signed
+        .filter(|&(signature, digest)| *first.entry(signature).or_insert(digest) != digest)
+        .map(|(signature, _)| signature)
+        .collect()
 }
 
 /// Calls `visit` with a hash of the keys that lead to each scalar, and with the scalar's digest.

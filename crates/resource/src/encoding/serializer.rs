@@ -9,7 +9,7 @@ use serde::ser::{self, Serialize, Serializer};
 
 use super::any::AS_WRITTEN;
 use super::error::{EncodingError, Result};
-use super::shape::{Observer, Role, Shape};
+use super::shape::{Observer, Role, Shape, write_type};
 use super::stack::{MAX_STACK_BYTES, StackBudget};
 use super::token::{DEPTH, Group, Integer, Token, Write};
 use super::value::Value;
@@ -459,6 +459,9 @@ impl<F: Write> ser::SerializeMap for Elements<'_, F> {
     }
 
     fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<()> {
+        if self.limits.has_labels {
+            write_type(self.out, type_name::<T>());
+        }
         self.tag_or_value(value, true)
     }
 

@@ -10,6 +10,23 @@ use super::token::Input;
 /// The first byte of a label. MessagePack never uses this code.
 const LABEL: u8 = 0xc1;
 
+/// The start of a label that precedes the value of a map's entry, and identifies the value's type.
+const TYPE_LABEL: [u8; 2] = [LABEL, u8::MAX];
+
+/// Labels the value that is about to be written with its type.
+pub(super) fn write_type(out: &mut Vec<u8>, type_name: &str) {
+    // Serde uses one name for the wrappers of all fields that have `serialize_with`.
+    if !type_name.contains("__SerializeWith") {
+        out.extend(TYPE_LABEL.into_iter().chain(hash(type_name).to_be_bytes()));
+    }
+}
+
+/// Reads a hash of the next value's type, if the value has such a label.
+pub(super) fn read_type(input: &mut Input<'_>) -> Option<u64> {
+    input.0 = input.0.strip_prefix(&TYPE_LABEL)?;
+    input.number(8).ok()
+}
+
 /// What the application's type says about the value that follows the label.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Shape {

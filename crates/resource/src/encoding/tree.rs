@@ -1,9 +1,9 @@
 //! An encoded value as a tree, which can be compared with other values and written again with edits.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ptr;
 
-use super::shape::{Shape, hash};
+use super::shape::{Shape, hash, read_type};
 use super::token::{DEPTH, Input, Integer, Read, Token, Write};
 use super::value::Value;
 
@@ -26,6 +26,9 @@ pub(super) enum Content<'a> {
 pub(super) struct Entry<'a> {
     /// A hash of the key. The keys `5` and `"5"` have the same name, because JSON only has the second form.
     pub(super) name: u64,
+    /// Identifies the entry's place in the application's type. It is the name, except in a struct with a
+    /// flattened field, where it is the value's type. The entries of a flattened map thus share one place.
+    pub(super) place: u64,
     pub(super) key: Node<'a>,
     pub(super) value: Node<'a>,
 }
@@ -37,6 +40,10 @@ pub(super) enum Edit<'a> {
     Add { map: &'a Node<'a>, entry: &'a Entry<'a> },
     /// Adds an entry at both the start and the end of a map.
     AddTwice { map: &'a Node<'a>, entry: &'a Entry<'a> },
+    /// Removes an entry from a map.
+    Remove { map: &'a Node<'a>, entry: &'a Entry<'a> },
+    /// Reverses the order of a list's items.
+    Reverse { list: &'a Node<'a> },
     /// Writes `new` in place of `old`.
     Replace { old: &'a Node<'a>, new: &'a Node<'a> },
 }
@@ -76,6 +83,8 @@ impl<'a> Node<'a> {
         for edit in edits {
             let (Edit::Add { map: node, .. }
             | Edit::AddTwice { map: node, .. }
+            | Edit::Remove { map: node, .. }
+            | Edit::Reverse { list: node }
             | Edit::Replace { old: node, .. }) = edit;
             by_node.entry(node.address()).or_default().push(edit);
         }
@@ -84,15 +93,18 @@ impl<'a> Node<'a> {
         out
     }
 
-    fn address(&self) -> usize {
+    pub(super) fn address(&self) -> usize {
         ptr::from_ref(self).addr()
     }
 
     fn write(&self, edits: &BTreeMap<usize, Vec<Edit<'_>>>, out: &mut Vec<u8>) {
         let (mut first, mut last) = (Vec::new(), Vec::new());
+        let (mut removed, mut is_reversed) = (BTreeSet::new(), false);
         for edit in edits.get(&self.address()).into_iter().flatten() {
             match *edit {
                 Edit::Replace { new, .. } => return new.write(edits, out),
+                Edit::Remove { entry, .. } => _ = removed.insert(entry.name),
+                Edit::Reverse { .. } => is_reversed = true,
                 Edit::Add { entry, .. } => last.push(entry),
                 Edit::AddTwice { entry, .. } => {
                     first.push(entry);
@@ -104,11 +116,16 @@ impl<'a> Node<'a> {
             Content::Scalar(bytes) => out.extend_from_slice(bytes),
             Content::List(items) => {
                 Value::begin(out, false, Some(items.len()));
-                items.iter().for_each(|item| item.write(edits, out));
+                if is_reversed {
+                    items.iter().rev().for_each(|item| item.write(edits, out));
+                } else {
+                    items.iter().for_each(|item| item.write(edits, out));
+                }
             }
             Content::Map(entries) => {
-                Value::begin(out, true, Some(first.len() + entries.len() + last.len()));
-                for entry in first.into_iter().chain(entries).chain(last) {
+                let kept = entries.iter().filter(|entry| !removed.contains(&entry.name));
+                Value::begin(out, true, Some(first.len() + kept.clone().count() + last.len()));
+                for entry in first.into_iter().chain(kept).chain(last) {
                     entry.key.write(edits, out);
                     entry.value.write(edits, out);
                 }
@@ -131,6 +148,7 @@ impl<'a> Entry<'a> {
             Some(Token::Bool(flag)) => hash(flag.to_string()),
             _ => key.digest,
         };
-        Some(Entry { name, key, value: Node::read(input, depth)? })
+        let place = read_type(input).unwrap_or(name);
+        Some(Entry { name, place, key, value: Node::read(input, depth)? })
     }
 }

@@ -15,9 +15,13 @@
 //! tell the two apart, we *probe*: we add the field twice and decode the result. Serde rejects a duplicate of
 //! a field that it knows, so only an unknown field makes no difference. One probe tests all candidates, and
 //! we only split them up if it fails.
+//!
+//! An unknown field may be the new name of a field that the application knows, and a newer release would
+//! reject a value that has both names. We can't probe that release's type. A struct that receives unknown
+//! fields therefore omits the fields that weren't stored and still have their defaults.
 
 use std::cell::OnceCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::LazyLock;
 
@@ -60,6 +64,17 @@ impl Original {
             .then(|| Original { stored: stored.clone(), round_trip: round_trip::<T> })
     }
 
+    /// Treats this value as one that the application wrote without reading the value that it replaces.
+    /// Returns it with the unknown fields of `stored`.
+    pub(crate) fn replacing(&self, stored: &Bytes) -> Bytes {
+        let Original { stored: written, round_trip } = self;
+        // Only decoding can give us the labels, and it must not change what the application wrote.
+        let digest = |bytes: &[u8]| Node::parse(bytes).map(|node| node.digest);
+        let labeled = || round_trip(written, true).filter(|labeled| digest(labeled) == digest(written));
+        let original = Original { stored: stored.clone(), round_trip: *round_trip };
+        original.carry(&labeled, *round_trip).map_or_else(|| written.clone(), Bytes::from)
+    }
+
     /// Returns the written value with the unknown fields, or `None` if there are none. `labeled` encodes the
     /// written value, and `round_trip` belongs to the type that it is written as.
     fn carry(&self, labeled: &dyn Fn() -> Option<Bytes>, round_trip: RoundTrip) -> Option<Vec<u8>> {
@@ -75,13 +90,20 @@ impl Original {
             known: &known,
             written: &written,
             candidates: Vec::new(),
+            defaults: Vec::new(),
             answers: BTreeMap::new(),
         };
         search.compare([&stored.root, &known.root, &written.root], 0);
-        let mut candidates = search.candidates;
-        candidates.sort_by_key(|(path, _)| *path);
-        let mut edits = Vec::new();
-        written.select_ignored(&Vec::from_iter(candidates.chunk_by(|a, b| a.0 == b.0)), &mut edits);
+        let Search { candidates, mut defaults, .. } = search;
+        let mut edits = written.ignored(candidates);
+        let extended = BTreeSet::from_iter(edits.iter().filter_map(|edit| match edit {
+            Edit::Add { map, .. } => Some(map.address()),
+            _ => None,
+        }));
+        defaults.retain(
+            |(_, edit)| matches!(edit, Edit::Remove { map, .. } if extended.contains(&map.address())),
+        );
+        edits.extend(written.ignored(defaults));
         // The application must read back exactly what it wrote, whatever its `Deserialize` does.
         (!edits.is_empty() && written.ignores(edits.iter().copied())).then(|| written.root.edited(edits))
     }
@@ -118,7 +140,7 @@ impl Encoder {
 /// parts of a collection have the same path, so the number of probes doesn't grow with its length.
 type Path = u64;
 
-/// An edit that would restore something that the written value lacks.
+/// An edit to the written value, which we make if the application's type ignores it.
 type Candidate<'a> = (Path, Edit<'a>);
 
 /// Tests whether the application's type notices edits to a value.
@@ -134,10 +156,22 @@ impl<'a> Prober<'a> {
         Some(Prober { root: Node::parse(bytes)?, round_trip, unedited: OnceCell::new() })
     }
 
+    /// Returns the digest of what the application reads from the edited value.
+    fn read(&self, edits: impl IntoIterator<Item = Edit<'a>>) -> Option<u64> {
+        Some(Node::parse(&(self.round_trip)(&self.root.edited(edits), false)?)?.digest)
+    }
+
     fn ignores(&self, edits: impl IntoIterator<Item = Edit<'a>>) -> bool {
-        let read = |bytes: Vec<u8>| Some(Node::parse(&(self.round_trip)(&bytes, false)?)?.digest);
-        let unedited = *self.unedited.get_or_init(|| read(self.root.edited([])));
-        unedited.is_some() && read(self.root.edited(edits)) == unedited
+        let unedited = *self.unedited.get_or_init(|| self.read([]));
+        unedited.is_some() && self.read(edits) == unedited
+    }
+
+    /// Returns the candidates that the type ignores.
+    fn ignored(&self, mut candidates: Vec<Candidate<'a>>) -> Vec<Edit<'a>> {
+        candidates.sort_by_key(|(path, _)| *path);
+        let mut edits = Vec::new();
+        self.select_ignored(&Vec::from_iter(candidates.chunk_by(|a, b| a.0 == b.0)), &mut edits);
+        edits
     }
 
     /// Appends the candidates that the type ignores to `edits`. Each group has the candidates of one path.
@@ -162,7 +196,10 @@ struct Search<'a> {
     stored: &'a Prober<'a>,
     known: &'a Prober<'a>,
     written: &'a Prober<'a>,
+    /// The edits that would restore something that the written value lacks.
     candidates: Vec<Candidate<'a>>,
+    /// The edits that would remove a field that wasn't stored, and that the application didn't change.
+    defaults: Vec<Candidate<'a>>,
     /// The results of earlier probes, by a hash of the question.
     answers: BTreeMap<u64, bool>,
 }
@@ -176,7 +213,8 @@ impl<'a> Search<'a> {
         let path = hash((path, known.shape.tags));
         match (known.shape.role, nodes.map(|node| &node.content)) {
             (Role::Collection, [Content::List(stored), Content::List(known), Content::List(written)]) => {
-                same_items(stored, known, written).into_iter().for_each(|item| self.compare(item, path));
+                let items = same_items(stored, known, written, || self.keeps_order(nodes[0], nodes[1], path));
+                items.into_iter().for_each(|item| self.compare(item, path));
             }
             (Role::Fixed, [Content::List(stored), Content::List(known), Content::List(written)])
                 if stored.len() == known.len() && known.len() == written.len() =>
@@ -216,7 +254,10 @@ impl<'a> Search<'a> {
             let same_name = in_stored.get(&field.name).copied();
             let alias = || missing.iter().copied().find(|old| self.is_alias(stored, old, field, path));
             if let Some(old) = same_name.or_else(alias) {
-                self.compare([&old.value, &field.value, &new.value], hash((path, field.name)));
+                self.compare([&old.value, &field.value, &new.value], hash((path, field.place)));
+            } else if field.value.digest == new.value.digest && !self.has_alias(stored, &missing, field, path)
+            {
+                self.defaults.push((hash((path, field.name)), Edit::Remove { map: written, entry: new }));
             }
         }
         for entry in missing.into_iter().filter(|entry| !in_written.contains_key(&entry.name)) {
@@ -237,6 +278,29 @@ impl<'a> Search<'a> {
         is_group(old)
             && is_group(new)
             && self.ask(hash((path, old.name, new.name)), |search| can_be_renamed(search) && is_read(search))
+    }
+
+    /// Returns whether the stored `map` has the known `field` under the name of one of its `missing` entries.
+    /// Adding the field then makes it a duplicate.
+    fn has_alias(
+        &mut self,
+        map: &'a Node<'a>,
+        missing: &[&Entry<'a>],
+        field: &'a Entry<'a>,
+        path: Path,
+    ) -> bool {
+        missing.iter().filter(|old| old.value.digest == field.value.digest).any(|old| {
+            let question = hash((path, "duplicate", old.name, field.name));
+            self.ask(question, |search| !search.stored.ignores([Edit::Add { map, entry: field }]))
+        })
+    }
+
+    /// Returns whether decoding a list keeps the order of its items, as a `Vec` does and a set doesn't.
+    fn keeps_order(&mut self, stored: &'a Node<'a>, known: &'a Node<'a>, path: Path) -> bool {
+        self.ask(hash((path, "order")), |search| {
+            let reversed = search.known.root.edited([Edit::Reverse { list: known }]);
+            search.stored.read([Edit::Reverse { list: stored }]) == Node::parse(&reversed).map(|it| it.digest)
+        })
     }
 
     /// Returns whether two structs are different variants of an untagged enum. In that case, one of them has

@@ -14,6 +14,7 @@ mod streams;
 mod table_model;
 mod ttl;
 mod turns;
+mod unknown_fields;
 mod unwritten;
 mod views;
 mod watching;

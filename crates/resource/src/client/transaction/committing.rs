@@ -159,19 +159,21 @@ impl Draft {
     /// updates the condition to expect the stored bytes and returns `true`.
     ///
     /// This can happen if another release of the application wrote the value, for example without a field
-    /// that has a default.
+    /// that has a default. It may also have unknown fields, which a write to the same key must keep.
     fn accept_equal_value(&mut self, Failure { position, cause }: &Failure) -> bool {
         let position = position.checked_sub(self.reads.seen().count());
         if let Some(DraftCondition {
             condition: Condition::Query(_, Expectation::Value(expected)),
             reencode: Some(reencode),
-            ..
+            part,
         }) = position.and_then(|position| self.conditions.get_mut(position))
             && let Cause::Reply(reply) = cause
             && let Some((stored, _)) = entry_in(reply)
             && reencode(stored).is_some_and(|stored| Some(stored) == reencode(expected))
         {
             *expected = Bytes::copy_from_slice(stored);
+            let (part, stored) = (part.clone(), expected.clone());
+            self.carry_compared(&part, &stored);
             return true;
         }
         false

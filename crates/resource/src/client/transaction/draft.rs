@@ -15,7 +15,7 @@ use super::deferred::Slot;
 use super::error::{Label, Part, Refusal, TransactionError};
 use super::nesting::Nesting;
 use super::reads::Reads;
-use super::rewrites::ReadValues;
+use super::rewrites::{Rebuild, Values};
 use super::targets::{Target, Targets};
 use crate::client::own_writes::ClosureLog;
 use crate::encoding::{Encoding, EncodingError};
@@ -52,6 +52,8 @@ pub(super) struct DraftEffect {
     pub(super) explain: Explain,
     pub(super) growth: fn(u16, &Bytes) -> Growth,
     pub(super) result: Weak<Slot>,
+    /// Set only for a write that stores a value.
+    pub(super) rebuild: Option<Rebuild>,
 }
 
 /// The writes that a transaction has added for one resource so far.
@@ -71,7 +73,8 @@ pub(super) struct Changes {
 pub(super) struct Draft {
     pub(super) targets: Targets,
     pub(super) reads: Reads,
-    pub(super) read_values: ReadValues,
+    /// Keyed by path.
+    pub(super) values: BTreeMap<Arc<str>, Values>,
     pub(super) conditions: Vec<DraftCondition>,
     /// The cluster of each required guard. These are checked when the draft is submitted, because a guard can
     /// be added before any handle reveals the transaction's own cluster.

@@ -405,6 +405,29 @@ impl<R: Resource> Scope<'_, R> {
         self.add_write(label.into(), fence, command, Some(move |reply: &[u8]| error_in(reply, &explain)))
     }
 
+    /// Lets the commit add unknown fields to the value of a write, if a condition on the same key finds any.
+    /// `command` must return the same command as before, but with the given value.
+    #[doc(hidden)]
+    pub fn rebuild_with<O: Fenceable + 'static>(
+        &self,
+        EffectId(number): EffectId,
+        fence: Option<FencingToken>,
+        command: impl Fn(Bytes) -> O + Send + Sync + 'static,
+    ) where
+        R: Apply<O> + Apply<Fenced<O>>,
+    {
+        let max = self.handle.encoder().max;
+        let mut draft = self.transaction.draft.lock();
+        if let Some(effect) = draft.effects.iter_mut().rfind(|effect| effect.part.number() == number) {
+            effect.rebuild = Some(Box::new(move |value| match (fence, command(value)) {
+                (Some(token), operation) => {
+                    CodecOf::<R>::encode_request(&[], &Fenced { token, operation }, max)
+                }
+                (None, operation) => CodecOf::<R>::encode_request(&[], &operation, max),
+            }));
+        }
+    }
+
     /// Removes a write that a later write in the same transaction replaces.
     ///
     /// If both writes were applied, watchers would see two values with the same version.
@@ -514,6 +537,7 @@ impl<R: Resource> Scope<'_, R> {
                 explain,
                 growth: growth::<R>,
                 result: Arc::downgrade(&result.slot),
+                rebuild: None,
             });
             Ok(())
         });

@@ -161,8 +161,51 @@ fn a_renamed_field_is_not_duplicated_and_keeps_what_it_contains() {
     update(&stored, |it: &mut Renamed| it.lead = TWO, expected);
     update(&json!({"Old": user(1, "e")}), |it| *it = External::B(TWO), json!({"B": user(2, "e")}));
     // An unknown field that resembles a missing one isn't its old name.
-    let expected = json!({"aide": user(0, "a"), "lead": null, "deputy": {"age": 0}});
-    update(&json!({"aide": user(0, "a")}), |_: &mut Team| (), expected);
+    let expected = json!({"aide": user(0, "a"), "deputy": TWO});
+    update(&json!({"aide": user(0, "a")}), |it: &mut Team| it.deputy = TWO, expected);
+}
+
+#[test]
+fn a_field_that_a_newer_release_renamed_is_not_duplicated() {
+    types! {
+        struct Old { n: u32, nick: Option<String>, #[serde(default)] rank: u32 }
+        struct New { n: u32, #[serde(alias = "nick")] name: Option<String> }
+    }
+    let stored = json!({"n": 1, "name": "x"});
+    let new: New = decode_value(&written(&encode_value(&stored).unwrap(), |it: &mut Old| it.n += 1)).unwrap();
+    assert_eq!((new.n, new.name.as_deref()), (2, Some("x")));
+    update(&json!([stored]), |_: &mut Vec<Old>| (), json!([stored]));
+    // A field is still written if it was changed, if it was stored, or if its struct has nothing unknown.
+    update(&stored, |it: &mut Old| it.rank = 3, json!({"n": 1, "name": "x", "rank": 3}));
+    let full = json!({"n": 1, "nick": null, "rank": 0, "due": 1});
+    update(&full, |_: &mut Old| (), full.clone());
+    update(
+        &json!([{"n": 1}, stored]),
+        |_: &mut Vec<Old>| (),
+        json!([{"n": 1, "nick": null, "rank": 0}, stored]),
+    );
+    for years in [0, 1] {
+        update(
+            &json!({"years": years, "due": 1}),
+            |_: &mut RenamedScalar| (),
+            json!({"age": years, "due": 1}),
+        );
+    }
+}
+
+#[test]
+fn the_items_of_a_set_never_get_each_others_fields() {
+    types! {
+        #[derive(PartialEq, Eq, PartialOrd, Ord, Hash)]
+        struct Item { #[serde(alias = "years")] age: u32, #[serde(default)] team: u32 }
+    }
+    let item = |name: &str, age, team| json!({name: age, "team": team, "email": format!("{age}@")});
+    let stored = json!([item("years", 2, 0), item("years", 1, 0), item("years", 3, 1)]);
+    let in_set = json!([{"age": 1, "team": 0}, {"age": 2, "team": 0}, item("age", 3, 1)]);
+    update(&stored, |_: &mut BTreeSet<Item>| (), in_set.clone());
+    update(&stored, |_: &mut HashSet<Item>| (), in_set);
+    let in_list = json!([item("age", 2, 0), item("age", 1, 0), item("age", 3, 1)]);
+    update(&stored, |_: &mut Vec<Item>| (), in_list);
 }
 
 #[test]
@@ -222,22 +265,43 @@ fn the_number_of_decodings_does_not_grow_with_the_value() {
     thread_local!(static DECODINGS: Cell<u32> = const { Cell::new(0) });
 
     #[derive(Serialize)]
-    struct Counted(BTreeMap<String, RenamedScalar>);
+    struct Counted<T>(T);
 
-    impl<'de> Deserialize<'de> for Counted {
+    impl<'de, T: Deserialize<'de>> Deserialize<'de> for Counted<T> {
         fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
             DECODINGS.set(DECODINGS.get() + 1);
             Deserialize::deserialize(deserializer).map(Counted)
         }
     }
 
-    let decodings = |length: u32, stored: Json, expected: Json| {
+    fn decodings<T: Serialize + DeserializeOwned>(length: u32, stored: &Json, expected: &Json) -> u32 {
         let all = |item: &Json| (0..length).map(|id| (id.to_string(), item.clone())).collect::<Json>();
-        update(&all(&stored), |_: &mut Counted| DECODINGS.set(0), all(&expected));
+        update(&all(stored), |_: &mut Counted<T>| DECODINGS.set(0), all(expected));
         DECODINGS.get()
-    };
+    }
+
+    fn is_constant<T: Serialize + DeserializeOwned>(stored: &Json, expected: &Json) {
+        assert_eq!(decodings::<T>(100, stored, expected), decodings::<T>(1, stored, expected), "{stored}");
+    }
+
+    types! {
+        struct Flat<T> { #[serde(flatten)] items: HashMap<String, T> }
+    }
+    type Map = BTreeMap<String, RenamedScalar>;
     // Every write is decoded once to check it. With nothing unknown, an update adds only one decoding.
-    assert_eq!(decodings(100, json!({"age": 1}), json!({"age": 1})), 2);
-    let with_alias = |length| decodings(length, json!({"years": 1, "due": 2}), json!({"age": 1, "due": 2}));
-    assert_eq!(with_alias(100), with_alias(1));
+    assert_eq!(decodings::<Map>(100, &json!({"age": 1}), &json!({"age": 1})), 2);
+    let (aliased, renamed) = (json!({"years": 1, "due": 2}), json!({"age": 1, "due": 2}));
+    is_constant::<Map>(&aliased, &renamed);
+    is_constant::<Flat<RenamedScalar>>(&aliased, &renamed);
+    is_constant::<Flat<Sparse>>(&json!({"note": null, "due": 2}), &json!({"due": 2}));
+    is_constant::<Flat<State>>(&json!("Parked"), &json!("Parked"));
+}
+
+#[test]
+fn fields_of_different_types_next_to_a_flattened_map_are_probed_separately() {
+    types! {
+        struct Mixed { a: RenamedScalar, b: User, #[serde(flatten)] rest: HashMap<String, u32> }
+    }
+    let b = json!({"age": 1, "years": 2});
+    update(&json!({"a": {"years": 1}, "b": b}), |_: &mut Mixed| (), json!({"a": {"age": 1}, "b": b}));
 }

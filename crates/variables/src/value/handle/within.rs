@@ -99,8 +99,10 @@ impl<T: Serialize + DeserializeOwned> ValueWithin<'_, T> {
 
     /// Stores `value` when the transaction commits.
     ///
-    /// If the transaction has read the value and hasn't cleared it, the value keeps any fields that `T`
-    /// doesn't have. Its TTL is replaced, as it is by [`DistributedValue::set`].
+    /// If the transaction has read the value or requires it to equal another, and hasn't cleared it, the
+    /// value keeps any fields that `T` doesn't have.
+    ///
+    /// Its TTL is replaced, as it is by [`DistributedValue::set`].
     pub fn set<Q>(&self, value: &Q) -> &Self
     where
         T: Borrow<Q>,
@@ -154,10 +156,17 @@ impl<T: Serialize + DeserializeOwned> ValueWithin<'_, T> {
         }
         let Lifetime { keep_ms, keeps_deadline } = lifetime;
         let when = When::Always;
+        let fence = self.value.fence;
         let id = if keeps_deadline {
-            self.scope.write(method, self.value.fence, SetKeeping { value: value.clone(), when, keep_ms })
+            let command = move |value| SetKeeping { value, when, keep_ms };
+            let id = self.scope.write(method, fence, command(value.clone()));
+            self.scope.rebuild_with(id, fence, move |value| command(Some(value)));
+            id
         } else {
-            self.scope.write(method, self.value.fence, Set { value: value.clone(), when, keep_ms })
+            let command = move |value| Set { value, when, keep_ms };
+            let id = self.scope.write(method, fence, command(value.clone()));
+            self.scope.rebuild_with(id, fence, move |value| command(Some(value)));
+            id
         };
         self.scope.local(|written| *written = Some(Written { id, value, lifetime }));
         self

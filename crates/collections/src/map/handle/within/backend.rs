@@ -198,10 +198,16 @@ impl<'a> Backend<'a> {
         let label = self.label(method, &key);
         let id = match (self, value) {
             (Backend::Table(scope, _), value) if keeps_deadline && when != When::Absent => {
-                scope.try_write(label, fence, table::WriteKeeping { key, value, when, keep_ms }, refused)
+                let command = move |value| table::WriteKeeping { key: key.clone(), value, when, keep_ms };
+                let id = scope.try_write(label, fence, command(value), refused);
+                scope.rebuild_with(id, fence, move |value| command(Some(value)));
+                id
             }
             (Backend::Table(scope, _), value) => {
-                scope.try_write(label, fence, Write { key, value, when, keep_ms }, refused)
+                let command = move |value| Write { key: key.clone(), value, when, keep_ms };
+                let id = scope.try_write(label, fence, command(value), refused);
+                scope.rebuild_with(id, fence, move |value| command(Some(value)));
+                id
             }
             (Backend::Legacy(_, path), _) if keep_ms.is_some() => {
                 return drop(self.fail(label, unsupported(path)));

@@ -316,8 +316,9 @@ where
 
     /// Stores `value` under `key` when the transaction commits.
     ///
-    /// If the transaction has read the entry and hasn't removed it, the entry keeps its [unknown
-    /// fields](crate::map#unknown-fields). Its TTL is replaced, as it is by [`DistributedMap::put`].
+    /// If the transaction has read the entry or requires its value, and hasn't removed it, the entry keeps
+    /// its [unknown fields](crate::map#unknown-fields). Its TTL is replaced, as it is by
+    /// [`DistributedMap::put`].
     pub fn put<Q, W>(&self, key: &Q, value: &W) -> &Self
     where
         K: Borrow<Q>,
