@@ -101,6 +101,14 @@ impl Plan {
         self.shards.div_ceil(self.sound + 1)
     }
 
+    /// Returns the number of shards that a healthy newcomer must get. Nobody gains more than two shares
+    /// (L32), and the dead names of the failing instance count as running until their sessions expire.
+    fn share_of_newcomer(&self) -> usize {
+        let session = self.timeouts[2] * 4 / 3 + self.slack();
+        let names = 2 + session.div_duration_f64(self.period()) as usize;
+        (self.shards / (self.sound + 2)).min(2 * self.shards.div_ceil(self.sound + 1 + names))
+    }
+
     fn period(&self) -> Duration {
         self.life + self.restart
     }
@@ -344,14 +352,9 @@ impl<'a> Service<'a> {
 
         let release = dice.below(2).min(plan.releases);
         self.add(release, later_timeout);
-        // A restart under a new label can overtake a waiting member, which at most doubles that member's wait
-        // (L32). A newcomer with release 0 is never overtaken, because other members already run that clean
-        // release, so it doesn't wait at all.
-        let may_be_overtaken = release != 0 && plan.releases > 1;
-        let wait = if may_be_overtaken { 2 * plan.wait() } else { plan.wait() };
         // Some of its shards may have to come from a dead process.
-        self.expect("the share of a newcomer", wait + plan.hold() + timeout, |sound| {
-            sound[plan.sound].shards() >= plan.shards / (plan.sound + 2)
+        self.expect("the share of a newcomer", plan.wait() + plan.hold() + timeout, |sound| {
+            sound[plan.sound].shards() >= plan.share_of_newcomer()
         });
     }
 

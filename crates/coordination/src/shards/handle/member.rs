@@ -67,11 +67,13 @@ impl ShardMember {
     /// - The new version initially takes just one shard from the other members, so that a canary has some
     ///   work. That shard is never taken from a member that has only one.
     /// - When a member leaves, members that run the new version are the first choice for its shards.
+    /// - A new member of the longest-running version gets its share immediately.
     ///
-    /// Rebalancing resumes when only one version is left, or two minutes after a member last joined or left.
+    /// Rebalancing resumes when only one version is left, or two minutes after a member last left or a member
+    /// of a newer version joined. No member goes without its share for longer than those two minutes.
     ///
-    /// Deployments can behave differently while an instance is in a crash loop. See the Shards page of the
-    /// guide (`docs/guide/shards.md`).
+    /// During a crash loop, a new member may first have to wait for two session timeouts. See the Shards page
+    /// of the guide (`docs/guide/shards.md`).
     pub fn release(self, release: impl Into<String>) -> Self {
         ShardMember { release: Some(release.into()), ..self }
     }

@@ -1,48 +1,49 @@
 //! Assigns shards to members evenly, while moving as few shards as possible (L21).
 
-use std::collections::BTreeMap;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BinaryHeap};
 
-use atomix_resource::{ClusterTime, Context, Feature, Index};
+use atomix_resource::{Context, Feature, Index};
 
 use super::health::Stage;
-use super::quotas::{Load, Quotas, free_one_for_canary, quotas, total};
+use super::quotas::{Load, Quotas, quotas};
 use super::{MemberId, Shards, Slot};
 use crate::shards::layout::ShardId;
 
 impl Shards {
     /// Recomputes the assignment of all shards, reviews failures, and starts any moves that result.
-    ///
-    /// `joiner` is the new member whose join caused this call, if any. Calling this again moves nothing more.
-    pub(super) fn rebalance(&mut self, cx: &mut Context<'_>, joiner: Option<MemberId>) {
+    /// Calling this again moves nothing more.
+    pub(super) fn rebalance(&mut self, cx: &mut Context<'_>) {
+        self.rebalance_for(cx, None, &[]);
+    }
+
+    /// Works like `rebalance`. `joiner` is the new member whose join caused this call, if any. The members in
+    /// `due` get their shares even during a deployment.
+    pub(super) fn rebalance_for(&mut self, cx: &mut Context<'_>, joiner: Option<MemberId>, due: &[MemberId]) {
         let is_current = cx.is_on(Feature::Evidence);
         if is_current {
             self.supervision.legacy.clear(cx);
         }
+        self.return_left_shards(cx.index());
         let mut assigned: BTreeMap<_, _> = self.members.keys().map(|member| (*member, Vec::new())).collect();
         let mut loose = Vec::new();
         for (shard, slot) in &self.slots {
             let list = slot.member.and_then(|member| assigned.get_mut(&member));
             list.unwrap_or(&mut loose).push(shard.clone());
         }
-        let newest =
-            self.newest_of_several_releases(cx.time()).filter(|_| !self.supervision.deployment.is_empty());
-        let deployed = newest.map(|(_, process)| self.label_of(process));
         let loads = self.members.iter().zip(assigned.values()).map(|((id, member), shards)| Load {
             member: *id,
             shards: shards.len(),
             is_absent: member.process.is_none(),
             is_new: joiner == Some(*id),
             rank: member.process.and_then(|process| self.terms_of(process)).map(|terms| terms.rank),
-            limit: self.supervision.legacy.limit_of(&member.name),
-            is_deployed: deployed.is_some() && self.release_of(member) == deployed,
-            is_suspect: false,
+            is_waiting: self.is_waiting(*id),
+            is_deployed: false,
+            is_due: due.contains(id),
         });
         let loads = Vec::from_iter(loads);
-        let quotas = if cx.is_on(Feature::EvenShares) {
-            self.plan(cx.time(), loads, deployed.is_some())
-        } else {
-            self.plan_before_even_shares(cx, loads, deployed.is_some())
-        };
+        let quotas =
+            if cx.is_on(Feature::ShardBounds) { self.plan(cx, loads) } else { self.legacy_quotas(cx, loads) };
 
         let mut room = BTreeMap::new();
         for (member, quota) in quotas {
@@ -66,57 +67,39 @@ impl Shards {
         self.hand_over(cx, since);
     }
 
-    /// Decides how many shards each member should have.
-    ///
-    /// No shard moves away from a running member unless the receiver ends up with at most an even share.
-    fn plan(&self, now: ClusterTime, mut loads: Vec<Load>, is_deploying: bool) -> Quotas {
-        let shards = self.slots.len();
-        let is_waiting = |load: &Load| self.newcomers().is_waiting(load.member);
-        if self.are_all_waiting() {
-            // Every running member is waiting because of a crash loop, but nobody else can serve the shards.
-            // Divide the shards among these members anyway, except for those that are reserved for an absent
-            // member.
-            let waiting = Vec::from_iter(loads.extract_if(.., |load| is_waiting(load)));
-            let mut plan = quotas(shards, loads, false);
-            plan.extend(quotas(shards - total(&plan), waiting, false));
-            return plan;
+    /// Decides how many shards each member should have. `loads` has an entry for each member, in order.
+    fn plan(&mut self, cx: &mut Context<'_>, mut loads: Vec<Load>) -> Quotas {
+        let deployed = self.deployed_release();
+        for (member, load) in self.members.values().zip(&mut loads) {
+            load.is_deployed = deployed.is_some() && !load.is_waiting && self.release_of(member) == deployed;
         }
-        loads.retain(|load| load.shards > 0 || !is_waiting(load));
-        let share = shards.div_ceil(loads.len());
+        let quotas = quotas(self.slots.len(), loads.clone(), self.newcomers().has_crash_loop(cx.time()));
+        let planned = BTreeMap::from_iter(quotas.iter().copied());
         for load in &mut loads {
-            load.is_suspect = self.newcomers().is_suspect(now, load.member);
-            if load.is_suspect && load.is_absent {
-                load.shards = load.shards.min(share);
-            }
-            // Treat a member that is waiting during a crash loop as absent, so that it keeps its shards but
-            // gets no new ones.
-            load.is_absent |= is_waiting(load);
+            load.shards = planned.get(&load.member).copied().unwrap_or_default();
         }
-        // Postpone rebalancing while a waiting member has shards, because we couldn't spread the shards
-        // evenly without taking some away from it.
-        let has_waiting = loads.iter().any(is_waiting);
-        if !has_waiting && loads.iter().any(|load| load.is_suspect && load.shards > share) {
-            // A member that may be in a crash loop is limited to an even share of the shards. That share
-            // shrinks as members join, so take away the excess and give it to the members with the fewest
-            // shards. Ignore application versions here, because preferring one could give a member more than
-            // an even share.
-            for load in &mut loads {
-                load.is_deployed = false;
-                if load.is_suspect {
-                    load.shards = load.shards.min(share);
-                }
-            }
-        }
-        if is_deploying && loads.iter().map(|load| load.shards).sum::<usize>() == shards {
-            free_one_for_canary(&mut loads);
-        }
-        quotas(shards, loads, is_deploying || has_waiting)
+        self.note_shortfalls(cx, &loads);
+        quotas
     }
 
-    /// Unassigns all of a member's shards. The caller must rebalance afterward.
-    pub(super) fn unassign(&mut self, member: MemberId) {
-        for (shard, slot) in self.slots.clone().into_iter().filter(|(_, slot)| slot.member == Some(member)) {
-            self.slots.insert(shard, Slot { member: None, ..slot });
+    /// Assigns the shards of removed members that were never established to the least loaded members that
+    /// aren't waiting. Otherwise, the names of a crash loop could pass those shards on to each other forever.
+    fn return_left_shards(&mut self, since: Index) {
+        let former = self.forget_removed_members();
+        if former.is_empty() || !self.members.keys().any(|id| self.is_waiting(*id)) {
+            return;
+        }
+        let mut loads = BTreeMap::from_iter(self.admitted().map(|(id, _)| (id, 0usize)));
+        let mut left = Vec::new();
+        for (shard, member) in self.slots.iter().filter_map(|(shard, slot)| Some((shard, slot.member?))) {
+            loads.entry(member).and_modify(|load| *load += 1);
+            left.extend(former.contains(&member).then(|| shard.clone()));
+        }
+        let mut turns = BinaryHeap::from_iter(loads.into_iter().map(|(id, load)| Reverse((load, id))));
+        for shard in left {
+            let Some(Reverse((load, member))) = turns.pop() else { return };
+            self.slots.insert(shard, Slot { member: Some(member), since });
+            turns.push(Reverse((load + 1, member)));
         }
     }
 

@@ -14,7 +14,7 @@ use atomix_resource::{Apply, Caller, ClusterTime, CommandContext, Context, Featu
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
-use super::newcomers::Newcomers;
+use super::legacy::Arrivals;
 use super::{MemberId, Shards, is_default, read_last};
 use crate::shards::layout::ShardId;
 use crate::shards::op::Fail;
@@ -48,7 +48,7 @@ pub(super) struct Health {
     pub(super) review: Deadlines<()>,
     /// Empty until `Feature::OneShare` is enabled, so that 0.1.4 can read the snapshot.
     #[serde(default, skip_serializing_if = "is_default", deserialize_with = "read_last")]
-    pub(super) newcomers: Newcomers,
+    pub(super) arrivals: Arrivals,
 }
 
 /// Tracks the recent failures of one shard.
@@ -247,9 +247,7 @@ impl Shards {
             let reports = member.process.is_some_and(|process| self.terms_of(process).is_some());
             reports && !self.supervision.health.ends.contains_key(*id) && 2 * failing(**id) <= own(**id)
         });
-        let newcomers = self.newcomers();
-        let may_crash =
-            |id| newcomers.is_waiting(id) || (newcomers.has_crash_loop(now) && newcomers.is_suspect(now, id));
+        let may_crash = |id| self.newcomers().may_crash(now, id) || self.suspects().may_crash(now, id);
         sound.filter(|(id, _)| !may_crash(**id)).map(|(id, _)| (own(*id) + borrowed(*id), *id)).collect()
     }
 

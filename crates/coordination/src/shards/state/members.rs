@@ -44,6 +44,7 @@ impl Shards {
         departure: Departure,
         has_lost_session: bool,
     ) {
+        self.adopt_legacy_members(cx);
         let mut has_changed = false;
         for process in processes {
             let terms = self.supervision.terms.get(process).cloned();
@@ -52,10 +53,14 @@ impl Shards {
                 && active == Some(*process)
             {
                 let release = terms.as_ref().and_then(|(terms, _)| terms.release.as_deref());
-                self.note_process_exit(cx, member, release, departure, has_lost_session);
-                let has_grace = departure == Departure::Restart
-                    && !self.newcomers().is_waiting(member)
-                    && !self.is_replaced(cx, member);
+                let may_return = if cx.is_on(Feature::ShardBounds) {
+                    self.note_exit(cx, member, departure, has_lost_session);
+                    !self.is_waiting(member)
+                } else {
+                    self.legacy_note_exit(cx, member, release, departure, has_lost_session);
+                    !self.is_waiting(member) && !self.is_replaced(cx, member)
+                };
+                let has_grace = departure == Departure::Restart && may_return;
                 let grace_ms = if has_grace { left.grace_ms } else { 0 };
                 if let Some((terms, since)) = terms.filter(|_| departure == Departure::Restart) {
                     if cx.is_on(Feature::Evidence) {
@@ -70,7 +75,7 @@ impl Shards {
             }
         }
         if has_changed {
-            self.rebalance(cx, None);
+            self.rebalance(cx);
         }
     }
 
@@ -91,7 +96,7 @@ impl Shards {
         let process = standbys.min_by_key(|(_, process)| process.joined).map(|(caller, _)| *caller);
         if process.is_none() && grace.is_zero() {
             self.remove_member(cx, member);
-            return self.follow_deployment(cx, member);
+            return self.note_departure(cx, member);
         }
         if let Some((_, since)) = process.and_then(|process| self.supervision.terms.get_mut(&process)) {
             *since = cx.time();
@@ -99,7 +104,7 @@ impl Shards {
         match process {
             Some(process) => {
                 self.note_return(cx, &name, process);
-                self.note_process_start(cx, member, process);
+                self.note_start(cx, member, process);
             }
             None => self.absences.set(cx, member, grace),
         }
@@ -109,7 +114,8 @@ impl Shards {
     pub(super) fn remove_member(&mut self, cx: &mut Context<'_>, member: MemberId) {
         self.absences.clear(cx, &member);
         self.members.remove(&member);
-        self.supervision.health.newcomers.forget(cx, member);
+        self.newcomers_mut().note_removal(cx, member);
+        self.supervision.health.arrivals.legacy.forget(cx, member);
     }
 
     /// Removes a process if it has left and no longer holds any shards.
@@ -141,6 +147,7 @@ impl Shards {
             return Err(ShardsRefusal::TooManyMembers);
         }
 
+        self.adopt_legacy_members(cx);
         let caller = cx.caller();
         let joined = cx.index();
         let process = Process { name: name.clone(), data, grace_ms, joined, has_left: false, grants: 0 };
@@ -155,13 +162,15 @@ impl Shards {
         }
         self.absences.clear(cx, &member);
         self.note_return(cx, &name, caller);
-        self.note_process_start(cx, member, caller);
+        self.note_start(cx, member, caller);
         self.members.insert(member, Member { name: name.clone(), process: Some(caller) });
         if known.is_none() {
             self.note_newcomer(cx, &name, caller);
-            self.follow_deployment(cx, member);
+            let due = self.note_arrival(cx, member).then_some(member);
+            self.rebalance_for(cx, Some(member), due.as_slice());
+        } else {
+            self.rebalance(cx);
         }
-        self.rebalance(cx, known.is_none().then_some(member));
         Ok(true)
     }
 }
@@ -203,6 +212,7 @@ impl Apply<Leave> for Shards {
 
 impl Apply<Remove> for Shards {
     fn apply(&mut self, cx: &mut CommandContext<'_>, Remove { name }: Remove) -> bool {
+        self.adopt_legacy_members(cx);
         self.supervision.legacy.forgive(cx, &name);
         let Some((member, _)) = self.member_named(&name) else { return false };
         let named = self.processes.iter().filter(|(_, process)| process.name == name);
@@ -212,8 +222,8 @@ impl Apply<Remove> for Shards {
             }
         }
         self.remove_member(cx, member);
-        self.follow_deployment(cx, member);
-        self.rebalance(cx, None);
+        self.note_departure(cx, member);
+        self.rebalance(cx);
         true
     }
 }

@@ -12,8 +12,8 @@
 //! | `grants` | Moves a shard by recalling it from one process and then offering it to the next |
 //! | `health` | Tests a failing shard on another member, and lends it to that member if it works there |
 //! | `newcomers` | Detects crash loops, and makes new members wait during them |
-//! | `releases` | Detects deployments, and application versions that aren't part of a crash loop |
-//! | `legacy` | Keeps the health rules of 0.1.3 and the quota rules of 0.1.5 for older log entries |
+//! | `releases` | Detects deployments, and limits how long they keep a member from its share |
+//! | `legacy` | Keeps the rules of 0.1.6 and older for the log entries of those versions |
 //! | `reports` | Responds to queries, and provides the table of owners that watchers copy |
 //!
 //! Claiming or releasing a shard normally takes logarithmic time in the number of shards. The exception is
@@ -251,11 +251,13 @@ impl Resource for Shards {
     }
 
     fn timer_fired(&mut self, cx: &mut Context<'_>, timer: TimerId) {
+        self.adopt_legacy_members(cx);
         while let Some(member) = self.absences.next_due(cx, timer) {
             self.remove_member(cx, member);
-            self.follow_deployment(cx, member);
+            self.note_departure(cx, member);
         }
-        self.end_waits(cx, timer);
+        let mut due = self.end_waits(cx, timer);
+        due.extend(std::iter::from_fn(|| self.newcomers_mut().shortfalls.next_due(cx, timer)));
         let mut is_of_hand_over = false;
         while let Some(claim) = self.supervision.hand_overs.next_due(cx, timer) {
             self.enforce_hand_over(cx, claim);
@@ -266,7 +268,7 @@ impl Resource for Shards {
         while self.supervision.health.review.next_due(cx, timer).is_some() {}
         self.review_records(cx, timer);
         if !is_of_hand_over {
-            self.rebalance(cx, None);
+            self.rebalance_for(cx, None, &due);
         }
     }
 
@@ -342,9 +344,10 @@ impl Apply<SetLayout> for Shards {
         SetLayout { layout }: SetLayout,
     ) -> Result<(), ShardsRefusal> {
         layout.check()?;
+        self.adopt_legacy_members(cx);
         self.is_layout_set = true;
         self.lay_out(layout, cx.index());
-        self.rebalance(cx, None);
+        self.rebalance(cx);
         Ok(())
     }
 }

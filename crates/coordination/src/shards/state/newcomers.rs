@@ -1,361 +1,289 @@
-//! Prevents an instance that keeps crashing from holding more than one member's share of the shards, even if
-//! it joins under a new name each time (L32).
+//! Prevents an instance that keeps crashing from holding more than one share of the shards, even if it joins
+//! under a new name each time (L32).
 //!
 //! The servers can't tell which names belong to the same instance, but they know that those names never run
 //! at the same time. We therefore detect a *crash loop* when a process exits early, and a member that joined
-//! after that exit then exits early too. An exit is *early* if we see it before `Life::young_until`.
-//! Instances that a deployment kills were running at the same time, so they don't look like a crash loop.
+//! after that exit then exits early too. Instances that a deployment kills were running at the same time, so
+//! they don't look like a crash loop.
 //!
-//! A name that joins during a crash loop is a *suspect*. Before it gets shards, a suspect waits long enough
-//! for the sessions of its possible predecessors to expire. If it is still running then, it *replaces* those
-//! predecessors, which ends their grace periods. The `releases` module decides which names can skip the wait.
+//! During a crash loop, a new name *waits* until it is *established*, two session timeouts after it joined.
+//! By then, the sessions of the instance's earlier names have expired, and we end their grace periods. The
+//! instance therefore has at most one name that isn't waiting. `quotas` decides what a waiting member gets.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use atomix_resource::parts::Deadlines;
-use atomix_resource::{Caller, ClusterTime, Context, Feature, TimerId};
+use atomix_resource::{Caller, ClusterTime, Context, Feature, Index, TimerId};
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
-use super::releases::{DEPLOYMENT_PAUSE, FailedReleases};
-use super::{MemberId, Shards, is_default, read_last};
+use super::releases::DEPLOYMENT_PAUSE;
+use super::{MemberId, Shards};
 use crate::shards::op::Departure;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Newcomers {
+    /// Has an entry for each member. The entry of a removed member remains until the next rebalancing.
     #[serde(with = "atomix_resource::ordered")]
-    lives: OrdMap<MemberId, Life>,
-    /// The members that must wait before they get shards, each with the time when its wait ends.
+    pub(super) lives: OrdMap<MemberId, Life>,
+    pub(super) early_exits: EarlyExits,
+    /// The waiting members, each with the time when it is established.
     pub(super) waits: Deadlines<MemberId>,
-    /// The recent processes that exited soon after starting and left their shards idle. This excludes
-    /// processes that handed off their shards.
-    series: Series,
-    /// Like `series`, but also includes processes that handed off their shards. A handoff leaves no shards
-    /// idle, but repeated handoffs could still keep a deployment from ever ending.
-    turnover: Series,
-    /// Empty until `Feature::EvenShares` is enabled, so that 0.1.5 can read the snapshot.
-    #[serde(default, skip_serializing_if = "is_default", deserialize_with = "read_last")]
-    pub(super) failed_releases: FailedReleases,
+    /// The members that a deployment keeps from their shares, each with the time when it gets its share
+    /// anyway.
+    pub(super) shortfalls: Deadlines<MemberId>,
 }
 
-/// Describes a member's active process, or its most recent one if the member is absent.
-#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
-struct Life {
+/// Describes a member and its active process, or its most recent process if the member is absent.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Life {
     /// The time when a process first joined under this member's name.
-    joined: ClusterTime,
+    pub(super) joined: ClusterTime,
+    pub(super) established: ClusterTime,
     /// The time when the process became active.
-    since: ClusterTime,
+    pub(super) since: ClusterTime,
     /// The process counts as having exited early if we notice its exit before this time.
-    young_until: ClusterTime,
+    pub(super) young_until: ClusterTime,
+    /// The time when we noticed the process's exit, or `None` while it is running.
+    pub(super) exited: Option<ClusterTime>,
     /// The timeout of the process's session.
-    timeout: Duration,
-    /// Whether the member may be part of a crash loop. This is set when we make the member wait for shards.
-    /// It is also set when the member's process exits early, if it started after the first exit in the
-    /// current `Series`.
-    is_suspect: bool,
+    pub(super) timeout: Duration,
+    pub(super) release: Option<String>,
+    /// The index of the join that introduced the release. All members with that release have the same value.
+    pub(super) release_since: Index,
 }
 
-/// Tracks a run of processes that each exited soon after starting. Only the most recent run is kept.
+impl Life {
+    /// Returns how long a member must run to be established. A session expires slightly more than one timeout
+    /// after its process dies, so this is two timeouts.
+    pub(super) fn settling_time(&self) -> Duration {
+        self.timeout.saturating_mul(2)
+    }
+
+    fn has_exited_early(&self) -> bool {
+        self.exited.is_some_and(|exited| exited < self.young_until)
+    }
+}
+
+/// The most recent series of early exits. Handoffs don't count, because they leave no shards idle.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
-struct Series {
+pub(super) struct EarlyExits {
     /// The estimated time when the first process of the series died.
-    first_death: ClusterTime,
-    /// The time when the series ends. A process that becomes active before then and exits early is added to
-    /// the series.
-    until: ClusterTime,
-    /// The longest session timeout of any process in the series.
-    timeout: Duration,
+    pub(super) first_death: ClusterTime,
+    /// The time when the series ends. A process that becomes active before then and exits early continues it.
+    pub(super) until: ClusterTime,
     /// Whether a member that joined after `first_death` also exited early.
-    is_crash_loop: bool,
+    pub(super) is_crash_loop: bool,
+    /// Whether one of the processes had the longest-running release.
+    pub(super) has_oldest_release: bool,
 }
 
-impl Series {
-    /// Records that a process exited early. If the process became active after the current series ended, its
-    /// exit starts a new series.
-    fn add(&mut self, now: ClusterTime, life: &Life, death: ClusterTime) {
+impl EarlyExits {
+    fn add(&mut self, now: ClusterTime, life: &Life, death: ClusterTime, has_oldest_release: bool) {
         if life.since >= self.until {
-            *self = Series { first_death: death, ..Series::default() };
+            *self = EarlyExits { first_death: death, ..EarlyExits::default() };
         }
+        // We notice a crash later than an orderly exit, so the deaths may be out of order.
+        self.first_death = self.first_death.min(death);
         self.until = self.until.max(now.plus(life.young_until.since(life.since)));
-        self.timeout = self.timeout.max(life.timeout);
         self.is_crash_loop |= life.joined > self.first_death;
-    }
-
-    fn is_looping(&self, now: ClusterTime) -> bool {
-        self.is_crash_loop && now < self.until
-    }
-
-    /// Returns how long a member that may be part of a crash loop must wait before it gets shards.
-    ///
-    /// A session expires slightly more than one timeout after its process dies, so the wait is two timeouts.
-    fn wait(&self, life: &Life) -> Duration {
-        self.timeout.max(life.timeout).saturating_mul(2)
+        self.has_oldest_release |= has_oldest_release;
     }
 }
 
 impl Newcomers {
     pub(super) fn has_crash_loop(&self, now: ClusterTime) -> bool {
-        self.series.is_looping(now)
+        self.early_exits.is_crash_loop && now < self.early_exits.until
     }
 
-    /// Returns whether new members keep exiting early, even if they hand off their shards when they do.
-    pub(super) fn keep_exiting_early(&self, now: ClusterTime) -> bool {
-        self.has_crash_loop(now) || self.turnover.is_looping(now)
+    /// Returns the `release_since` of the longest-running release.
+    fn oldest_release(&self) -> Option<Index> {
+        self.lives.values().filter(|life| life.exited.is_none()).map(|life| life.release_since).min()
     }
 
-    pub(super) fn is_waiting(&self, member: MemberId) -> bool {
+    pub(super) fn has_oldest_release(&self, member: MemberId) -> bool {
+        self.lives.get(&member).is_some_and(|life| Some(life.release_since) == self.oldest_release())
+    }
+
+    /// Returns whether an absent member appears to be a name that an instance in a crash loop left behind.
+    pub(super) fn has_crashed(&self, member: MemberId) -> bool {
+        let is_of_loop = |life: &Life| life.has_exited_early() && life.since > self.early_exits.first_death;
+        self.early_exits.is_crash_loop && self.lives.get(&member).is_some_and(is_of_loop)
+    }
+
+    /// Returns whether a member is too likely to crash to host a test move.
+    pub(super) fn may_crash(&self, now: ClusterTime, member: MemberId) -> bool {
+        let is_young = |life: &Life| life.joined > self.early_exits.first_death && now < life.young_until;
+        self.is_waiting(member) || (self.has_crash_loop(now) && self.lives.get(&member).is_some_and(is_young))
+    }
+
+    fn is_waiting(&self, member: MemberId) -> bool {
         self.waits.remaining(&member, ClusterTime::default()).is_some()
     }
 
-    /// Returns whether a member is suspected of being in a crash loop. The suspicion ends once the member's
-    /// process has run long enough that an exit would no longer count as early.
-    pub(super) fn is_suspect(&self, now: ClusterTime, member: MemberId) -> bool {
-        self.lives.get(&member).is_some_and(|life| life.is_suspect && now < life.young_until)
-    }
-
-    /// Returns whether `member` appears to be a name that an instance in a crash loop left behind. The member
-    /// must be absent.
-    pub(super) fn has_crashed(&self, member: MemberId) -> bool {
-        self.series.is_crash_loop && self.lives.get(&member).is_some_and(|life| life.is_suspect)
-    }
-
-    pub(super) fn started_after_first_exit(&self, member: MemberId) -> bool {
-        self.lives.get(&member).is_some_and(|life| life.since > self.turnover.first_death)
-    }
-
-    /// Returns whether a member's process has been running for less than the waiting period that
-    /// `Series::wait` returns.
-    fn is_recent(&self, now: ClusterTime, member: MemberId) -> bool {
-        self.lives.get(&member).is_some_and(|life| now.since(life.since) < self.series.wait(life))
-    }
-
-    pub(super) fn forget(&mut self, cx: &mut Context<'_>, member: MemberId) {
-        self.lives.remove(&member);
+    pub(super) fn note_removal(&mut self, cx: &mut Context<'_>, member: MemberId) {
         self.waits.clear(cx, &member);
-    }
-
-    /// Stops treating a member as part of the crash loop.
-    fn clear_suspicion(&mut self, cx: &mut Context<'_>, member: MemberId) {
-        self.waits.clear(cx, &member);
+        self.shortfalls.clear(cx, &member);
         if let Some(life) = self.lives.get_mut(&member) {
-            life.is_suspect = false;
+            life.exited.get_or_insert(cx.time());
         }
     }
 
-    /// Marks `member` as a possible part of a crash loop, and makes it wait before it gets shards. The wait
-    /// is measured from `since`.
-    fn hold_back(&mut self, cx: &mut Context<'_>, member: MemberId, since: ClusterTime) {
-        let Some(life) = self.lives.get_mut(&member) else { return };
-        life.is_suspect = true;
-        self.waits.set(cx, member, self.series.wait(life).saturating_sub(cx.time().since(since)));
+    /// During a crash loop, makes the running members wait that `is_new` selects, unless they are
+    /// established.
+    fn hold_back(&mut self, cx: &mut Context<'_>, is_new: impl Fn(MemberId, &Life) -> bool) {
+        let now = cx.time();
+        if !self.has_crash_loop(now) {
+            return;
+        }
+        let spared = self.oldest_release().filter(|_| !self.early_exits.has_oldest_release);
+        for (member, life) in &self.lives {
+            let may_wait = now < life.established && life.exited.is_none();
+            if may_wait && is_new(*member, life) && Some(life.release_since) != spared {
+                self.waits.set(cx, *member, life.established.since(now));
+            }
+        }
     }
 }
 
 impl Shards {
     pub(super) fn newcomers(&self) -> &Newcomers {
-        &self.supervision.health.newcomers
+        &self.supervision.health.arrivals.current
+    }
+
+    pub(super) fn newcomers_mut(&mut self) -> &mut Newcomers {
+        &mut self.supervision.health.arrivals.current
+    }
+
+    pub(super) fn is_waiting(&self, member: MemberId) -> bool {
+        self.newcomers().is_waiting(member) || self.suspects().is_waiting(member)
+    }
+
+    /// Returns the running members that aren't waiting, each with its active process.
+    pub(super) fn admitted(&self) -> impl Iterator<Item = (MemberId, Caller)> {
+        let members = self.members.iter().filter(|(id, _)| !self.is_waiting(**id));
+        members.filter_map(|(id, member)| Some((*id, member.process?)))
     }
 
     /// Records that `process` became the active process of `member`, and decides whether the member must
     /// wait.
-    pub(super) fn note_process_start(&mut self, cx: &mut Context<'_>, member: MemberId, process: Caller) {
-        if !cx.is_on(Feature::OneShare) {
-            return;
+    pub(super) fn note_start(&mut self, cx: &mut Context<'_>, member: MemberId, process: Caller) {
+        if !cx.is_on(Feature::ShardBounds) {
+            return self.legacy_note_start(cx, member, process);
         }
-        let now = cx.time();
-        let timeout = cx.timeout_of(process.session).unwrap_or_default();
-        let is_new = member == cx.index();
-        // Add the grace period only if the process joined under a new name. A process that reuses its name
-        // doesn't leave an absent member behind, so there is no grace period to wait out.
-        let first = self.processes.get(&process).filter(|_| is_new);
-        let grace = Duration::from_millis(first.map_or(0, |process| process.grace_ms));
-        // By this time, the previous process's session, its grace period and the deployment have all ended.
-        // Processes that run this long therefore can't leave a growing number of old names behind. The second
-        // `timeout` allows for the time that it takes us to notice a crash.
-        let young_until = now.plus(timeout).plus(grace).plus(DEPLOYMENT_PAUSE).plus(timeout);
-        let newcomers = &mut self.supervision.health.newcomers;
-        let former = newcomers.lives.get(&member);
-        let joined = if is_new { now } else { former.map(|life| life.joined).unwrap_or_default() };
-        let is_suspect = former.is_some_and(|life| life.is_suspect);
-        newcomers.lives.insert(member, Life { joined, since: now, young_until, timeout, is_suspect });
-        if newcomers.is_waiting(member) || (is_new && newcomers.has_crash_loop(now)) {
-            newcomers.hold_back(cx, member, now);
-        }
-        if cx.is_on(Feature::EvenShares) {
-            self.review_suspect(cx, member, process);
-        }
-    }
-
-    /// Decides whether a member whose process just started can get shards without waiting, and whether it
-    /// should still be suspected of being in a crash loop.
-    fn review_suspect(&mut self, cx: &mut Context<'_>, member: MemberId, process: Caller) {
-        let now = cx.time();
-        let is_waiting = self.newcomers().is_waiting(member);
-        let peers = Vec::from_iter(self.clean_peers(member, process));
-        if !peers.is_empty() {
-            if is_waiting {
-                self.replace_predecessors(cx, member);
-            }
-            for id in peers.into_iter().chain([member]) {
-                self.supervision.health.newcomers.clear_suspicion(cx, id);
-            }
-        } else if is_waiting && self.has_clean_release(process) && self.is_share_free(now) {
-            // Let the member skip its wait, but keep it as a suspect, because it could be the crashing
-            // instance with a new version label. The other waiting members could be earlier names of the same
-            // instance whose processes are already dead. Restart their waits so that their sessions have time
-            // to expire.
-            self.replace_predecessors(cx, member);
-            for id in Vec::from_iter(self.running().filter(|id| self.newcomers().is_waiting(*id))) {
-                self.supervision.health.newcomers.hold_back(cx, id, now);
-            }
-            self.supervision.health.newcomers.waits.clear(cx, &member);
-        } else if is_waiting {
-            // Unassign the member's shards, which its new process isn't serving yet. Otherwise, a member that
-            // keeps restarting would hold on to them forever, because each restart also restarts its wait.
-            self.unassign(member);
-        }
-    }
-
-    fn running(&self) -> impl Iterator<Item = MemberId> {
-        self.members.iter().filter(|(_, member)| member.process.is_some()).map(|(id, _)| *id)
-    }
-
-    pub(super) fn are_all_waiting(&self) -> bool {
-        self.running().all(|id| self.newcomers().is_waiting(id))
-    }
-
-    /// Returns whether a new member can have the single share of the shards that all members of a crash loop
-    /// are limited to.
-    ///
-    /// The share is taken if a running suspect isn't waiting. A waiting member also has a right to the share
-    /// if it has shards, if all running members are waiting, or if its original wait is over. The last
-    /// condition keeps a member from being overtaken forever.
-    fn is_share_free(&self, now: ClusterTime) -> bool {
-        let newcomers = self.newcomers();
-        let holders = BTreeSet::from_iter(self.slots.values().filter_map(|slot| slot.member));
-        let are_all_waiting = self.are_all_waiting();
-        let has_claim = |id| {
-            if newcomers.is_waiting(id) {
-                holders.contains(&id) || are_all_waiting || !newcomers.is_recent(now, id)
-            } else {
-                newcomers.is_suspect(now, id)
-            }
+        let Some(started) = self.processes.get(&process) else { return };
+        let (now, lives) = (cx.time(), &self.newcomers().lives);
+        let release = self.label_of(process).map(String::from);
+        let peer = lives.values().find(|life| life.release == release);
+        let mut life = Life {
+            joined: now,
+            since: now,
+            timeout: cx.timeout_of(process.session).unwrap_or_default(),
+            release_since: peer.map_or(started.joined, |peer| peer.release_since),
+            release,
+            ..Life::default()
         };
-        !self.running().any(has_claim)
-    }
-
-    /// Returns whether a member that just exited during a crash loop has already been replaced by a newer
-    /// member that didn't have to wait for shards.
-    ///
-    /// We notice a crash only when the session expires, so the successor may have joined too early to replace
-    /// the suspect.
-    pub(super) fn is_replaced(&self, cx: &Context<'_>, member: MemberId) -> bool {
-        let (now, newcomers) = (cx.time(), self.newcomers());
-        let is_successor = |id| id > member && !newcomers.is_waiting(id) && newcomers.is_recent(now, id);
-        cx.is_on(Feature::EvenShares)
-            && newcomers.has_crash_loop(now)
-            && newcomers.is_suspect(now, member)
-            && self.running().any(|id| is_successor(id) && !newcomers.is_suspect(now, id))
+        // A process that outlives its predecessor's session and grace period, and a deployment's pause, can't
+        // leave a growing number of old names behind. Noticing its own crash takes another timeout.
+        life.young_until = now.plus(life.settling_time()).plus(DEPLOYMENT_PAUSE);
+        if let Some(former) = lives.get(&member) {
+            (life.joined, life.established) = (former.joined, former.established);
+        } else {
+            life.established = now.plus(life.settling_time());
+            life.young_until = life.young_until.plus(Duration::from_millis(started.grace_ms));
+        }
+        if self.newcomers_mut().lives.insert(member, life).is_none() {
+            self.newcomers_mut().hold_back(cx, |id, _| id == member);
+        }
     }
 
     /// Records that a member's active process exited. An early exit can start or continue a crash loop.
-    pub(super) fn note_process_exit(
+    pub(super) fn note_exit(
         &mut self,
         cx: &mut Context<'_>,
         member: MemberId,
-        release: Option<&str>,
         departure: Departure,
         has_lost_session: bool,
     ) {
-        let now = cx.time();
-        let newcomers = &mut self.supervision.health.newcomers;
-        let had_crash_loop = newcomers.has_crash_loop(now);
-        let Newcomers { lives, series, turnover, failed_releases, .. } = newcomers;
-        let Some(life) = lives.get_mut(&member) else { return };
-        if now >= life.young_until {
-            life.is_suspect = false;
-            return;
-        }
-        // If the session was lost, assume that the process died one session timeout ago.
-        let silence = if has_lost_session { life.timeout } else { Duration::ZERO };
-        let death = life.since.plus(now.since(life.since).saturating_sub(silence));
-        if cx.is_on(Feature::EvenShares) {
-            if life.since >= turnover.until.max(series.until) {
-                *failed_releases = FailedReleases::default();
-            }
-            failed_releases.insert(release);
-        }
-        turnover.add(now, life, death);
-        if departure == Departure::HandOver && !has_lost_session {
-            return;
-        }
-        series.add(now, life, death);
-        life.is_suspect |= life.since > series.first_death;
-        if series.is_crash_loop && !had_crash_loop {
-            // New members can join faster than old sessions expire, so some may have joined before we
-            // detected the crash loop. Make those members wait for shards too.
-            for (id, later) in lives.clone().into_iter().filter(|(_, life)| life.joined > death) {
-                let process = self.members.get(&id).and_then(|member| member.process);
-                if process.is_some_and(|process| self.clean_peers(id, process).next().is_none()) {
-                    self.supervision.health.newcomers.hold_back(cx, id, later.since);
-                }
-            }
+        let (now, newcomers) = (cx.time(), self.newcomers_mut());
+        let has_oldest_release = newcomers.has_oldest_release(member);
+        let Some(life) = newcomers.lives.get_mut(&member) else { return };
+        life.exited = Some(now);
+        if life.has_exited_early() && (departure == Departure::Restart || has_lost_session) {
+            // If the session was lost, assume that the process died one session timeout ago.
+            let silence = if has_lost_session { life.timeout } else { Duration::ZERO };
+            let death = life.since.plus(now.since(life.since).saturating_sub(silence));
+            newcomers.early_exits.add(now, life, death, has_oldest_release);
+            // The instance may have joined under its next names before we noticed this exit.
+            newcomers.hold_back(cx, |_, other| other.joined > death);
         }
     }
 
-    /// Lets members get shards once they have finished waiting during a crash loop.
-    pub(super) fn end_waits(&mut self, cx: &mut Context<'_>, timer: TimerId) {
-        if cx.is_on(Feature::EvenShares) && self.are_all_waiting() {
-            // Redistribute the shards of the crashed members now, while all running members are still
-            // waiting. If we did it later, the first member to finish waiting would get all of those shards.
-            let now = cx.time();
-            let is_due = |id: &MemberId| self.newcomers().waits.remaining(id, now) == Some(Duration::ZERO);
-            let due = Vec::from_iter(self.running().filter(is_due));
-            for member in &due {
-                self.replace_predecessors(cx, *member);
-            }
-            if !due.is_empty() {
-                self.rebalance(cx, None);
-            }
+    /// Ends the waits of the members that are now established. Returns those that must get their shares even
+    /// during a deployment.
+    pub(super) fn end_waits(&mut self, cx: &mut Context<'_>, timer: TimerId) -> Vec<MemberId> {
+        let mut due = Vec::new();
+        if !cx.is_on(Feature::ShardBounds) {
+            self.legacy_end_waits(cx, timer);
+            return due;
         }
-        while let Some(member) = self.supervision.health.newcomers.waits.next_due(cx, timer) {
-            self.replace_predecessors(cx, member);
-            self.follow_deployment(cx, member);
+        let is_over = |id| self.newcomers().waits.remaining(id, cx.time()) == Some(Duration::ZERO);
+        if self.admitted().next().is_none() && self.members.keys().any(is_over) {
+            // Divide the shards of the crashed members now, while all running members are still waiting. If
+            // we did it later, the first member to be established would get all of those shards.
+            self.remove_crashed_members(cx);
+            self.rebalance(cx);
+        }
+        while let Some(member) = self.newcomers_mut().waits.next_due(cx, timer) {
+            self.remove_crashed_members(cx);
+            due.extend(self.note_arrival(cx, member).then_some(member));
+        }
+        due
+    }
+
+    /// Ends the grace periods of the members that exited early. They may be earlier names of the member that
+    /// is about to get a share.
+    fn remove_crashed_members(&mut self, cx: &mut Context<'_>) {
+        let crashed = self.newcomers().lives.iter().filter(|(_, life)| life.has_exited_early());
+        for member in Vec::from_iter(crashed.map(|(member, _)| *member)) {
+            self.remove_member(cx, member);
         }
     }
 
-    /// Removes the absent members that may be earlier names of the same crashing instance as `member`,
-    /// without waiting for their grace periods to expire.
-    fn replace_predecessors(&mut self, cx: &mut Context<'_>, member: MemberId) {
-        let lives = self.newcomers().lives.clone();
-        let Some(own) = lives.get(&member) else { return };
-        // Also compare the order in which the members joined. An older member can have the more recent start
-        // time, because its standby process may have been promoted after `member` joined, even though that
-        // standby was already dead.
-        let counts_names = cx.is_on(Feature::EvenShares);
-        let is_older = |id: MemberId, life: &Life| life.since <= own.since || (counts_names && id < member);
-        for (id, _) in lives.iter().filter(|(id, life)| life.is_suspect && is_older(**id, life)) {
-            if self.members.get(id).is_some_and(|member| member.process.is_none()) {
-                self.remove_member(cx, *id);
-            }
-        }
+    /// Drops the records of removed members, and returns those that left before they were established.
+    pub(super) fn forget_removed_members(&mut self) -> BTreeSet<MemberId> {
+        let removed = self.newcomers().lives.keys().filter(|member| !self.members.contains_key(*member));
+        let mut removed = BTreeSet::from_iter(removed.copied());
+        removed.retain(|member| {
+            let life = self.newcomers_mut().lives.remove(member);
+            life.is_some_and(|life| life.exited.is_some_and(|exited| exited < life.established))
+        });
+        removed
     }
 
-    /// Makes all waiting members start their waits over. A new Raft leader resets the timeout of every
+    /// Makes the members that aren't established start over. A new Raft leader resets the timeout of every
     /// session, so the sessions of dead processes take longer to expire.
     pub(super) fn leader_changed(&mut self, cx: &mut Context<'_>) {
-        let now = cx.time();
-        let newcomers = &mut self.supervision.health.newcomers;
-        for (member, life) in newcomers.lives.clone() {
-            let end = now.plus(newcomers.series.wait(&life));
-            if life.is_suspect && now < life.young_until {
-                newcomers.lives.insert(member, Life { young_until: life.young_until.max(end), ..life });
+        if !cx.is_on(Feature::ShardBounds) {
+            return self.legacy_restart_waits(cx);
+        }
+        self.adopt_legacy_members(cx);
+        let (now, newcomers) = (cx.time(), self.newcomers_mut());
+        for (member, mut life) in newcomers.lives.clone() {
+            if life.exited.is_some() || now >= life.young_until {
+                continue;
+            }
+            let end = now.plus(life.settling_time());
+            life.young_until = life.young_until.max(end);
+            if now < life.established || newcomers.is_waiting(member) {
+                life.established = end;
             }
             if newcomers.is_waiting(member) {
-                newcomers.series.until = newcomers.series.until.max(end);
-                newcomers.hold_back(cx, member, now);
+                newcomers.early_exits.until = newcomers.early_exits.until.max(end);
+                newcomers.waits.set(cx, member, life.settling_time());
             }
+            newcomers.lives.insert(member, life);
         }
     }
 }

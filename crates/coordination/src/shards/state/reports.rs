@@ -98,7 +98,7 @@ impl Shards {
         let member = self.assignee(shard)?;
         if self.members.get(&member)?.process.is_some() {
             None
-        } else if self.newcomers().has_crashed(member) {
+        } else if self.newcomers().has_crashed(member) || self.suspects().has_crashed(member) {
             Some(("new members keep ending early", None))
         } else {
             (!health.ends.contains_key(&member)).then_some(("a member is still absent", None))
@@ -135,7 +135,7 @@ impl Shards {
     }
 
     fn waiting(&self) -> impl Iterator<Item = &Member> {
-        self.members.iter().filter(|(id, _)| self.newcomers().is_waiting(**id)).map(|(_, member)| member)
+        self.members.iter().filter(|(id, _)| self.is_waiting(**id)).map(|(_, member)| member)
     }
 
     /// Returns the suspended members, each with the reason and the time when its suspension started.

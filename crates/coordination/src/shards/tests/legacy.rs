@@ -12,7 +12,7 @@ use crate::shards::op::{Fail, Join, JoinWith, Terms};
 use crate::shards::*;
 
 fn old_registry() -> Registry {
-    let later = [Feature::Evidence, Feature::OneShare, Feature::EvenShares];
+    let later = [Feature::Evidence, Feature::OneShare, Feature::EvenShares, Feature::ShardBounds];
     later.into_iter().fold(register(Registry::new()), |registry, feature| registry.as_of(feature.name(), 0))
 }
 

@@ -7,7 +7,7 @@
 //! | `handovers` | Joins, departures, restarts and layout changes |
 //! | `supervision` | Deadlines, ranks and application versions |
 //! | `health`, `legacy` | Failing members and shards, under the current rules and those of 0.1.3 |
-//! | `newcomers` | An instance that keeps crashing and returning under new names |
+//! | `newcomers` | Deployments and handoffs that must not be taken for a crash loop |
 //! | `handlers` | Failing and slow handlers, operator actions, and limits |
 //!
 //! The exhaustive search over short histories is in `state::tests`.

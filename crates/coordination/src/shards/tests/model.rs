@@ -67,7 +67,7 @@ struct Model {
     last_token: Index,
     /// The tokens of all grants so far.
     tokens: Vec<Index>,
-    /// The members that wait because of a crash loop, as the state tells. `newcomers` tests which ones must.
+    /// The members that wait because of a crash loop, as the state tells. `state::tests` checks which ones must.
     waiting: BTreeSet<String>,
 }
 
@@ -357,10 +357,10 @@ impl Model {
         });
         assert!(members.iter().map(|member| (&*member.name, member.presence)).eq(expected), "{members:?}");
         let active = members.iter().filter(|member| !self.absent.contains_key(&*member.name));
-        let active = active.filter(|member| !self.waiting.contains(&member.name));
         let counts = Vec::from_iter(active.map(|member| member.assigned));
         if let Some((least, most)) = counts.iter().min().zip(counts.iter().max()) {
-            assert!(most - least <= 1, "{members:?}");
+            // While a member waits, the bounds that `state::tests` checks take the place of an even spread.
+            assert!(most - least <= 1 || !self.waiting.is_empty(), "{members:?}");
             assert_eq!(members.iter().map(|member| member.assigned).sum::<u32>(), self.count);
         }
     }

@@ -13,9 +13,7 @@ fn l21_a_lower_rank_takes_no_shard_from_an_even_division() {
         is_absent: false,
         is_new: member == 3,
         rank: Some(member),
-        limit: None,
-        is_deployed: false,
-        is_suspect: false,
+        ..Load::default()
     };
     let mut quotas = quotas(7, vec![load(0, 1), load(1, 3), load(2, 3), load(3, 0)], false);
     quotas.sort_unstable();

@@ -9,17 +9,19 @@ use std::time::Duration;
 use atomix_resource::{Bytes, Caller, ClusterTime};
 
 use super::super::{Member, MemberId, Shards};
-use super::promises::{EARLY, Promise};
-use super::server::{Rules, SESSION_TIMEOUT, Server};
+use super::comparison::Costs;
+use super::promises::Promise;
+use super::server::{Rules, Server, Settings};
+use super::witness::Witness;
 use crate::shards::layout::rank_of;
 use crate::shards::op::{Claim, Departure, Join, JoinWith, Leave, Release, Terms};
 
 const MAX_LIVE_PROCESSES: usize = 4;
-const GRACE: Duration = Duration::from_secs(10);
 /// The time between two steps.
 const MOMENT: Duration = Duration::from_millis(100);
-/// These outlast a session, a grace period or a wait, and the pause of a deployment, in seconds.
-const PAUSES: [u64; 3] = [6, 11, 125];
+/// These outlast a session, a grace period or a wait, half the pause of a deployment, and all of it, in
+/// seconds.
+const PAUSES: [u64; 4] = [6, 11, 70, 125];
 
 /// Names and release labels are numbered in the order of their first use. Release 0 has no label.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -39,7 +41,8 @@ pub(super) struct Process {
     pub(super) release: usize,
     pub(super) join: Caller,
     last_command: Caller,
-    started: ClusterTime,
+    pub(super) started: ClusterTime,
+    pub(super) timeout: Duration,
     /// When its session expires. `None` while the process is alive.
     pub(super) expiry: Option<ClusterTime>,
 }
@@ -48,11 +51,8 @@ pub(super) struct Process {
 #[derive(Clone)]
 pub(super) struct Name {
     pub(super) release: usize,
-    pub(super) joined: ClusterTime,
     /// `None` while one of its processes is alive.
     pub(super) died: Option<ClusterTime>,
-    /// Whether its shards count toward the one share of a crash loop. See `Promise::OneShare`.
-    pub(super) is_limited: bool,
 }
 
 #[derive(Clone)]
@@ -60,37 +60,19 @@ pub(super) struct Fleet {
     pub(super) server: Server,
     pub(super) processes: Vec<Process>,
     pub(super) names: Vec<Name>,
-    /// The releases in which the servers saw a process exit.
-    pub(super) exited: BTreeSet<usize>,
-    /// When they last saw a process of each release exit within two minutes of its start.
-    pub(super) early_exits: BTreeMap<usize, ClusterTime>,
-    /// When they last saw an early exit without a handoff.
-    pub(super) last_loss: Option<ClusterTime>,
-    /// Until when they must know that there is a crash loop.
-    pub(super) looping_until: ClusterTime,
-    /// False from an upgrade until the next early exit, because 0.1.5 didn't record which releases failed.
-    pub(super) knows_releases: bool,
+    pub(super) settings: Settings,
+    pub(super) witness: Witness,
+    pub(super) costs: Costs,
     pub(super) newest_release: usize,
     /// The promises that were broken so far, each with a description.
     pub(super) broken: Vec<(Promise, String)>,
 }
 
 impl Fleet {
-    pub(super) fn new(rules: Rules) -> Self {
-        let (processes, names, exited, early_exits, last_loss, looping_until, broken) = Default::default();
-        let server = Server::new(rules);
-        Fleet {
-            server,
-            processes,
-            names,
-            exited,
-            early_exits,
-            last_loss,
-            looping_until,
-            knows_releases: true,
-            newest_release: 0,
-            broken,
-        }
+    pub(super) fn new(rules: Rules, settings: Settings) -> Self {
+        let (processes, names, witness, costs, broken) = Default::default();
+        let server = Server::new(rules, settings);
+        Fleet { server, processes, names, settings, witness, costs, newest_release: 0, broken }
     }
 
     pub(super) fn live(&self) -> impl Iterator<Item = &Process> {
@@ -129,7 +111,7 @@ impl Fleet {
         if !shards.members.is_empty() {
             steps.extend(PAUSES.map(|seconds| Step::Wait { seconds }));
         }
-        if !shards.newcomers().waits.is_empty() {
+        if shards.members.keys().any(|id| shards.is_waiting(*id)) {
             steps.push(Step::NewLeader);
         }
         steps
@@ -143,24 +125,24 @@ impl Fleet {
             Step::Exit { name, departure } => {
                 let mut process = self.stop(name);
                 let leave = Leave { process: process.join.sequence, departure };
-                self.note_exit(&process, departure);
+                if departure == Departure::Restart {
+                    self.note_loss(&process, self.server.now);
+                }
                 self.apply(|server| server.command(&mut process.last_command, &leave));
                 self.end_session(&process);
             }
             Step::Wait { seconds } => self.pass(Duration::from_secs(seconds)),
             Step::Upgrade => {
                 self.server.upgrade();
-                // The current rules don't know the releases of earlier exits, or answer for earlier faults.
-                self.early_exits.clear();
-                self.knows_releases = false;
+                self.note_upgrade();
+                // The current rules don't answer for earlier faults.
                 self.broken.clear();
             }
             Step::NewLeader => {
-                let renewed = self.server.now.plus(SESSION_TIMEOUT);
-                self.processes
-                    .iter_mut()
-                    .flat_map(|process| &mut process.expiry)
-                    .for_each(|it| *it = renewed);
+                for process in &mut self.processes {
+                    process.expiry = process.expiry.map(|_| self.server.now.plus(process.timeout));
+                }
+                self.note_leader();
                 self.apply(|server| server.change_leader());
             }
         }
@@ -173,33 +155,48 @@ impl Fleet {
             let expiry = self.processes.iter().filter_map(|process| process.expiry).min();
             let timer = self.server.next_timer();
             let Some(next) = expiry.into_iter().chain(timer).min().filter(|next| *next <= end) else { break };
-            self.server.now = self.server.now.max(next);
+            self.advance_to(next);
             if timer == Some(next) {
                 self.apply(|server| server.fire_timers());
             } else {
                 let process = self.processes.iter().find(|process| process.expiry == expiry).unwrap().clone();
-                self.note_exit(&process, Departure::Restart);
+                let death = ClusterTime(next.0 - process.timeout.as_millis() as u64);
+                self.note_loss(&process, death);
                 self.end_session(&process);
             }
         }
-        self.server.now = end;
+        self.advance_to(end);
+    }
+
+    fn advance_to(&mut self, time: ClusterTime) {
+        self.count_idle_time(time.since(self.server.now));
+        self.server.now = self.server.now.max(time);
+        self.check_shortfalls();
     }
 
     fn join(&mut self, name: usize, release: usize) {
         let now = self.server.now;
         if name == self.names.len() {
-            let is_limited = now < self.looping_until || self.server.shards().newcomers().has_crash_loop(now);
-            self.names.push(Name { release, joined: now, died: None, is_limited });
+            self.names.push(Name { release, died: None });
         }
-        self.names[name] = Name { release, died: None, ..self.names[name] };
+        self.names[name] = Name { release, died: None };
         self.newest_release = self.newest_release.max(release);
-        let mut caller = self.server.connect();
+        let mut caller = self.server.connect(self.settings);
         let join = Caller { sequence: caller.sequence.next(), ..caller };
-        self.processes.push(Process { name, release, join, last_command: join, started: now, expiry: None });
+        let timeout = self.settings.timeout;
+        self.processes.push(Process {
+            name,
+            release,
+            join,
+            last_command: join,
+            started: now,
+            timeout,
+            expiry: None,
+        });
         let name = name.to_string();
         let release = (release > 0).then(|| release.to_string());
         let terms = Terms { stop_timeout_ms: None, release, rank: rank_of("/shards", &name) };
-        let join = Join { name, data: Bytes::new(), grace_ms: GRACE.as_millis() as u64 };
+        let join = Join { name, data: Bytes::new(), grace_ms: self.settings.grace.as_millis() as u64 };
         self.apply(|server| server.command(&mut caller, &JoinWith { join, terms }));
     }
 
@@ -207,24 +204,8 @@ impl Fleet {
         let now = self.server.now;
         self.names[name].died = Some(now);
         let process = self.processes.iter_mut().find(|it| it.name == name && it.expiry.is_none()).unwrap();
-        process.expiry = Some(now.plus(SESSION_TIMEOUT));
+        process.expiry = Some(now.plus(process.timeout));
         process.clone()
-    }
-
-    fn note_exit(&mut self, process: &Process, departure: Departure) {
-        let now = self.server.now;
-        let is_active = self.server.shards().members.values().any(|it| it.process == Some(process.join));
-        self.exited.insert(process.release);
-        if is_active && now.since(process.started) < EARLY {
-            self.early_exits.insert(process.release, now);
-            self.knows_releases = true;
-            if departure == Departure::Restart {
-                let joined = self.names[process.name].joined;
-                if self.last_loss.replace(now).is_some_and(|loss| loss < joined && now.since(loss) < EARLY) {
-                    self.looping_until = now.plus(EARLY);
-                }
-            }
-        }
     }
 
     fn end_session(&mut self, process: &Process) {
@@ -237,6 +218,7 @@ impl Fleet {
         entry(&mut self.server);
         self.check_entry(&before, &self.server.shards());
         self.hand_over();
+        self.count_load();
     }
 
     /// Lets the live processes release their recalled shards, and claim the ones that are offered to them.
@@ -255,6 +237,7 @@ impl Fleet {
             {
                 let claim = Claim { process: join.sequence, shard: shard.clone() };
                 self.server.command(&mut process.last_command, &claim);
+                self.costs.count_claim(shard, process.name);
             }
         }
     }

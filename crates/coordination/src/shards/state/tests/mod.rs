@@ -2,18 +2,24 @@
 //!
 //! | Module | Contents |
 //! |---|---|
-//! | `server` | The shards resource, under the current rules or those of 0.1.5 |
+//! | `server` | The shards resource, under the current rules or older ones |
 //! | `fleet` | The simulated processes, and the steps that can come next |
-//! | `promises` | The properties that must hold |
+//! | `witness` | What the checks remember about a history, independently of the rules |
+//! | `promises` | The three bounds, and the other properties that must hold |
+//! | `timings` | Crash loops with any session timeout and restart rate |
+//! | `comparison` | The costs of random deployments under the current rules and those of 0.1.6 |
 //! | `situations` | Common histories that are too long for the search |
 //!
 //! The state remembers the exact times of recent joins and exits, so different histories almost never lead to
 //! the same state. The search therefore doesn't try to recognize states that it has already seen.
 
+mod comparison;
 mod fleet;
 mod promises;
 mod server;
 mod situations;
+mod timings;
+mod witness;
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -22,7 +28,7 @@ use test_histories::Step as Dice;
 
 use self::fleet::{Fleet, Step};
 use self::promises::Promise;
-use self::server::{Rules, encode};
+use self::server::{Rules, Settings, encode};
 use crate::shards::op::Departure;
 
 #[derive(Default)]
@@ -33,10 +39,10 @@ struct Search {
 }
 
 impl Search {
-    fn explore_from(&mut self, rules: Rules, mut opening: Vec<Step>) {
+    fn explore_from(&mut self, mut opening: Vec<Step>) {
         // An empty service offers few choices at first, so we can afford to look further.
         let depth = if opening.is_empty() { test_sizes::pick(3, 6) } else { test_sizes::pick(2, 4) };
-        self.explore(replay(rules, &opening), &mut opening, depth);
+        self.explore(replay(Rules::Current, &opening), &mut opening, depth);
     }
 
     /// Checks a state, and all states that are at most `depth` steps away from it.
@@ -81,7 +87,7 @@ impl Search {
 }
 
 fn replay(rules: Rules, history: &[Step]) -> Fleet {
-    let mut fleet = Fleet::new(rules);
+    let mut fleet = Fleet::new(rules, Settings::SMALL);
     history.iter().for_each(|step| fleet.take(*step));
     fleet
 }
@@ -108,63 +114,40 @@ fn openings() -> impl Iterator<Item = Vec<Step>> {
 #[test]
 fn l32_every_small_history_keeps_the_promises() {
     let mut search = Search::default();
-    openings().for_each(|history| search.explore_from(Rules::Current, history));
+    openings().for_each(|history| search.explore_from(history));
     search.assert_no_faults();
 }
 
 #[test]
-fn the_search_finds_the_pile_up_of_0_1_5() {
+fn the_search_finds_that_0_1_6_breaks_each_bound() {
+    let mut looping = opening(2, &[0, 0]);
+    looping.extend([Step::Wait { seconds: 11 }, Step::Join { name: 4, release: 0 }]);
     let mut search = Search::default();
-    let is_found = openings().any(|history| {
-        search.explore_from(Rules::V0_1_5, history);
-        search.faults.contains_key(&Promise::NoPileUp)
-    });
-    assert!(is_found, "{}", search.report());
-    println!("{}", search.report());
-}
-
-/// It takes more restarts to exceed a share with one shard per label than the search can afford.
-#[test]
-fn l32_a_crash_loop_with_a_new_label_at_every_restart_costs_one_share() {
-    let mut search = Search::default();
-    for seconds in [0, 2, 6, 11] {
-        let mut history = opening(2, &[1, 2]);
-        for name in 4..12 {
-            history.extend([
-                Step::Join { name, release: name },
-                Step::Crash { name },
-                Step::Wait { seconds },
-            ]);
-        }
-        search.check(&mut replay(Rules::Current, &history), &history);
+    for mut history in [looping, opening(2, &[])] {
+        search.explore(replay(Rules::V0_1_6, &history), &mut history, 2);
     }
-    search.assert_no_faults();
+    for bound in [Promise::NoPiles, Promise::NoStarvation, Promise::LimitedDamage] {
+        assert!(search.faults.contains_key(&bound), "{bound:?} holds: {}", search.report());
+    }
 }
 
-/// Takes random steps, and calls `visit` with each state and its history.
-fn wander(
-    fleet: &mut Fleet,
-    history: &mut Vec<Step>,
-    dice: &Dice,
-    steps: u64,
-    mut visit: impl FnMut(&mut Fleet, &[Step]),
-) {
+/// Takes random steps, and checks each state.
+fn wander(search: &mut Search, fleet: &mut Fleet, history: &mut Vec<Step>, dice: &Dice, steps: u64) {
     for _ in 0..steps {
         let step = dice.pick(&fleet.steps());
         fleet.take(step);
         history.push(step);
-        visit(fleet, history);
+        search.check(fleet, history);
     }
 }
 
 #[test]
 fn l32_long_histories_keep_the_promises() {
     let mut search = Search::default();
-    for seed in test_sizes::seeds(0..100) {
+    for seed in test_sizes::seeds(0..200) {
         let dice = Dice::new("Shards", seed);
-        wander(&mut Fleet::new(Rules::Current), &mut Vec::new(), &dice, 40, |fleet, history| {
-            search.check(fleet, history)
-        });
+        let mut history = dice.pick(&Vec::from_iter(openings()));
+        wander(&mut search, &mut replay(Rules::Current, &history), &mut history, &dice, 40);
     }
     search.assert_no_faults();
 }
@@ -176,31 +159,39 @@ fn l32_the_promises_hold_after_an_upgrade_from_any_state() {
     for seed in test_sizes::seeds(0..400) {
         let dice = Dice::new("Upgrade", seed);
         let mut history = dice.pick(&Vec::from_iter(openings()));
-        let mut fleet = replay(Rules::V0_1_5, &history);
-        wander(&mut fleet, &mut history, &dice, dice.below(8), |_, _| {});
+        let mut fleet = replay(dice.pick(&[Rules::V0_1_5, Rules::V0_1_6, Rules::V0_1_6]), &history);
+        for _ in 0..dice.below(8) {
+            history.push(dice.pick(&fleet.steps()));
+            fleet.take(*history.last().unwrap());
+        }
         fleet.take(Step::Upgrade);
         history.push(Step::Upgrade);
-        wander(&mut fleet, &mut history, &dice, 8, |fleet, history| search.check(fleet, history));
+        wander(&mut search, &mut fleet, &mut history, &dice, 8);
     }
     search.assert_no_faults();
 }
 
-/// The expected hash comes from running this test on the code of 0.1.5.
-#[test]
-fn without_the_feature_every_snapshot_is_that_of_0_1_5() {
+/// Returns a hash of all snapshots of some random histories.
+fn hash_of_snapshots(rules: Rules) -> u64 {
     let mut hash = 0u64;
     for seed in 0..20 {
-        wander(
-            &mut Fleet::new(Rules::V0_1_5),
-            &mut Vec::new(),
-            &Dice::new("Shards", seed),
-            50,
-            |fleet, _| {
-                for byte in encode(&*fleet.server.shards()) {
-                    hash = (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
-                }
-            },
-        );
+        let dice = Dice::new("Shards", seed);
+        let mut fleet = Fleet::new(rules, Settings::SMALL);
+        for _ in 0..50 {
+            // The recorded histories don't have this step.
+            let steps = fleet.steps().into_iter().filter(|step| *step != Step::Wait { seconds: 70 });
+            fleet.take(dice.pick(&Vec::from_iter(steps)));
+            for byte in encode(&*fleet.server.shards()) {
+                hash = (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
+            }
+        }
     }
-    assert_eq!(hash, 602_415_738_465_937_554);
+    hash
+}
+
+/// Each expected hash comes from running these histories on that version's rules, before they were replaced.
+#[test]
+fn without_the_features_every_snapshot_is_that_of_the_older_version() {
+    let hashes = [Rules::V0_1_5, Rules::V0_1_6].map(hash_of_snapshots);
+    assert_eq!(hashes, [602_415_738_465_937_554, 17_904_391_214_821_971_930]);
 }

@@ -1,21 +1,44 @@
-//! Tests of common crash loop scenarios that have too many steps for the exhaustive search (L32).
+//! Common histories that have too many steps for the exhaustive search, with their exact outcomes (L21, L32).
 
-use super::fleet::Step::{self, Crash, Exit, Join, Wait};
-use super::fleet::loads;
-use super::server::Rules;
-use super::{Search, opening, replay};
+use super::fleet::Step::{self, Crash, Exit, Join, NewLeader, Upgrade, Wait};
+use super::fleet::{Fleet, loads};
+use super::server::{Rules, Settings};
+use super::{Search, opening};
 use crate::shards::op::Departure::{HandOver, Restart};
 
-/// Takes the steps after release 1 has exited twice next to `healthy` members of release 0. Checks the promises,
-/// and returns the shards of each of `names`.
-fn after<const N: usize>(healthy: usize, steps: &[Step], names: [usize; N]) -> [usize; N] {
-    let history = [&opening(healthy, &[1, 1]), &[Wait { seconds: 11 }][..], steps].concat();
-    let mut fleet = replay(Rules::Current, &history);
-    let mut search = Search::default();
-    search.check(&mut fleet, &history);
-    search.assert_no_faults();
-    let loads = loads(&fleet.server.shards());
-    names.map(|name| loads.get(&name).copied().unwrap_or_default())
+/// A service with 48 shards, whose promises are checked after every step.
+struct Service {
+    fleet: Fleet,
+    history: Vec<Step>,
+}
+
+impl Service {
+    /// Starts `healthy` members of release 0. A new name of each `failing` release then exits early.
+    fn with(rules: Rules, grace_seconds: u64, healthy: usize, failing: &[usize]) -> Self {
+        let grace = std::time::Duration::from_secs(grace_seconds);
+        let mut fleet = Fleet::new(rules, Settings { shards: 48, grace, ..Settings::SMALL });
+        let history = opening(healthy, failing);
+        history.iter().for_each(|step| fleet.take(*step));
+        Service { fleet, history }
+    }
+
+    /// Also waits until the grace periods of the failed names are over.
+    fn new(healthy: usize, failing: &[usize]) -> Self {
+        let mut service = Service::with(Rules::Current, 10, healthy, failing);
+        service.take(&[wait(11)]);
+        service
+    }
+
+    /// Takes the steps, and returns the number of shards of each member, in the order of their names.
+    #[track_caller]
+    fn take(&mut self, steps: &[Step]) -> Vec<usize> {
+        steps.iter().for_each(|step| self.fleet.take(*step));
+        self.history.extend(steps);
+        let mut search = Search::default();
+        search.check(&mut self.fleet, &self.history);
+        search.assert_no_faults();
+        loads(&self.fleet.server.shards()).into_values().collect()
+    }
 }
 
 fn join(name: usize, release: usize) -> Step {
@@ -26,57 +49,135 @@ fn hand_over(name: usize) -> Step {
     Exit { name, departure: HandOver }
 }
 
-#[test]
-fn l32_the_share_of_a_loop_shrinks_when_the_service_grows() {
-    let steps = [join(4, 1), Wait { seconds: 11 }, hand_over(1), join(5, 0), join(6, 0), join(7, 0)];
-    assert_eq!(after(2, &steps, [4]), [2]);
+fn wait(seconds: u64) -> Step {
+    Wait { seconds }
 }
 
 #[test]
-fn l32_a_fix_does_not_wait_behind_a_waiting_name() {
-    assert_eq!(after(2, &[join(4, 1), join(5, 2), hand_over(0)], [1, 4, 5]), [3, 0, 4]);
-}
-
-/// The first name is dead, but its session outlasts its original wait.
-#[test]
-fn l32_a_new_label_and_the_name_that_it_overtakes_have_one_share() {
-    let steps = [
-        join(4, 1),
-        Wait { seconds: 9 },
-        Crash { name: 4 },
-        join(5, 2),
-        hand_over(0),
-        Wait { seconds: 2 },
-        hand_over(1),
-    ];
-    assert_eq!(after(2, &steps, [4, 5]), [0, 7]);
-}
-
-#[test]
-fn l32_replacements_share_the_shards_of_a_crashed_service() {
-    let mut steps = vec![join(2, 1), join(3, 1), join(4, 1), Wait { seconds: 11 }];
-    steps.extend([2, 3, 4].map(|name| Crash { name }));
-    steps.extend([5, 6, 7].into_iter().flat_map(|name| [Wait { seconds: 1 }, join(name, 1)]));
-    steps.push(Wait { seconds: 8 });
-    let shards = after(0, &steps, [5, 6, 7]);
-    assert!(shards.iter().all(|count| (2..=3).contains(count)), "{shards:?}");
-}
-
-#[test]
-fn l32_a_loop_does_not_take_over_a_clean_rollout() {
-    for release in [1, 3] {
-        let rollout = [join(5, 2), join(6, 2), join(7, release), Wait { seconds: 100 }, hand_over(0)];
-        let [first, second, looping] = after(3, &rollout, [1, 2, 7]);
-        assert_eq!(looping, 0, "the loop is preferred");
-        let later = [&rollout[..], &[Wait { seconds: 25 }]].concat();
-        assert_eq!(after(3, &later, [1, 2, 7]), [first, second, 0], "the deployment wasn't extended");
+fn l32_a_fast_rollout_after_two_exits_gives_nobody_more_than_two_shares() {
+    for (failing, fix) in [(0, 0), (1, 2)] {
+        let mut service = Service::new(6, &[failing, failing]);
+        service.fleet.costs.is_counted = true;
+        let mut loads = Vec::new();
+        for old in 0..6 {
+            loads = service.take(&[join(8 + old, fix), wait(1), hand_over(old)]);
+            assert!(loads.iter().all(|load| *load <= 16), "{loads:?}");
+        }
+        assert_eq!([loads, service.take(&[wait(13)])], [[8; 6]; 2]);
+        assert!(service.fleet.costs.moves <= 2 * 48, "{} moves", service.fleet.costs.moves);
     }
 }
 
 #[test]
-fn l32_a_rollback_replaces_the_crashed_name() {
-    for exit in [Exit { name: 4, departure: Restart }, Crash { name: 4 }] {
-        let steps = [join(4, 1), Wait { seconds: 11 }, hand_over(1), exit, join(5, 0), Wait { seconds: 6 }];
-        assert_eq!(after(2, &steps, [4]), [0], "after {exit:?}");
+fn l21_a_scale_up_beside_a_canary_gets_its_share_and_leaves_the_pause_alone() {
+    let mut service = Service::new(2, &[]);
+    assert_eq!(service.take(&[join(2, 1), wait(100)]), [23, 24, 1]);
+    assert_eq!(service.take(&[join(3, 0)])[2..], [1, 12]);
+    assert_eq!(service.take(&[join(4, 0), join(5, 0), wait(19)])[2], 1);
+    assert_eq!(service.take(&[wait(1)]), [8; 6]);
+}
+
+#[test]
+fn l21_a_release_remains_the_longest_running_one_when_its_first_members_are_gone() {
+    let mut service = Service::new(1, &[]);
+    service.take(&[join(1, 1), join(2, 0), hand_over(0)]);
+    assert_eq!(service.take(&[join(3, 0)])[2], 16);
+}
+
+#[test]
+fn l21_a_member_gets_its_share_after_two_minutes_although_the_deployment_goes_on() {
+    let mut service = Service::new(2, &[]);
+    assert_eq!(service.take(&[join(2, 1), wait(70), join(3, 1), wait(49)])[2..], [1, 0]);
+    assert_eq!(service.take(&[wait(1)])[2..], [12, 0]);
+}
+
+#[test]
+fn l32_a_crashing_instance_gets_nothing_while_its_names_end_within_a_session_timeout() {
+    for release in [0, 1] {
+        let mut service = Service::new(2, &[release, release]);
+        for name in 4..12 {
+            assert_eq!(service.take(&[join(name, release), Crash { name }, wait(2)])[..2], [24, 24]);
+        }
     }
+}
+
+#[test]
+fn l32_a_broken_release_with_two_instances_leaves_the_old_members_their_shares() {
+    let mut service = Service::new(4, &[]);
+    for name in (4..30).step_by(2) {
+        let start =
+            [join(name, 1), join(name + 1, 1), wait(1), Crash { name }, Crash { name: name + 1 }, wait(2)];
+        let loads = service.take(&start);
+        assert!(loads[..4].iter().all(|load| *load >= 8), "{loads:?}");
+    }
+}
+
+#[test]
+fn l32_a_waiting_member_has_no_grace_period_and_its_shards_go_to_established_members() {
+    let mut service = Service::new(2, &[0, 0]);
+    assert_eq!(
+        service.take(&[join(4, 0), join(5, 0), join(6, 0), join(7, 0), hand_over(0)]),
+        [24, 6, 6, 6, 6]
+    );
+    assert_eq!(service.take(&[Exit { name: 4, departure: Restart }]), [30, 6, 6, 6]);
+    assert_eq!(service.take(&[wait(10)]), [12; 4]);
+}
+
+#[test]
+fn l32_a_new_name_waits_under_one_leader_and_then_replaces_its_predecessor() {
+    let mut service = Service::with(Rules::Current, 600, 1, &[0]);
+    service.take(&[join(2, 0), Exit { name: 2, departure: Restart }]);
+    let loads = service.take(&[join(3, 0), wait(9), NewLeader, wait(9)]);
+    assert_eq!(loads[3], 0, "a name that may be dead has shards");
+    assert_eq!(service.take(&[wait(1)]), [24, 24], "the predecessor keeps shards");
+}
+
+#[test]
+fn l32_the_longest_running_release_waits_only_if_it_is_crashing() {
+    assert_eq!(Service::new(2, &[1, 1]).take(&[join(4, 0)]), [16, 16, 16]);
+    let mut service = Service::new(2, &[0, 0]);
+    assert_eq!(service.take(&[join(4, 0), wait(9)]), [24, 24, 0]);
+    assert_eq!(service.take(&[wait(1)]), [16, 16, 16]);
+}
+
+#[test]
+fn l32_a_member_that_joined_before_a_crash_was_noticed_waits_only_if_it_may_be_the_successor() {
+    let waiting = |steps: &[Step]| {
+        let mut service = Service::new(2, &[0]);
+        service.take(&[&[join(3, 0)], steps, &[wait(5)]].concat());
+        let shards = service.fleet.server.shards();
+        shards.members.keys().filter(|id| shards.is_waiting(**id)).count()
+    };
+    assert_eq!(waiting(&[Crash { name: 3 }, join(4, 0)]), 1);
+    assert_eq!(waiting(&[join(4, 0), Crash { name: 3 }]), 0);
+}
+
+#[test]
+fn l32_a_crash_loop_ends_after_a_quiet_period() {
+    assert_eq!(Service::new(2, &[0, 0]).take(&[wait(128), join(4, 0)]), [24, 24, 0]);
+    assert_eq!(Service::new(2, &[0, 0]).take(&[wait(129), join(4, 0)]), [16, 16, 16]);
+}
+
+#[test]
+fn l32_a_recovering_service_divides_its_shards_once() {
+    let mut service = Service::new(0, &[0, 0]);
+    let joins = Vec::from_iter((2..6).flat_map(|name| [join(name, 0), wait(1)]));
+    assert_eq!(service.take(&joins), [12; 4]);
+    for _ in 0..10 {
+        assert_eq!(service.take(&[wait(1)]), [12; 4]);
+    }
+}
+
+#[test]
+fn l32_replacements_share_the_shards_that_were_reserved_for_a_crashed_service() {
+    let mut service = Service::with(Rules::Current, 600, 0, &[0, 0]);
+    assert_eq!(service.take(&[join(2, 0), wait(1), join(3, 0), wait(1), join(4, 0), wait(8)]), [16; 3]);
+}
+
+#[test]
+fn l32_an_upgrade_keeps_the_crash_loop_and_its_waits() {
+    let mut service = Service::with(Rules::V0_1_6, 0, 2, &[0, 0]);
+    assert_eq!(service.take(&[join(4, 0), wait(5), Upgrade, join(5, 0), wait(4)]), [24, 24, 0, 0]);
+    assert_eq!(service.take(&[wait(1)]), [16, 16, 16, 0]);
+    assert_eq!(service.take(&[wait(5)]), [12; 4]);
 }

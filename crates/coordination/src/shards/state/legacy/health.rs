@@ -1,27 +1,23 @@
-//! Rules from older versions of Atomix. They must never change, because older log entries still use them.
+//! The health rules of 0.1.3.
 //!
-//! Before `Feature::Evidence` is enabled, the health rules of 0.1.3 apply. A member that keeps failing or
-//! restarting is *suspended* and loses its shards, provided that another member is healthy. After the
-//! suspension, the member is on *probation* with at most one shard. Each suspension is twice as long as the
-//! previous one, up to `MAX_SUSPENSION`. Health records are keyed by name, so they survive when a member
+//! Before `Feature::Evidence` is enabled, these rules apply instead of test moves. A member that keeps
+//! failing or restarting is *suspended* and loses its shards, provided that another member is healthy. After
+//! the suspension, the member is on *probation* with at most one shard. Each suspension is twice as long as
+//! the previous one, up to `MAX_SUSPENSION`. Health records are keyed by name, so they survive when a member
 //! leaves and rejoins.
-//!
-//! Before `Feature::EvenShares` is enabled, the quota rules of 0.1.5 and older apply. They are at the end of
-//! this file.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use atomix_resource::parts::Deadlines;
-use atomix_resource::{Caller, ClusterTime, Context, Feature, TimerId};
+use atomix_resource::{Caller, ClusterTime, Context, TimerId};
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
-use super::quotas::{Load, Quotas, free_one_for_canary, quotas, total};
-use super::{Grant, Member, MemberId, Shards};
 use crate::shards::MOST_MEMBERS;
 use crate::shards::layout::ShardId;
 use crate::shards::op::Terms;
+use crate::shards::state::{Grant, Member, MemberId, Shards};
 
 /// How many failures of one shard, or how many consecutive short-lived processes, count as persistent
 /// trouble.
@@ -52,7 +48,7 @@ const ERROR_BYTES: usize = 200;
 
 /// The health records of the members that had trouble, keyed by member name.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct Health {
+pub(in crate::shards::state) struct Health {
     #[serde(with = "atomix_resource::ordered")]
     records: OrdMap<String, Record>,
     /// When each record's current status expires.
@@ -96,7 +92,7 @@ struct RecentFailures {
 }
 
 impl Health {
-    pub(super) fn len(&self) -> usize {
+    pub(in crate::shards::state) fn len(&self) -> usize {
         self.records.len()
     }
 
@@ -110,7 +106,7 @@ impl Health {
     }
 
     /// Returns why and when a member was suspended, or `None` if it isn't suspended.
-    pub(super) fn suspension_of(&self, name: &str) -> Option<(&str, ClusterTime)> {
+    pub(in crate::shards::state) fn suspension_of(&self, name: &str) -> Option<(&str, ClusterTime)> {
         let HealthStatus::Suspended { reason, since } = &self.records.get(name)?.standing else {
             return None;
         };
@@ -127,12 +123,12 @@ impl Health {
     }
 
     /// Removes all records, which ends all suspensions. Called once test moves replace these rules.
-    pub(super) fn clear(&mut self, cx: &mut Context<'_>) {
+    pub(in crate::shards::state) fn clear(&mut self, cx: &mut Context<'_>) {
         self.records.clear();
         self.reviews.clear_all(cx);
     }
 
-    pub(super) fn forgive(&mut self, cx: &mut Context<'_>, name: &str) {
+    pub(in crate::shards::state) fn forgive(&mut self, cx: &mut Context<'_>, name: &str) {
         if let Some((name, _)) = self.records.remove_with_key(name) {
             self.reviews.clear(cx, &name);
         }
@@ -184,7 +180,7 @@ impl Shards {
 
     /// Records that a member's active process exited after running for `life` and is expected to restart.
     /// Suspends the member if its processes keep being short-lived and another member is healthy.
-    pub(super) fn note_restart(
+    pub(in crate::shards::state) fn note_restart(
         &mut self,
         cx: &mut Context<'_>,
         name: &str,
@@ -213,7 +209,12 @@ impl Shards {
 
     /// Clears the record of a member that returns with a different application version, which may contain a
     /// fix.
-    pub(super) fn note_return(&mut self, cx: &mut Context<'_>, name: &str, process: Caller) {
+    pub(in crate::shards::state) fn note_return(
+        &mut self,
+        cx: &mut Context<'_>,
+        name: &str,
+        process: Caller,
+    ) {
         let release = self.terms_of(process).and_then(|terms| terms.release.as_ref());
         if self.supervision.legacy.records.get(name).is_some_and(|record| record.release.as_ref() != release)
         {
@@ -223,7 +224,12 @@ impl Shards {
 
     /// Suspends a new member if several members with the same application version were recently short-lived.
     /// They may all be one instance that gets a new name each time it starts.
-    pub(super) fn note_newcomer(&mut self, cx: &mut Context<'_>, name: &str, process: Caller) {
+    pub(in crate::shards::state) fn note_newcomer(
+        &mut self,
+        cx: &mut Context<'_>,
+        name: &str,
+        process: Caller,
+    ) {
         let Some(Terms { release, .. }) = self.terms_of(process).cloned() else { return };
         let now = cx.time();
         let records = &self.supervision.legacy.records;
@@ -247,7 +253,7 @@ impl Shards {
 
     /// Advances the records whose status expired. A suspension becomes probation, a member on probation
     /// becomes trusted, and a trusted member's record is removed.
-    pub(super) fn review_records(&mut self, cx: &mut Context<'_>, timer: TimerId) {
+    pub(in crate::shards::state) fn review_records(&mut self, cx: &mut Context<'_>, timer: TimerId) {
         let Health { records, reviews } = &mut self.supervision.legacy;
         while let Some(name) = reviews.next_due(cx, timer) {
             let Some(mut record) = records.remove(&name) else { continue };
@@ -289,7 +295,13 @@ impl Shards {
 
     /// Records that a shard's handler failed. Suspends the member if most of its shards keep failing and
     /// another member is healthy.
-    pub(super) fn note_strike(&mut self, cx: &mut Context<'_>, shard: ShardId, grant: Grant, error: &str) {
+    pub(in crate::shards::state) fn note_strike(
+        &mut self,
+        cx: &mut Context<'_>,
+        shard: ShardId,
+        grant: Grant,
+        error: &str,
+    ) {
         let now = cx.time();
         let Some(name) = self.members.get(&grant.member).map(|member| member.name.clone()) else { return };
         let release = self.terms_of(grant.process).and_then(|terms| terms.release.clone());
@@ -307,33 +319,7 @@ impl Shards {
         if is_due && self.has_healthy_member(now, &name, quiet) && self.examine(now, grant.member, &name) {
             let error = &error[..error.floor_char_boundary(ERROR_BYTES)];
             self.supervision.legacy.suspend(cx, &name, format!("most of its handlers keep failing: {error}"));
-            self.rebalance(cx, None);
+            self.rebalance(cx);
         }
-    }
-}
-
-impl Shards {
-    /// Decides how many shards each member should have, using the rules of 0.1.5.
-    ///
-    /// A waiting member loses all its shards as soon as any other member can take them. The special rules for
-    /// deployments don't apply if a suspect could end up with more than one share.
-    pub(super) fn plan_before_even_shares(
-        &self,
-        cx: &Context<'_>,
-        mut loads: Vec<Load>,
-        is_deploying: bool,
-    ) -> Quotas {
-        let shards = self.slots.len();
-        let waiting = Vec::from_iter(loads.extract_if(.., |load| self.newcomers().is_waiting(load.member)));
-        let free = shards - loads.iter().map(|load| load.shards).sum::<usize>();
-        let mut suspects = loads.iter().filter(|load| self.newcomers().is_suspect(cx.time(), load.member));
-        let is_deploying =
-            is_deploying && !suspects.any(|load| load.shards + free > shards.div_ceil(loads.len()));
-        if cx.is_on(Feature::Evidence) && is_deploying && free == 0 {
-            free_one_for_canary(&mut loads);
-        }
-        let mut plan = quotas(shards, loads, is_deploying);
-        plan.extend(quotas(shards - total(&plan), waiting, false));
-        plan
     }
 }
