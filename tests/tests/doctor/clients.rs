@@ -124,3 +124,21 @@ async fn a_long_wait_names_the_holder_and_its_remedy_ends_it() -> Test {
     says(&report.findings[1], "/unserved has 1 waiter", "`atomix tasks list /unserved`");
     Ok(())
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_task_that_no_worker_can_decode_is_reported_until_it_is_canceled() -> Test {
+    let servers = Servers::with(1, |_, builder| builder).await;
+    let atomix = servers.client("shop").await;
+    let old = atomix.task_queue::<String>("/hooks", QueueSettings::default()).await?;
+    let id = old.submit_with("old", atomix::queue::TaskOptions::new().group("ada")).await?.id;
+    let new = atomix.task_queue::<u32>("/hooks", QueueSettings::default()).await?;
+    tokio::spawn(new.worker().run_spawned(async |_, _| Ok(())));
+    tokio::time::sleep(Duration::from_secs(10)).await;
+    report_of(&servers.doctor(), &[]).await;
+    let doctor = servers.doctor().long_wait(Duration::from_secs(5));
+    let report = report_of(&doctor, &[(Warning, Subject::LongWait)]).await;
+    says(&report.findings[0], &format!("decode task {id}, which holds up its group"), "--state unreadable");
+    old.abort(id).await?;
+    report_of(&doctor, &[]).await;
+    Ok(())
+}

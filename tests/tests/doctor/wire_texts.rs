@@ -47,8 +47,19 @@ async fn a_worker_that_leaves_a_last_attempt_to_another() -> Test {
         at_broken.take().await?.fail("wrong password").await?;
     }
     let _asking = at_broken.take();
-    sleep(10 * SECOND).await;
+    sleep(5 * SECOND).await;
     assert_listed(&busy, "another worker").await
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_task_that_no_worker_can_decode() -> Test {
+    let servers = Servers::with(1, |_, builder| builder).await;
+    let atomix = servers.client("shop").await;
+    atomix.task_queue::<String>(PATH, QueueSettings::default()).await?.submit("old").await?;
+    let tasks = atomix.task_queue::<u32>(PATH, QueueSettings::default()).await?;
+    tokio::spawn(tasks.worker().run_spawned(async |_, _| Ok(())));
+    sleep(10 * SECOND).await;
+    assert_listed(&atomix, "a worker that can decode").await
 }
 
 #[tokio::test(start_paused = true)]

@@ -49,7 +49,23 @@ pub(super) fn examine(evidence: &Evidence, thresholds: &Thresholds, findings: &m
     let long = longest_waits(evidence).into_iter().filter(|waiter| waiter.duration.time >= thresholds.wait);
     add_first(long.map(|waiter| long_wait(evidence, waiter)), findings);
     let long = evidence.participants.iter().filter(|waiter| waiter.duration.time >= thresholds.wait);
-    add_first(long.filter_map(waiting_last_attempt), findings);
+    add_first(long.clone().filter_map(waiting_last_attempt), findings);
+    add_first(long.filter_map(unreadable_task), findings);
+}
+
+fn unreadable_task(waiter: &Participant) -> Option<Finding> {
+    let Participant { path, detail, .. } = waiter;
+    if waiter.kind != "queue" || !detail.starts_with("a worker that can decode") {
+        return None;
+    }
+    let age = time(waiter.duration.time);
+    let problem = format!("{path} is waiting for {detail}; the task was submitted {age} ago");
+    let remedy = format!(
+        "run `atomix tasks list {0} --state unreadable` to see why; then deploy a worker that can decode the \
+         task, for example by giving a new field a default, or remove the task with `atomix tasks cancel {0} ID`",
+        argument(path)
+    );
+    Some(Finding::new(Severity::Warning, Subject::LongWait, &problem, &remedy))
 }
 
 fn waiting_last_attempt(waiter: &Participant) -> Option<Finding> {

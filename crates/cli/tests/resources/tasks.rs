@@ -39,6 +39,9 @@ async fn a_group_runs_in_order_after_a_pause_and_its_dead_tasks_go_in_bulk() {
     shell.run("tasks submit /t a --rerun").await.check(2, &["add --key"]);
     shell.out("tasks submit /t first --group ada --header trace=a=b").await;
     shell.out("tasks submit /t second --group ada --priority 9").await;
+    shell.out("tasks pause /t --for 1d").await;
+    shell.run("tasks pause /t --for 1h").await.check(0, &["already paused for at least that long"]);
+    assert!(shell.out("tasks status /t").await.contains("the queue is paused, and resumes in"));
     shell.out("tasks pause /t").await;
     assert_eq!(shell.json("tasks status /t --json").await["paused"], true);
     shell.write("job", "echo \"$ATOMIX_TASK $ATOMIX_TASK_GROUP $ATOMIX_TASK_HEADERS\"; exit 1");

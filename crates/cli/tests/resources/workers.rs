@@ -67,6 +67,24 @@ async fn exit_codes_can_postpone_delay_or_bury_a_task() {
 }
 
 #[tokio::test]
+async fn an_aborted_command_is_stopped_and_its_group_continues() {
+    let (_cluster, shell) = with_tasks("a", "--group g --unique").await;
+    let mut worker = shell.start("tasks work /t --concurrency 2 -- sh job");
+    let first = begun(&mut worker).await;
+    let outcome = shell.start("tasks submit /t b --group g --key b --delay 1d --outcome");
+    until("the submission", WAIT, async || listed(&shell).await.get(1).map(drop)).await.expect("two tasks");
+    shell.run("tasks cancel /t --key a").await.check(1, &["atomix tasks abort"]);
+    shell.run("tasks run-now /t --key a").await.check(1, &["already in progress"]);
+    shell.out("tasks run-now /t --key b").await;
+    shell.out("tasks abort /t --key a").await;
+    assert_eq!(begun(&mut worker).await.task, "b");
+    gone(&first.pid).await;
+    shell.write("b", "");
+    assert_eq!(outcome.ended().await.out, "done\n");
+    shell.run("tasks abort /t --key a").await.check(1, &["no task with the key"]);
+}
+
+#[tokio::test]
 async fn a_late_command_goes_on_until_its_task_is_lost() {
     let (_cluster, shell) = with_tasks("a", "--patience 50ms --backoff none").await;
     // A list can miss a task that changes its state meanwhile.

@@ -58,6 +58,7 @@
 //! | The handler returns an error or panics, or the worker's session expires. | Yes | The task is retried after its [backoff](QueueSettings::backoff), unless the [`Failure`] asks for something else. |
 //! | The handler exceeds the [visibility timeout](QueueSettings::patience). | Yes | The task is retried after its backoff. The handler keeps running until the worker loses the task, for example because it is delivered again. |
 //! | The handler exceeds the [time limit](QueueSettings::time_limit). | Yes | The handler is canceled, and the task is retried after its backoff. |
+//! | A client [aborts](DistributedTaskQueue::abort) the task. | | The handler is canceled, and the task is removed from the queue. |
 //! | The handler is canceled during a [graceful shutdown](Worker::run_spawned_until). | No | The task returns to its position in the queue. |
 //! | The worker's future is dropped, or its client is closed. | Not the first three times for each task | The task returns to its position in the queue. From the fourth time on, it is retried after its backoff. |
 //! | The handler fails because an Atomix quota, disk or queue is full. | No | The task runs again after 1 to 30 seconds. |

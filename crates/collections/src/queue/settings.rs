@@ -111,63 +111,27 @@ impl QueueSettings {
     ///
     /// # Which worker gets the last attempt
     ///
-    /// Suppose that worker A has the wrong password for a mail server, while worker B works correctly. A
-    /// could use up the attempts of tasks that B would complete. To limit the damage, the queue saves each
-    /// task's last attempt for B, even if B is busy. A still gets earlier attempts. This rule applies when
-    /// `attempts` is 2 or more, and only once the cluster has finished upgrading to version 0.1.6.
+    /// If `attempts` is 2 or more, the queue tries to keep one broken worker from using up the attempts of tasks
+    /// that other workers would complete.
     ///
-    /// The queue tells the two workers apart by their recent results:
+    /// - A worker *keeps failing* once it has failed three different tasks with no success in between. Any other
+    ///   worker is *healthy*. Errors, panics, timeouts and [`Failure::retry_after`](super::Failure::retry_after)
+    ///   count as failures, but permanent failures, postponements and undecodable tasks don't.
+    /// - A worker that keeps failing leaves last attempts to the healthy workers, even if they are busy. A
+    ///   healthy worker only counts if it isn't shutting down, can decode the task as far as the queue knows,
+    ///   and has asked for or run a task within its session timeout.
+    /// - The wait starts when the task is due, and starts again whenever such a worker takes or finishes a task.
+    ///   When it runs out, the failing worker gets the oldest last attempt, and its next wait starts.
+    /// - A worker's first wait is one second, and each further one is twice as long, up to a minute. Only that
+    ///   worker's own success resets the wait.
     ///
-    /// - A worker *keeps failing* once it has failed three different tasks with no success in between, or
-    ///   once the queue has marked it as [unhealthy](super::Worker).
-    /// - Any other worker is *healthy*. One success makes a worker healthy again.
+    /// No other last attempt waits. If a task has failed on only one worker, the queue merely prefers another
+    /// worker that is idle and has failed no more tasks since its last success.
     ///
-    /// Errors, panics, [`Failure::retry_after`](super::Failure::retry_after), and exceeding the [visibility
-    /// timeout](Self::patience) or the [time limit](Self::time_limit) all count as failures here. Permanent
-    /// failures, postponements and tasks that the worker can't decode don't count.
-    ///
-    /// A last attempt waits for the healthy worker B only if both of these conditions hold:
-    ///
-    /// - B is asking for a task or running one, or was doing so within the last session timeout. A handler
-    ///   that exceeded a timeout no longer counts as running.
-    /// - B can decode the task, as far as the queue knows.
-    ///
-    /// The wait is limited, because B may be hung, shutting down or waiting for a subtask. If no healthy
-    /// worker makes progress for five minutes, the queue gives the oldest waiting last attempt to a failing
-    /// worker, and the five minutes start again. A worker makes progress when it receives a task, reports a
-    /// result, or asks for a task while none is due. `atomix doctor` reports a `long-wait` finding once a
-    /// last attempt has waited for the time set with `--long-wait`.
-    ///
-    /// In all other cases, a last attempt doesn't wait for a particular worker. If a task has failed on only
-    /// one worker, the queue passes over that worker only when another worker meets both of these conditions:
-    ///
-    /// - The other worker is asking for a task at that moment, and can receive this one.
-    /// - The other worker has failed no more tasks than the first worker, counting from each worker's own
-    ///   last success.
-    ///
-    /// The queue also slows down a worker whose failed tasks are then completed by other workers. See
-    /// [`Worker`](super::Worker) for details.
-    ///
-    /// # How much damage a broken worker can do
-    ///
-    /// The rule for last attempts doesn't save every task, so you should watch for dead tasks and revive them
-    /// once you have fixed the cause.
-    ///
-    /// - The queue needs three failed tasks to recognize a broken worker, and by then the worker may have
-    ///   started more. Up to [`concurrency`](super::Worker::concurrency) + 2 tasks can therefore become dead
-    ///   first. At most two of them are tasks that failed on no other worker.
-    /// - After the queue has recognized a broken worker, that worker can still make one task dead every five
-    ///   minutes while the healthy workers are occupied with long tasks, such as ones that take an hour.
-    /// - The queue identifies a worker by its session. A restarted worker has a new session, so its count of
-    ///   failures starts again from zero, as it does after a success. Workers that share a client count as
-    ///   one worker.
-    /// - If you lower `attempts`, a retry that was already waiting can become the task's last attempt. Any
-    ///   worker may receive that attempt.
-    /// - If the only healthy worker itself fails three different tasks in a row, the queue holds nothing back
-    ///   until that worker succeeds again.
-    /// - If every worker keeps failing, for example because a shared dependency is down, the queue holds
-    ///   nothing back. You should [pause](super::DistributedTaskQueue::pause) the queue until the dependency
-    ///   recovers.
+    /// The queue identifies a worker by its session, so workers that share a client count as one, and a
+    /// restarted worker begins as healthy. A broken worker can therefore make up to
+    /// [`concurrency`](super::Worker::concurrency) + 2 tasks dead before the queue recognizes it, and one more
+    /// whenever its wait runs out. You should revive those tasks once you have fixed the cause.
     #[must_use]
     #[doc(alias("retries", "max_attempts"))]
     pub fn attempts(mut self, attempts: u32) -> Self {

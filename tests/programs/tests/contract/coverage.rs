@@ -61,6 +61,7 @@ const EXEMPT: &[(&str, &str)] = &[
     ),
     ("only reads or converts the result of a commit", "Deferred::is_ready Deferred::and_then"),
     ("is a part of the row of `Worker::run_until`", "Attempt::stopping"),
+    ("only sends what `Worker::run_until` sends when it stops", "DistributedTaskQueue::note_stopping"),
     ("begins or ends the client, which each line does for each row", "Atomix::connect Atomix::close"),
     ("is what `Atomix::bus` calls", "DistributedMessageBus::find DistributedMessageBus::find_on"),
     ("is what `next` and `Stream` call", "*::poll_next"),

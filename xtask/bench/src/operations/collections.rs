@@ -138,6 +138,9 @@ fn queue(stage: Stage, size: u32) -> Scene {
     scene.command(24, "Cancel", me, (BY_KEY, key(it))).gives(true);
     scene.command(25, "Tick", me, (key(9), "* * * * *", 1_u64, 2_u64, Some(task(count)))).gives(FIRST);
     scene.command(26, "Unschedule", me, key(9)).gives(true);
+    scene.command(49, "Abort", me, (BY_KEY, key(it))).gives(true);
+    scene.command(50, "RunNow", me, (BY_KEY, key(it + 1))).gives(true);
+    scene.command(52, "Stopping", me, worker.session);
     add_settings_and_extras(&mut scene, count, dead);
     scene.query(13, "Peek", ()).gives(SOME);
     scene.query(14, "Contains", value(it)).gives(true);
@@ -170,6 +173,8 @@ fn add_settings_and_extras(scene: &mut Scene, count: u32, dead: Index) {
     scene.command(34, "Add", me, vec![(task(count), extras)]).gives(FIRST);
     scene.command(35, "LocalTick", me, local_tick).gives(FIRST);
     scene.command(36, "Pause", me, true).gives(true);
+    scene.command(51, "PauseFor", me, 1_000_u64).gives(true);
+    scene.query(53, "ResumesIn", ());
     scene.command(37, "ReviveAll", me, NONE);
     scene.command(38, "DiscardAll", me, NONE);
     scene.command(39, "Acquit", me, vec![(dead, 1_u32)]);

@@ -152,6 +152,23 @@ missing or appear twice.")]
     },
     /// Removes a waiting task, or exits with 1 if the task is in progress, is dead or doesn't exist
     Cancel(ChosenTask),
+    /// Cancels a task even if it is in progress, or exits with 1 if the task is dead or doesn't exist
+    #[command(after_help = "\
+Example:
+  atomix tasks abort /videos --key video/17 --cluster 127.0.0.1:8701
+
+The task's worker stops it, as it does at a time limit, and the task isn't retried. This command
+doesn't wait for that. The task is listed as in progress, and holds up later tasks with the same
+group or key, until the worker confirms, the attempt times out or the worker's session ends.")]
+    Abort(ChosenTask),
+    /// Ends a waiting task's delay or backoff, or exits with 1 if the task isn't waiting
+    #[command(after_help = "\
+Example:
+  atomix tasks run-now /mails --key reminder/ada --cluster 127.0.0.1:8701
+
+The task keeps its ID, its attempt count and its place in its group. It still waits for earlier
+tasks in that group, for the end of a pause and for the rate limit.")]
+    RunNow(ChosenTask),
     /// Prints the dead tasks in a format for scripts, one per line
     #[command(after_help = "\
 Example:
@@ -172,7 +189,14 @@ to read and includes the errors, use `atomix tasks list --state dead`.")]
     /// Permanently removes one or all dead tasks
     Discard(DeadTasks),
     /// Stops delivering tasks to workers. Running tasks continue, and clients can still submit new ones
-    Pause(At),
+    Pause {
+        #[command(flatten)]
+        at: At,
+        /// Resume automatically after this long. This never shortens a pause that is already in effect
+        /// [default: until `atomix tasks resume`]
+        #[arg(long = "for", value_name = "DURATION", value_parser = positive_duration)]
+        duration: Option<Duration>,
+    },
     /// Starts delivering tasks again after `atomix tasks pause`
     Resume(At),
     /// Changes a queue's settings, even while it is in use, and prints the resulting settings
@@ -240,8 +264,9 @@ pub(crate) struct Submit {
     /// that key
     #[arg(long)]
     pub(crate) long: bool,
-    /// Wait for the task to finish and print its outcome. Exits with 1 if the task didn't succeed
-    #[arg(long, conflicts_with_all = ["lines", "unique", "long", "delay", "priority", "key", "rerun", "group", "header"])]
+    /// Wait for the task, or for the existing one with the same key, to finish and print its outcome. Exits
+    /// with 1 if the task didn't succeed
+    #[arg(long, conflicts_with_all = ["lines", "unique", "long"])]
     pub(crate) outcome: bool,
     #[command(flatten)]
     pub(crate) options: Submission,
@@ -331,7 +356,8 @@ pub(crate) struct TaskSchedule {
     /// was unavailable: submit a task for the `latest` one, submit a task for `all` of them, or `skip` them
     #[arg(long, value_name = "POLICY", default_value = "latest")]
     pub(crate) missed: MissedTicks,
-    /// How long after a scheduled time it counts as missed [default: 1m]
+    /// How long after a scheduled time it counts as missed [default: until the next one is due, but at most
+    /// 1m]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub(crate) tolerance: Option<Duration>,
     #[command(flatten)]

@@ -53,7 +53,8 @@ pub(crate) struct Submission {
     /// Deduplication key. The task isn't added if another task with this key is waiting or in progress
     #[arg(long, value_parser = task_key)]
     pub(crate) key: Option<String>,
-    /// If the task with the same key is already in progress, add this one anyway and run it afterward
+    /// If the task with the same key is already in progress, add this one anyway and run it afterward. If
+    /// it is waiting, give it this value, the earlier due time and the higher priority
     #[arg(long)]
     pub(crate) rerun: bool,
     /// Task group. Tasks in the same group run one at a time, in the order in which they were submitted.

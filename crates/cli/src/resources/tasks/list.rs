@@ -149,20 +149,16 @@ pub(super) async fn status(ResourceQuery { at, json }: &ResourceQuery) -> Result
             tasks.is_paused(),
             tasks.longest_wait()
         )?;
-        Ok((counts, inspection.settings, schedules, is_paused, longest_wait))
+        let resumes_in = if is_paused { tasks.resumes_in().await? } else { None };
+        Ok((counts, inspection.settings, schedules, (is_paused, resumes_in), longest_wait))
     });
     let (found, named) = found.await?;
     if found.is_none() && !json {
         say!("unused");
         return Ok(());
     }
-    let (
-        TaskCounts { due, delayed, unreadable, in_hand, dead, .. },
-        settings,
-        schedules,
-        is_paused,
-        longest_wait,
-    ) = found.unwrap_or_default();
+    let (counts, settings, schedules, (is_paused, resumes_in), longest_wait) = found.unwrap_or_default();
+    let TaskCounts { due, delayed, unreadable, in_hand, dead, .. } = counts;
     schedule::warn_of_stored(&schedules);
     if *json {
         let status = json!({
@@ -172,6 +168,7 @@ pub(super) async fn status(ResourceQuery { at, json }: &ResourceQuery) -> Result
             "in_hand": in_hand,
             "dead": dead,
             "paused": is_paused,
+            "resumes_in_ms": resumes_in.map(forms::milliseconds),
             "longest_wait_ms": forms::milliseconds(longest_wait),
             "settings": settings::as_json(&settings),
             "schedules": Vec::from_iter(schedules.iter().map(schedule::as_json)),
@@ -180,7 +177,9 @@ pub(super) async fn status(ResourceQuery { at, json }: &ResourceQuery) -> Result
         return Ok(());
     }
     say!("{due} due, {delayed} delayed, {unreadable} unreadable, {in_hand} in hand, {dead} dead");
-    if is_paused {
+    if let Some(left) = resumes_in {
+        say!("the queue is paused, and resumes in {}", durations::rough(left));
+    } else if is_paused {
         say!("the queue is paused: workers won't receive any tasks until you run `atomix tasks resume`");
     }
     if longest_wait >= NOTABLE_WAIT {

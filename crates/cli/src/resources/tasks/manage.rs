@@ -1,5 +1,7 @@
-//! The subcommands that operators use to manage tasks. When the queue rejects a change, `cancel` and `revive`
-//! look up the task to explain why.
+//! The subcommands that operators use to manage tasks. When the queue rejects a change, they look up
+//! the task to explain why.
+
+use std::time::Duration;
 
 use atomix::Index;
 use atomix::collections::queue::TaskState;
@@ -34,27 +36,61 @@ pub(super) fn absent(chosen: &ChosenTask) -> Failure {
     }
 }
 
-/// Runs `atomix tasks cancel`.
-pub(super) async fn cancel(chosen: &ChosenTask) -> Result {
-    let is_cancelled = chosen.at.find(async |tasks: AnyTasks| {
-        let is_cancelled = match &chosen.key {
-            Some(key) => tasks.cancel_by_key(key).await?,
-            None => tasks.cancel(chosen.index()).await?,
-        };
-        if is_cancelled {
+/// Applies a change to the chosen task. If the queue rejects it, fails with the reason that `explain` gives for
+/// the task's state.
+async fn change(
+    chosen: &ChosenTask,
+    apply: impl AsyncFn(&AnyTasks) -> Result<bool>,
+    explain: fn(TaskState) -> Option<&'static str>,
+) -> Result {
+    let is_changed = chosen.at.find(async |tasks: AnyTasks| {
+        if apply(&tasks).await? {
             return Ok(true);
         }
         let Some(Task { id, state, .. }) = chosen.get(&tasks).await? else { return Ok(false) };
-        match state {
-            TaskState::Dead => bail!(
-                "task {id} is dead, so it can't be canceled: if you don't need it to run again, remove \
-                 it with `atomix tasks discard`"
-            ),
-            TaskState::InHand => bail!("task {id} is in progress, and only waiting tasks can be canceled"),
-            _ => bail!("task {id} changed state while it was being canceled: try again"),
-        }
+        bail!("task {id} {}", explain(state).unwrap_or("changed state in the meantime: try again"))
     });
-    if is_cancelled.await? { Ok(()) } else { Err(absent(chosen)) }
+    if is_changed.await? { Ok(()) } else { Err(absent(chosen)) }
+}
+
+const DEAD: &str = "is dead, so it can't be canceled: if you don't need it to run again, remove it with `atomix \
+    tasks discard`";
+
+/// Runs `atomix tasks cancel`.
+pub(super) async fn cancel(chosen: &ChosenTask) -> Result {
+    let cancel = async |tasks: &AnyTasks| match &chosen.key {
+        Some(key) => Ok(tasks.cancel_by_key(key).await?),
+        None => Ok(tasks.cancel(chosen.index()).await?),
+    };
+    let explain = |state| match state {
+        TaskState::Dead => Some(DEAD),
+        TaskState::InHand => Some("is in progress: to stop it, use `atomix tasks abort`"),
+        _ => None,
+    };
+    change(chosen, cancel, explain).await
+}
+
+/// Runs `atomix tasks abort`.
+pub(super) async fn abort(chosen: &ChosenTask) -> Result {
+    let abort = async |tasks: &AnyTasks| match &chosen.key {
+        Some(key) => Ok(tasks.abort_by_key(key).await?),
+        None => Ok(tasks.abort(chosen.index()).await?),
+    };
+    change(chosen, abort, |state| (state == TaskState::Dead).then_some(DEAD)).await
+}
+
+/// Runs `atomix tasks run-now`.
+pub(super) async fn run_now(chosen: &ChosenTask) -> Result {
+    let run_now = async |tasks: &AnyTasks| match &chosen.key {
+        Some(key) => Ok(tasks.run_now_by_key(key).await?),
+        None => Ok(tasks.run_now(chosen.index()).await?),
+    };
+    let explain = |state| match state {
+        TaskState::Dead => Some("is dead: to run it again, use `atomix tasks revive`"),
+        TaskState::InHand => Some("is already in progress"),
+        _ => None,
+    };
+    change(chosen, run_now, explain).await
 }
 
 /// Runs `atomix tasks revive`.
@@ -109,16 +145,20 @@ pub(super) async fn discard(DeadTasks { at, id, .. }: &DeadTasks) -> Result {
 }
 
 /// Runs `atomix tasks pause`. Doesn't create the queue, so that a mistyped path can't look like a success.
-pub(super) async fn pause(at: &At) -> Result {
-    let was_running = at.find(async |tasks: AnyTasks| Ok(Some(tasks.pause().await?))).await?;
-    let Some(was_running) = was_running else {
+pub(super) async fn pause(at: &At, duration: Option<Duration>) -> Result {
+    let is_changed = at.find(async |tasks: AnyTasks| match duration {
+        Some(duration) => Ok(Some(tasks.pause_for(duration).await?)),
+        None => Ok(Some(tasks.pause().await?)),
+    });
+    let Some(is_changed) = is_changed.await? else {
         bail!(
             "there is no task queue at {}: check the path, or create it with `atomix tasks configure`",
             at.path
         )
     };
-    if !was_running {
-        note(&format!("{} was already paused", at.path));
+    if !is_changed {
+        let length = if duration.is_some() { " for at least that long" } else { "" };
+        note(&format!("{} was already paused{length}", at.path));
     }
     Ok(())
 }

@@ -5,7 +5,7 @@
 //! | `submit`, `input` | `submit`, and the lines of its file |
 //! | `worker` | `run` and `work` |
 //! | `list`, `forms` | `list`, `show`, `dead` and `status`; how tasks and times are printed |
-//! | `manage` | `cancel`, `revive`, `discard`, `pause` and `resume` |
+//! | `manage` | `cancel`, `abort`, `run-now`, `revive`, `discard`, `pause` and `resume` |
 //! | `settings` | `configure`, and opening a queue with settings |
 //! | `schedule` | `schedule`, `schedules` and `forget-schedule` |
 
@@ -43,9 +43,11 @@ pub(crate) async fn run(args: Tasks) -> Result<u8> {
         Tasks::Show { task, json } => list::show(&task, json).await?,
         Tasks::Dead { look, long } => list::dead(&look, long).await?,
         Tasks::Cancel(task) => manage::cancel(&task).await?,
+        Tasks::Abort(task) => manage::abort(&task).await?,
+        Tasks::RunNow(task) => manage::run_now(&task).await?,
         Tasks::Revive(task) => manage::revive(&task).await?,
         Tasks::Discard(task) => manage::discard(&task).await?,
-        Tasks::Pause(at) => manage::pause(&at).await?,
+        Tasks::Pause { at, duration } => manage::pause(&at, duration).await?,
         Tasks::Resume(at) => manage::resume(&at).await?,
         Tasks::Configure { look, settings } => settings::configure(&look, &settings).await?,
         Tasks::Schedule(args) => schedule::run(&args).await?,

@@ -61,7 +61,8 @@ pub(super) async fn submit_one(atomix: &Atomix, args: &Submit, task: &Any) -> Re
     let ValueAt { at, output, .. } = &args.value;
     let tasks = settings::open(atomix, &at.path, &args.settings).await?;
     if args.outcome {
-        return announced(atomix, &at.path, await_outcome(&tasks, task, output.is_json())).await;
+        return announced(atomix, &at.path, await_outcome(&tasks, task, &args.options, output.is_json()))
+            .await;
     }
     // Use the plain operation when possible, because servers of every version support it.
     if !args.long && args.options == Submission::default() {
@@ -74,8 +75,12 @@ pub(super) async fn submit_one(atomix: &Atomix, args: &Submit, task: &Any) -> Re
     print_ids(args, &[submitted])
 }
 
-async fn await_outcome(tasks: &AnyTasks, task: &Any, is_json: bool) -> Result {
-    let outcome = tasks.submit_and_wait(task).await?;
+async fn await_outcome(tasks: &AnyTasks, task: &Any, options: &Submission, is_json: bool) -> Result {
+    let outcome = if *options == Submission::default() {
+        tasks.submit_and_wait(task).await?
+    } else {
+        tasks.submit_and_wait_with(task, options.for_task()).await?
+    };
     let text = match outcome {
         Outcome::Done => "done",
         Outcome::Dead => "dead",

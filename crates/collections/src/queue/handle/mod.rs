@@ -70,9 +70,14 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
         T: Borrow<Q>,
         Q: Serialize + ?Sized,
     {
-        let push =
-            encoded::<T, Q>(self.queue.handle(), item).map(|value| self.writer.command(&Push { value }));
-        async move { push?.await?.1.map_err(|_| worker::rejections::noted(QueueError::Full)) }
+        let pushing = encoded::<T, Q>(self.queue.handle(), item).map(|value| {
+            let command = Push { value };
+            worker::room::with_room(&self.writer, move |queue| {
+                let push = queue.command(&command);
+                async move { push.await?.1.map_err(|_| worker::rejections::noted(QueueError::Full)) }
+            })
+        });
+        async move { pushing?.await }
     }
 
     /// Waits until an item is available and takes it for processing.

@@ -14,6 +14,7 @@ use serde::de::DeserializeOwned;
 
 use super::capacity::{Demand, Oversized};
 use super::tasks::TaskOptions;
+use super::worker::room::note_submission;
 use super::{encoded, read};
 use crate::queue::error::QueueError;
 use crate::queue::op::{Add, Cancel, Done, Enqueue, Inspect, Peek, Pop, Rejected, Selector, Submitted};
@@ -83,6 +84,7 @@ impl<T: Serialize + DeserializeOwned> QueueWithin<'_, T> {
         });
         if let Ok((task, _)) = &task {
             change_demand(&self.scope, self.queue, |demand| demand.add(task));
+            note_submission();
         }
         let explain = |rejected: &dyn Fn() -> Option<Rejected>| {
             rejected().map(|rejected| Reason::keeping(rejected.to_string(), QueueError::from(rejected)))

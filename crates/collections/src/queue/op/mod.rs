@@ -8,7 +8,7 @@ mod import;
 mod tasks;
 
 use atomix_resource::grant::{GrantEvent, Verdict, Wait};
-use atomix_resource::{Index, Sequence, operations};
+use atomix_resource::{Index, Sequence, SessionId, operations};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -37,6 +37,9 @@ operations! {
         5: Done(request: Sequence) -> bool [for_readers, frees, in_transactions],
         /// Withdraws a [`Take`], [`Claim`] or [`Submit`] that was sent through the same resource instance. If
         /// the request holds an item, the item returns to the queue.
+        ///
+        /// No request has the number zero. A worker sends that number when it starts to shut down, which has
+        /// the effect of [`Stopping`] for its own session.
         6: Leave(request: Sequence, because: Returned) -> bool [for_readers, frees],
         /// Removes the first waiting item that has the given value. Returns whether there was one.
         7: Remove(value: Bytes) -> bool [frees],
@@ -101,7 +104,8 @@ operations! {
         /// `local` is the same span in local time. If the scheduled local time was already handled, the
         /// command neither adds the task nor marks the span as handled.
         35: LocalTick(name: String, text: String, span: Span, local: Option<Span>, task: Option<(NewTask, Extras)>) -> Result<ScheduleRecord, Rejected>,
-        /// Pauses or resumes the delivery of tasks. Returns whether this changed the queue's state.
+        /// Pauses or resumes the delivery of tasks, replacing any [`PauseFor`]. Returns whether this changed
+        /// the queue's state.
         36: Pause(is_paused: bool) -> bool [frees],
         /// Applies [`Revive`] to the next batch of dead tasks, continuing from the given cursor.
         37: ReviveAll(from: Option<Cursor>) -> BulkProgress [without_data],
@@ -123,6 +127,19 @@ operations! {
         /// Adds one task, as [`Add`] does, and keeps its outcome for [`Track`]. If the task's key is in use,
         /// the queue keeps the outcome of the existing task instead.
         47: AddTracked(task: NewTask, extras: Extras) -> Result<Submitted, Rejected>,
+        /// Removes a task that is waiting or in progress. Returns whether there was one.
+        ///
+        /// A task in progress loses its lease immediately, but remains in the queue until its worker sends
+        /// [`Done`], [`Fail`] or [`Leave`], its attempt times out, or the worker's session ends.
+        49: Abort(task: Selector) -> bool [frees],
+        /// Ends the delay or backoff of a waiting task. Returns whether the task is waiting.
+        50: RunNow(task: Selector) -> bool [without_data],
+        /// Pauses the delivery of tasks for `ms` milliseconds, unless the queue is already paused for at least
+        /// that long. Returns whether this changed the queue's state.
+        51: PauseFor(ms: u64) -> bool [frees],
+        /// Tells the queue that a worker takes no more tasks, so that no last attempt waits for it. The
+        /// worker's next [`Claim`] undoes this. A gateway sends this command for its callers' sessions.
+        52: Stopping(worker: SessionId) -> () [frees],
     }
     queries {
         /// Returns the first available item without removing it.
@@ -160,8 +177,16 @@ operations! {
         46: HasOrigins(origins: Vec<Origin>) -> Vec<bool>,
         /// Returns whether a task that was added with [`AddTracked`] has finished, and if so, its outcome.
         48: Track(task: Index) -> Tracking,
+        /// Returns the milliseconds until a [`PauseFor`] ends, or `None` if there is no such pause.
+        53: ResumesIn() -> Option<u64>,
     }
     close { 17 }
+}
+
+impl Leave {
+    /// The command with which a worker announces that it is shutting down. Workers of version 0.1.6 send it
+    /// too, and servers of that version ignore it.
+    pub(super) const STOPPING: Leave = Leave { request: Sequence::ZERO, because: Returned::GivenBack };
 }
 
 impl From<Sequence> for Leave {

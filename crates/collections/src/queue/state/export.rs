@@ -6,13 +6,19 @@ use std::iter::{self, Peekable};
 
 use atomix_resource::parts::{Deadlines, WaitQueue, Watchers};
 use atomix_resource::{Caller, ClusterTime, Index, RestoreError, Stored, StoredList, TimerId};
+use serde::de::DeserializeOwned;
 
 use super::Extension;
+use super::control::Control;
 use super::grants::Grant;
+use super::health::Health;
+use super::import::Origins;
+use super::outcomes::Outcomes;
 use super::pacing::Pacing;
+use super::snapshot::{BoundedWaitsForm, ControlForm, LastAttemptsForm};
 use super::task::{Additions, Details, Task};
 use crate::queue::QueueSettings;
-use crate::queue::op::{Item, QueueRecord, Span};
+use crate::queue::op::{ImportId, Item, QueueRecord, Span};
 use crate::queue::settings::Timing;
 
 type Read<T> = Result<T, RestoreError>;
@@ -27,10 +33,10 @@ pub struct StoredQueue<I> {
     pub settings: QueueSettings,
     /// Whether the settings were set with `configure`. If they were, opening the queue doesn't replace them.
     pub is_configured: bool,
-    /// Whether the queue is paused.
+    /// Whether the queue is paused until someone resumes it. A pause that has a duration isn't exported.
     pub is_paused: bool,
     /// An iterator that yields the queue's tasks in order of ID, and then its schedules. Tasks that were in
-    /// progress are reported as waiting.
+    /// progress are reported as waiting, unless they were aborted.
     pub records: I,
 }
 
@@ -130,16 +136,35 @@ pub fn stored_queue_with_ids(
         }
     }
 
+    let Control { aborted, pause_end } = control(&mut queue)?;
+    let is_paused = pacing.is_paused && pause_end.remaining(&(), now).is_none();
+
     let tasks = iter::from_fn(move || {
         let candidates = states.iter_mut().filter_map(|tasks| Some((tasks.next_id()?, tasks)));
         candidates.min_by_key(|(id, _)| *id)?.1.next(now).transpose()
     });
+    let tasks = tasks.filter(move |read| !matches!(read, Ok((Some(id), _)) if aborted.contains_key(id)));
     let schedules = extension.schedules.into_iter().map(move |(name, record)| {
         let local = local_ticks.remove(&name).unwrap_or_default();
         Ok((None, QueueRecord::Schedule(name, record, local)))
     });
     let is_configured = extension.is_configured;
-    Ok(StoredQueue { settings, is_configured, is_paused: pacing.is_paused, records: tasks.chain(schedules) })
+    Ok(StoredQueue { settings, is_configured, is_paused, records: tasks.chain(schedules) })
+}
+
+/// Skips the optional fields that an export doesn't need, and reads the one that follows them.
+fn control(queue: &mut Stored) -> Read<Control> {
+    optional::<Vec<(ImportId, u64)>>(queue)?;
+    optional::<Origins>(queue)?;
+    optional::<Health>(queue)?;
+    optional::<LastAttemptsForm>(queue)?;
+    optional::<Outcomes>(queue)?;
+    optional::<BoundedWaitsForm>(queue)?;
+    Ok(optional::<ControlForm>(queue)?.unwrap_or_default().control)
+}
+
+fn optional<T: DeserializeOwned>(queue: &mut Stored) -> Read<Option<T>> {
+    has_more(queue)?.then(|| queue.read()).transpose()
 }
 
 /// Returns whether an optional trailing field follows, and consumes its `Option` tag. A snapshot omits such a

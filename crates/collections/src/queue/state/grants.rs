@@ -232,6 +232,9 @@ impl Queue {
     /// Returns whether a request is still waiting, holds a task, or is gone.
     pub(super) fn standing(&self, request: Caller) -> Standing {
         let Some(grant) = self.grants.get(&request) else { return self.takers.standing(request) };
+        if self.is_aborted(grant.task) {
+            return Standing::Gone;
+        }
         let (task, until) = match self.in_hand.get(&grant.task) {
             Some(task) => (Some(task), self.late.remaining(&request, ClusterTime::ZERO)),
             // The visibility timeout has expired, so the task may be delivered to another request at any
@@ -346,6 +349,9 @@ impl Queue {
         let Some(Grant { task: id, lease: Some(lease), .. }) = self.grants.get(&owner).copied() else {
             return false;
         };
+        if self.is_aborted(id) {
+            return false;
+        }
         let left = match self.waiting.remove(id) {
             // The visibility timeout expired, but the task hasn't been redelivered yet, so the attempt can
             // continue.

@@ -52,7 +52,7 @@ impl Queue {
                     || postcard::from_bytes::<op::Agree>(body).is_ok_and(|it| is_own(it.settings.into()))
             }
             op::Pause::NUMBER => postcard::from_bytes::<op::Pause>(body).is_ok_and(|it| it.is_paused),
-            op::Reconfigure::NUMBER => true,
+            op::PauseFor::NUMBER | op::Reconfigure::NUMBER => true,
             _ => false,
         }
     }

@@ -102,6 +102,9 @@ impl Apply<Take> for Queue {
 impl Apply<Done> for Queue {
     fn apply(&mut self, cx: &mut CommandContext<'_>, Done { request }: Done) -> bool {
         let owner = Caller { sequence: request, ..cx.caller() };
+        if self.confirm_abort(cx, owner) {
+            return false;
+        }
         let lease = self.grants.get(&owner).and_then(|grant| grant.lease);
         let Some((id, task)) = self.take_from(cx, owner) else { return false };
         let now = cx.time();
@@ -124,6 +127,12 @@ impl Apply<Done> for Queue {
 impl Apply<Leave> for Queue {
     fn apply(&mut self, cx: &mut CommandContext<'_>, Leave { request, because }: Leave) -> bool {
         let request = Caller { sequence: request, ..cx.caller() };
+        if request.sequence == Leave::STOPPING.request {
+            self.note_stopping(cx, request.session);
+        }
+        if self.confirm_abort(cx, request) {
+            return false;
+        }
         if self.take_back(cx, request, because) {
             self.serve(cx);
             return true;

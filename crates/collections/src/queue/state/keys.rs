@@ -3,8 +3,7 @@
 //! Each key has at most one task that can run, and at most one *successor* that waits for that task to
 //! finish.
 
-use atomix_resource::{Context, Index};
-use bytes::Bytes;
+use atomix_resource::{Context, Feature, Index};
 use imbl::OrdMap;
 
 use super::Queue;
@@ -87,11 +86,11 @@ impl Queue {
     /// Decides whether a new task with this key can be added.
     ///
     /// `ending` is a sorted list of tasks that are about to finish. The new task may become the successor of
-    /// one of them even if it isn't a rerun.
+    /// one of them, or of an aborted task, even if it isn't a rerun.
     pub(super) fn admission(&self, key: &str, is_rerun: bool, ending: &[Index]) -> Admission {
         let Some(first) = self.keys.get(key) else { return Admission::Free };
-        let may_follow =
-            ending.binary_search(&first).is_ok() || (is_rerun && self.owners.contains_key(&first));
+        let is_ending = ending.binary_search(&first).is_ok() || self.is_aborted(first);
+        let may_follow = is_ending || (is_rerun && self.owners.contains_key(&first));
         match self.keys.successor_of(first) {
             Some(successor) => Admission::Taken(successor),
             None if may_follow => Admission::After(first),
@@ -99,10 +98,18 @@ impl Queue {
         }
     }
 
-    /// Replaces a waiting task's value. This is used when a rerun is a duplicate of the waiting task, so that
-    /// the task runs with the newer value.
-    pub(super) fn replace_value(&mut self, cx: &mut Context<'_>, id: Index, value: Bytes) {
+    /// Merges a rerun into the waiting task that has its key. The task gets the newer value, the higher
+    /// priority and the earlier due time.
+    pub(super) fn merge_rerun(&mut self, cx: &mut Context<'_>, id: Index, rerun: Task) {
         let Some(mut task) = self.waiting.remove(id) else { return };
+        if cx.is_on(Feature::TaskControl) {
+            task.details.priority = task.details.priority.max(rerun.details.priority);
+            // A task that has already run keeps its time. Otherwise, frequent reruns would defeat its backoff.
+            if task.item.returned.is_none() {
+                task.details.due = task.details.due.min(rerun.details.due);
+            }
+        }
+        let value = rerun.item.value;
         if task.item.value != value {
             let former = std::mem::replace(&mut task.item.value, value.clone());
             self.watchers.tell(cx, [()], &QueueEvent::Removed(former));

@@ -2,28 +2,52 @@
 //! backlog (L28). Here, a worker is *healthy* unless `WorkerRecord::keeps_failing` is true for it.
 //!
 //! - A worker that keeps failing leaves every last attempt to the healthy workers, even if they are busy.
-//! - That wait is limited, because a busy worker may be hung, shutting down, or waiting for this very task.
-//!   Whenever the healthy workers make no progress for [`MAX_WAIT`], the queue *releases* the oldest last
-//!   attempt to a failing worker.
+//!   Workers that are stopping don't count, because they would never take the task.
+//! - That wait is limited, because a busy worker may be hung, or waiting for this very task. Each failing
+//!   worker has a backoff. Whenever the healthy workers take and finish no task for that long, the queue
+//!   *releases* the oldest last attempt to the failing worker, and doubles its backoff.
 //! - In all other cases, no task waits. A worker skips a last attempt only if the task failed nowhere else,
 //!   and if another worker that has failed at most as many tasks can take it immediately.
 
 use std::time::Duration;
 
-use atomix_resource::{Caller, ClusterTime, Context, Feature, Index, SessionId};
+use atomix_resource::{Apply, Caller, ClusterTime, CommandContext, Context, Feature, Index, SessionId};
+use serde::{Deserialize, Serialize};
 
 use super::grants::is_reachable;
 use super::task::{Decliners, Task};
 use super::waiting::Withheld;
 use super::workers::WorkerRecord;
 use super::{Queue, requests_of};
-use crate::queue::op::Reader;
+use crate::queue::op::{Reader, Stopping};
 
-/// How long a task's last attempt stays reserved for healthy workers if they make no progress.
-///
-/// This bounds how long the queue can be blocked. In exchange, a broken worker can dead-letter one task in
-/// each such period while the healthy workers run slow tasks.
-const MAX_WAIT: Duration = Duration::from_secs(300);
+/// A failing worker's backoff before its first release.
+const FIRST_WAIT: Duration = Duration::from_secs(1);
+/// The longest backoff, which bounds how long the queue can be blocked. In exchange, a broken worker can
+/// dead-letter one task in each such period while the healthy workers run slow tasks.
+const LONGEST_WAIT: Duration = Duration::from_secs(60);
+
+/// The part of a worker's record that says how long it waits for last attempts, and whether others wait for
+/// it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Holdback {
+    /// The number of last attempts that were released to the worker since its last success.
+    pub(super) releases: u32,
+    /// The time of the most recent of those releases.
+    pub(super) released_at: ClusterTime,
+    /// Whether the worker announced that it is stopping, and hasn't asked for a task since.
+    pub(super) is_stopping: bool,
+}
+
+impl Holdback {
+    fn wait(&self) -> Duration {
+        FIRST_WAIT.saturating_mul(2u32.saturating_pow(self.releases)).min(LONGEST_WAIT)
+    }
+
+    pub(super) fn reset_wait(&mut self) {
+        *self = Holdback { is_stopping: self.is_stopping, ..Holdback::default() };
+    }
+}
 
 impl Queue {
     /// Returns the next task that the request `taker` may receive. For a `Claim`, `claim` identifies the type
@@ -53,37 +77,56 @@ impl Queue {
     /// Records that a task is being delivered to a worker. The task must not have been removed from `waiting`
     /// yet.
     ///
-    /// Delivering a released last attempt restarts the wait for the next release, unless the worker will
+    /// Delivering a released last attempt restarts and doubles the worker's wait, unless the worker will
     /// probably return the task because it can't decode it.
     pub(super) fn note_delivery(&mut self, cx: &Context<'_>, worker: SessionId, reader: Reader, id: Index) {
-        if cx.is_on(Feature::BoundedWaits)
-            && self.released_to(cx, worker) == Some(id)
-            && self.waiting.tasks().get(&id).is_some_and(|task| task.decliners().may_be_read_by(reader))
-        {
-            self.workers.last_release = cx.time();
+        let is_release = self.released_to(cx, worker) == Some(id)
+            && self.waiting.tasks().get(&id).is_some_and(|task| task.decliners().may_be_read_by(reader));
+        if is_release && !cx.is_on(Feature::TaskControl) {
+            self.note_legacy_release(cx);
+        } else if is_release {
+            self.workers.change(worker, |WorkerRecord { holdback, .. }| {
+                holdback.releases = holdback.releases.saturating_add(1);
+                holdback.released_at = cx.time();
+            });
         }
         self.workers.note_activity(cx, worker);
     }
 
-    /// Records that a worker asked for a task. If there is nothing for it to do, that counts as activity,
-    /// because the worker is idle rather than stalled.
+    /// Records that a worker asked for a task.
     pub(super) fn note_request(&mut self, cx: &Context<'_>, worker: SessionId, reader: Reader) {
         self.note_presence(cx, worker, reader);
-        if self.waiting.next(reader, cx.time()).is_none() {
-            self.workers.note_activity(cx, worker);
+        if !cx.is_on(Feature::TaskControl) {
+            self.note_legacy_request(cx, worker, reader);
+        } else if self.workers.records().get(&worker).is_some_and(|record| record.holdback.is_stopping) {
+            self.workers.change(worker, |record| record.holdback.is_stopping = false);
+        }
+    }
+
+    /// Records that a worker takes no more tasks, and delivers the last attempts that were waiting for it.
+    pub(super) fn note_stopping(&mut self, cx: &mut Context<'_>, worker: SessionId) {
+        if cx.is_on(Feature::TaskControl) && self.workers.records().contains_key(&worker) {
+            self.workers.change(worker, |record| record.holdback.is_stopping = true);
+            self.serve(cx);
         }
     }
 
     /// Returns the times when a last attempt that is reserved for healthy workers may become available to
     /// other workers, even if nothing else happens.
-    pub(super) fn last_attempt_deadlines(&self, cx: &Context<'_>) -> impl Iterator<Item = ClusterTime> {
-        let is_bounded = cx.is_on(Feature::BoundedWaits);
-        let records = self.waiting.has_last_attempts().then(|| self.workers.records().values());
-        records.into_iter().flatten().flat_map(move |record| {
-            [Some(record.present_until), is_bounded.then(|| self.end_of_wait_for(record))]
-                .into_iter()
-                .flatten()
-        })
+    pub(super) fn last_attempt_deadlines(&self, cx: &Context<'_>) -> Vec<ClusterTime> {
+        if !self.waiting.has_last_attempts() {
+            return Vec::new();
+        }
+        let records = self.workers.records();
+        let absences = records.values().map(|record| record.present_until);
+        if !cx.is_on(Feature::TaskControl) {
+            return absences.chain(self.legacy_ends_of_waits(cx)).collect();
+        }
+        let idle = records.iter().filter(|(id, record)| record.keeps_failing() && self.is_asking(**id));
+        let releases = idle.flat_map(|(worker, _)| {
+            self.waiting.first_last_attempts().filter_map(|(_, task)| self.end_of_wait(cx, *worker, task))
+        });
+        absences.chain(releases).collect()
     }
 
     /// If `worker` is skipping the task's last attempt so that another worker can run it, returns that other
@@ -95,10 +138,10 @@ impl Queue {
         self.awaited_peers(worker, task.decliners(), task.details.due).map(|(peer, _)| peer).next()
     }
 
-    /// Returns the healthy workers that are present and that, according to `decliners`, may be able to decode
-    /// a task. `worker` must leave the task's last attempt to them. The result is empty unless `worker` keeps
-    /// failing.
-    fn awaited_peers(
+    /// Returns the healthy workers that are present, aren't stopping and, according to `decliners`, may be
+    /// able to decode a task. `worker` must leave the task's last attempt to them. The result is empty unless
+    /// `worker` keeps failing.
+    pub(super) fn awaited_peers(
         &self,
         worker: SessionId,
         decliners: Decliners,
@@ -106,7 +149,9 @@ impl Queue {
     ) -> impl Iterator<Item = (SessionId, &WorkerRecord)> {
         let healthy = self.keeps_failing(worker).then(|| self.workers.healthy()).into_iter().flatten();
         healthy.filter(move |(peer, record)| {
-            decliners.may_be_read_by(record.reader) && self.is_present(*peer, now)
+            // Several workers can share a session, and one of them may still be asking for tasks.
+            let is_stopping = record.holdback.is_stopping && !self.is_asking(*peer);
+            decliners.may_be_read_by(record.reader) && self.is_present(*peer, now) && !is_stopping
         })
     }
 
@@ -114,36 +159,45 @@ impl Queue {
         self.workers.records().get(&worker).is_some_and(WorkerRecord::keeps_failing)
     }
 
-    fn end_of_wait_for(&self, peer: &WorkerRecord) -> ClusterTime {
-        // Records from before the upgrade don't include the time of the worker's last activity.
-        // `present_until` is the best available estimate.
-        let progress = peer.activity.map_or(peer.present_until, |activity| activity.at);
-        progress.max(self.workers.last_release).plus(MAX_WAIT)
+    fn is_asking(&self, worker: SessionId) -> bool {
+        requests_of(&self.extension.claims, worker).next().is_some()
     }
 
-    /// Returns the oldest task whose last attempt `worker` may run even though it keeps failing. This is
-    /// allowed once the healthy workers have stalled.
+    /// Returns when `worker` stops leaving a task's last attempt to the healthy workers, unless they make
+    /// progress first. Returns `None` if it has nobody to wait for.
+    fn end_of_wait(&self, cx: &Context<'_>, worker: SessionId, task: &Task) -> Option<ClusterTime> {
+        let own = self.workers.records().get(&worker)?.holdback;
+        let peers = self.awaited_peers(worker, task.decliners(), cx.time());
+        let alive = peers.filter(|(peer, _)| is_alive(cx, *peer));
+        let progress = alive.map(|(_, record)| record.activity.unwrap_or_default().at).max()?;
+        Some(progress.max(task.details.due).max(own.released_at).plus(own.wait()))
+    }
+
+    /// Returns the oldest task whose last attempt `worker` may run even though it keeps failing, because its
+    /// wait has run out.
     fn released_to(&self, cx: &Context<'_>, worker: SessionId) -> Option<Index> {
         let now = cx.time();
         if !self.keeps_failing(worker) {
             return None;
         }
-        // A healthy worker that has been idle for a long time also shows no progress. Don't count it as
-        // stalled, because it can take the task now.
-        let is_stalled = |(peer, record): (SessionId, &WorkerRecord)| {
-            self.end_of_wait_for(record) <= now
-                && !requests_of(&self.extension.claims, peer).any(|(taker, _)| self.can_receive(cx, taker))
-        };
+        if !cx.is_on(Feature::TaskControl) {
+            return self.legacy_released_to(cx, worker);
+        }
+        // The wait can run out while the queue is paused or at its rate limit. A healthy worker that is idle
+        // then still goes first.
         let is_overdue = |task: &Task| {
-            let mut peers = self
-                .awaited_peers(worker, task.decliners(), now)
-                .filter(|(peer, _)| is_alive(cx, *peer))
-                .peekable();
-            peers.peek().is_some() && peers.all(is_stalled)
+            self.end_of_wait(cx, worker, task).is_some_and(|end| end <= now)
+                && !self
+                    .awaited_peers(worker, task.decliners(), now)
+                    .any(|(peer, _)| self.is_idle_now(cx, peer))
         };
-        let due = self.waiting.first_last_attempts().filter(|(_, task)| task.details.due <= now);
-        let overdue = due.filter(|(_, task)| is_overdue(task));
+        let overdue = self.waiting.first_last_attempts().filter(|(_, task)| is_overdue(task));
         overdue.min_by_key(|(id, task)| (task.details.due, *id)).map(|(id, _)| id)
+    }
+
+    /// Returns whether a worker has a request that can receive a task immediately.
+    pub(super) fn is_idle_now(&self, cx: &Context<'_>, worker: SessionId) -> bool {
+        requests_of(&self.extension.claims, worker).any(|(taker, _)| self.can_receive(cx, taker))
     }
 
     /// Returns whether another worker can take a task immediately, and has failed no more tasks than
@@ -162,6 +216,13 @@ impl Queue {
 
     fn can_receive(&self, cx: &Context<'_>, taker: &Caller) -> bool {
         is_reachable(cx, taker) && !self.is_throttled(taker.session, cx.time())
+    }
+}
+
+impl Apply<Stopping> for Queue {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, Stopping { worker }: Stopping) {
+        self.extend();
+        self.note_stopping(cx, worker);
     }
 }
 

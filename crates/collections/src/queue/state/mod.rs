@@ -15,6 +15,7 @@
 //! - A *reader* identifies the type that a worker decodes its tasks into.
 
 mod calendar;
+mod control;
 mod dead;
 pub(super) mod export;
 mod grants;
@@ -50,6 +51,7 @@ use atomix_resource::{
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
+use self::control::Control;
 use self::grants::Grant;
 use self::groups::Groups;
 use self::health::Health;
@@ -92,13 +94,14 @@ pub struct Queue {
     grants: OrdMap<Caller, Grant>,
     /// The owner of each task. Invariant: this map is the inverse of `grants`.
     owners: OrdMap<Index, Caller>,
-    /// The request that holds each valid fencing token. Invariant: derived from `grants`.
+    /// The request that holds each valid fencing token. Invariant: derived from `grants` and `control`.
     tokens: OrdMap<Index, Caller>,
     /// The index of deduplication keys. Invariant: derived from `waiting` and `in_hand`.
     keys: TaskKeys,
     /// The index of task groups. Invariant: derived from `waiting` and `in_hand`.
     groups: Groups,
     pacing: Pacing,
+    control: Control,
     health: Health,
     workers: Workers,
     /// The spans of local time that each cron schedule has already handled.
@@ -185,6 +188,9 @@ impl Resource for Queue {
         let owners = of_session(&self.grants, session);
         let submitters = of_session(&self.submitted, session);
         let claims = of_session(&self.extension.claims, session);
+        for owner in &owners {
+            self.finish_abort(cx, *owner);
+        }
         let is_closed = self.extension.closed.contains_key(&session);
         if owners.len() < PER_SLICE {
             self.extension.closed.remove(&session);
@@ -223,8 +229,11 @@ impl Resource for Queue {
             decide(cx, taker, Verdict::Refused(Refusal::TimedOut));
         }
         while let Some(owner) = self.late.next_due(cx, timer) {
-            self.on_timeout(cx, owner);
+            if !self.finish_abort(cx, owner) {
+                self.on_timeout(cx, owner);
+            }
         }
+        self.end_pause(cx, timer);
         self.outcomes.expire(cx, timer);
         // An expired alarm only needs to be removed, because `serve` delivers the tasks that became due.
         while self.extension.alarm.next_due(cx, timer).is_some() {}

@@ -10,7 +10,8 @@ impl Queue {
         for (id, owner) in &self.owners {
             let Some(grant) = self.grants.get(owner) else { continue };
             let late = if self.in_hand.contains_key(id) { "" } else { ", late" };
-            let holder = list.holder(owner.session).detail(format!("task {id}{late}")).item(id.0);
+            let state = if self.is_aborted(*id) { ", aborted" } else { late };
+            let holder = list.holder(owner.session).detail(format!("task {id}{state}")).item(id.0);
             if let Some(lease) = grant.lease {
                 holder.token(lease.token).since_time(lease.since);
             } else if let Some(time) = grant.handed_out {
@@ -46,9 +47,25 @@ impl Queue {
         }
         if !self.pacing.is_paused {
             self.list_last_attempts(list);
+            self.list_unreadable(list);
         }
         self.pacing.legacy.list_in(list);
         self.watchers.list_in(list);
+    }
+
+    /// Lists the oldest task that workers couldn't decode, among the first tasks of the lanes. Every entry needs
+    /// a session, so this one uses that of any current worker. `atomix doctor` parses the detail text.
+    fn list_unreadable(&self, list: &mut Participants) {
+        let Some((id, task)) = self.waiting.first_unreadable().min_by_key(|(id, _)| *id) else { return };
+        let Some(worker) = self.extension.claims.keys().chain(self.grants.keys()).next() else { return };
+        let group = if task.group().is_some() { ", which holds up its group" } else { "" };
+        // Other versions match on "a worker that can decode", so never reword it.
+        let detail = format!("a worker that can decode task {id}{group}");
+        let waiter = list.waiter(worker.session).detail(detail).item(id.0);
+        match task.details.added {
+            Some(added) => waiter.since_time(added),
+            None => waiter.since_entry(id),
+        };
     }
 
     /// Lists tasks whose last attempt is waiting because a worker is leaving it to another worker. Only the

@@ -97,8 +97,9 @@ impl Apply<Pause> for Queue {
     fn apply(&mut self, cx: &mut CommandContext<'_>, Pause { is_paused }: Pause) -> bool {
         self.extend();
         let was_paused = std::mem::replace(&mut self.pacing.is_paused, is_paused);
+        let had_end = self.control.pause_end.clear(cx, &());
         self.serve(cx);
-        was_paused != is_paused
+        was_paused != is_paused || had_end
     }
 }
 

@@ -13,11 +13,13 @@ use imbl::OrdMap;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use super::control::Control;
 use super::grants::Grant;
 use super::groups::Groups;
 use super::health::Health;
 use super::import::Origins;
 use super::keys::TaskKeys;
+use super::last_attempts::Holdback;
 use super::outcomes::Outcomes;
 use super::pacing::Pacing;
 use super::task::{Additions, Details, Task};
@@ -87,10 +89,13 @@ struct AdditionsForm<'a> {
     /// If this field is written, the five optional fields before it must be written too.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "read_last")]
     bounded_waits: Option<BoundedWaitsForm>,
+    /// If this field is written, the six optional fields before it must be written too.
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "read_last")]
+    control: Option<ControlForm>,
 }
 
 #[derive(Default, PartialEq, Serialize, Deserialize)]
-struct LastAttemptsForm {
+pub(super) struct LastAttemptsForm {
     #[serde(with = "ordered")]
     workers: OrdMap<SessionId, WorkerRecord>,
     #[serde(with = "ordered")]
@@ -117,7 +122,7 @@ impl LastAttemptsForm {
 
 /// The state that version 0.1.6 added to [`LastAttemptsForm`].
 #[derive(Default, PartialEq, Serialize, Deserialize)]
-struct BoundedWaitsForm {
+pub(super) struct BoundedWaitsForm {
     activities: Vec<(SessionId, Activity)>,
     last_release: ClusterTime,
 }
@@ -135,6 +140,35 @@ impl BoundedWaitsForm {
             queue.workers.change(worker, |record| record.activity = Some(activity));
         }
         queue.workers.last_release = self.last_release;
+    }
+}
+
+/// The state that version 0.2.0 added.
+#[derive(Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct ControlForm {
+    pub(super) control: Control,
+    holdbacks: Vec<(SessionId, Holdback)>,
+}
+
+impl ControlForm {
+    fn of(queue: &Queue) -> Option<Self> {
+        let all = queue.workers.records().iter().map(|(worker, record)| (*worker, record.holdback));
+        let holdbacks = all.filter(|(_, holdback)| *holdback != Holdback::default()).collect();
+        let form = Self { control: queue.control.clone(), holdbacks };
+        (form != Self::default()).then_some(form)
+    }
+
+    /// Restores this state. The grants must have been restored first, because aborted tasks lose their tokens.
+    fn restore(self, queue: &mut Queue) {
+        for (worker, holdback) in self.holdbacks {
+            queue.workers.change(worker, |record| record.holdback = holdback);
+        }
+        for id in self.control.aborted.keys() {
+            if let Some(lease) = queue.owners.get(id).and_then(|owner| queue.grants.get(owner)?.lease) {
+                queue.tokens.remove(&lease.token);
+            }
+        }
+        queue.control = self.control;
     }
 }
 
@@ -175,7 +209,8 @@ impl Serialize for Queue {
             Some((*owner, (grant.task, self.in_hand.get(&grant.task)?.item.clone())))
         });
         let leases = self.grants.iter().filter(|(_, grant)| grant.is_claim());
-        let bounded_waits = BoundedWaitsForm::of(self);
+        let control = ControlForm::of(self);
+        let bounded_waits = BoundedWaitsForm::of(self).or_else(|| control.is_some().then(Default::default));
         let has_outcomes = bounded_waits.is_some() || !self.outcomes.is_empty();
         let last_attempts = LastAttemptsForm::of(self).or_else(|| has_outcomes.then(Default::default));
         let has_health = last_attempts.is_some() || self.health != Health::default();
@@ -195,6 +230,7 @@ impl Serialize for Queue {
                 last_attempts,
                 outcomes: has_outcomes.then(|| self.outcomes.clone()),
                 bounded_waits,
+                control,
             })
             .filter(|additions| *additions != AdditionsForm::default()),
         });
@@ -242,6 +278,7 @@ impl<'de> Deserialize<'de> for Queue {
             last_attempts,
             outcomes,
             bounded_waits,
+            control,
         } = additions.unwrap_or_default();
         let mut queue = Queue {
             settings: QueueSettings { limits: written.settings, timing, rate },
@@ -277,6 +314,7 @@ impl<'de> Deserialize<'de> for Queue {
         if queue.grants.len() != queue.owners.len() {
             return Err(D::Error::custom("a task has two owners"));
         }
+        control.unwrap_or_default().restore(&mut queue);
         let alive = || queue.waiting.tasks().iter().chain(queue.in_hand.iter());
         let keys = TaskKeys::of(alive());
         let groups = Groups::of(alive());

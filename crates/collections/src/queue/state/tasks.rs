@@ -58,7 +58,7 @@ impl Queue {
             match admission {
                 Admission::Taken(id) => {
                     if renews {
-                        self.replace_value(cx, id, task.item.value);
+                        self.merge_rerun(cx, id, task);
                     }
                     return Submitted { id, is_new: false };
                 }
@@ -77,6 +77,13 @@ impl Queue {
             Selector::Id(id) => Some(*id),
             Selector::Key(key) => self.keys.get(key),
         }
+    }
+
+    /// Returns the selected task. For a key, first returns the task that waits to run after it, if any.
+    pub(super) fn select_all(&self, task: &Selector) -> impl Iterator<Item = Index> + use<> {
+        let id = self.select(task);
+        let successor = id.and_then(|id| self.keys.successor_of(id));
+        successor.filter(|_| matches!(task, Selector::Key(_))).into_iter().chain(id)
     }
 
     fn with_extras(&self, summary: Summary) -> (Summary, Extras) {
@@ -164,6 +171,9 @@ impl Apply<Fail> for Queue {
     fn apply(&mut self, cx: &mut CommandContext<'_>, Fail { request, error, retry }: Fail) -> bool {
         self.extend();
         let owner = Caller { sequence: request, ..cx.caller() };
+        if self.confirm_abort(cx, owner) {
+            return false;
+        }
         let Some((id, mut task)) = self.take_from(cx, owner) else { return false };
         let reason = match retry {
             Retry::AfterBackoff | Retry::After(_) | Retry::Never => Returned::Failed,
@@ -195,9 +205,7 @@ impl Apply<Fail> for Queue {
 impl Apply<Cancel> for Queue {
     fn apply(&mut self, cx: &mut CommandContext<'_>, Cancel { task }: Cancel) -> bool {
         self.extend();
-        let Some(id) = self.select(&task) else { return false };
-        let successor = self.keys.successor_of(id).filter(|_| matches!(task, Selector::Key(_)));
-        successor.into_iter().chain([id]).filter_map(|id| self.remove_waiting(cx, id)).count() > 0
+        self.select_all(&task).filter_map(|id| self.remove_waiting(cx, id)).count() > 0
     }
 }
 

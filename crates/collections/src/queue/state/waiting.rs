@@ -246,6 +246,12 @@ impl WaitingTasks {
         heads.filter_map(|head| Some((head.id, self.tasks.get(&head.id)?)))
     }
 
+    /// Returns the first task of each lane whose tasks a worker couldn't decode.
+    pub(super) fn first_unreadable(&self) -> impl Iterator<Item = (Index, &Task)> {
+        let heads = self.heads().filter(|head| !head.decliners.is_empty());
+        heads.filter_map(|head| Some((head.id, self.tasks.get(&head.id)?)))
+    }
+
     /// Returns the worker that failed a task, unless the task failed on several workers or none.
     pub(super) fn failed_only_at(&self, id: Index) -> Option<SessionId> {
         self.marks.get(&id)?.only_at

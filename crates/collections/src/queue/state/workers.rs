@@ -5,6 +5,7 @@ use atomix_resource::{Caller, ClusterTime, Context, Feature, Index, SessionId};
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
+use super::last_attempts::Holdback;
 use super::task::Task;
 use super::waiting::FailureMark;
 use super::{Queue, legacy, requests_of};
@@ -35,11 +36,14 @@ pub(super) struct WorkerRecord {
     /// field separately, so that the record keeps the format of version 0.1.5.
     #[serde(skip)]
     pub(super) activity: Option<Activity>,
+    /// The state that [`Feature::TaskControl`] added. Snapshots also store this field separately.
+    #[serde(skip)]
+    pub(super) holdback: Holdback,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Activity {
-    /// The time when the worker last received a task, reported a result, or found that no task was due.
+    /// The time when the worker last received a task or reported a result.
     pub(super) at: ClusterTime,
     /// The most recent distinct tasks that the worker failed since its last success. They are kept so that
     /// failing the same task again doesn't count twice.
@@ -73,7 +77,7 @@ pub(super) struct Workers {
     /// derived from `records`.
     ranking: OrdSet<(u32, SessionId)>,
     /// The time when the queue last stopped waiting for healthy workers and gave a task's last attempt to a
-    /// failing worker.
+    /// failing worker. Only the rule of version 0.1.6 uses this field.
     pub(super) last_release: ClusterTime,
 }
 
@@ -116,6 +120,7 @@ impl Workers {
         if self.records.contains_key(&worker) {
             self.change(worker, |record| {
                 *record = WorkerRecord { last_success: entry, failed_tasks: 0, is_sick: false, ..*record };
+                record.holdback.reset_wait();
                 if let Some(activity) = &mut record.activity {
                     activity.failed = Default::default();
                 }
@@ -123,7 +128,7 @@ impl Workers {
         }
     }
 
-    /// Records that a worker received a task, reported a result, or found that no task was due.
+    /// Records that a worker received a task or reported a result.
     pub(super) fn note_activity(&mut self, cx: &Context<'_>, worker: SessionId) {
         if cx.is_on(Feature::BoundedWaits)
             && let Some(record) = self.records.get_mut(&worker)

@@ -9,7 +9,7 @@ use atomix_resource::{Transaction, is_shortage};
 use atomix_testkit::loopback::{Loopback, ready};
 use tokio::sync::Notify;
 
-use super::tasks::{defaults, numbers, only, take};
+use super::tasks::{SECOND, defaults, numbers, only, take};
 use super::{Numbers, loopback, poll};
 use crate::queue::*;
 
@@ -32,6 +32,11 @@ fn counted_error(
     ready(jobs.submit(&1)).unwrap();
     let mut worker = pin!(jobs.worker().run(async |_, _| handler(&jobs, &parts).await));
     (0..20).for_each(|_| assert!(poll(&mut worker).is_pending()));
+    if ready(jobs.counts()).unwrap().in_hand > 0 {
+        // The handler is waiting for free space.
+        loopback.advance(30 * SECOND);
+        (0..20).for_each(|_| assert!(poll(&mut worker).is_pending()));
+    }
     let task = only(&jobs, TaskState::Waiting);
     assert!(!task.delay.is_zero(), "the handler failed: {task:?}");
     (task.attempts > 0).then(|| task.errors[0].text.clone())
@@ -170,4 +175,65 @@ fn a_custom_loop_uses_an_attempt_for_an_oversized_batch() {
         ready(jobs.get(id)).unwrap().unwrap().attempts == 1
     };
     assert!((0..1_000).any(counts));
+}
+
+#[test]
+fn a_handler_that_fans_out_waits_for_room_and_submits_each_task_once() {
+    let loopback = loopback();
+    let (jobs, parts) = (numbers(&loopback, defaults()), parts(&loopback, "/parts", 3));
+    ready(jobs.submit(&1)).unwrap();
+    let mut worker = pin!(jobs.worker().run(async |_, _| {
+        for part in [1, 5, 9] {
+            parts.submit(&part).await?;
+            parts.submit_with(&(part + 1), TaskOptions::new().group("g")).await?;
+            parts.submit_all([part + 2, part + 3]).await?;
+        }
+        Ok(())
+    }));
+    // The whole run takes longer than one submission may wait.
+    for expected in 0..=12 {
+        (0..20).for_each(|_| assert!(poll(&mut worker).is_pending()));
+        let part = take(&parts).unwrap();
+        assert_eq!(*part, expected);
+        ready(part.done()).unwrap();
+        loopback.advance(10 * SECOND);
+    }
+    assert_eq!(
+        [ready(jobs.counts()), ready(parts.counts())],
+        [Ok(TaskCounts::default()), Ok(TaskCounts::default())]
+    );
+}
+
+#[test]
+fn a_submission_fails_at_once_wherever_waiting_could_do_harm() {
+    for situation in ["first", "own queue", "transaction", "oversized", "shutdown", "waits"] {
+        let loopback = loopback();
+        let (jobs, full) = (numbers(&loopback, defaults().capacity(1)), parts(&loopback, "/full", 1));
+        let other = parts(&loopback, "/other", 9);
+        ready(jobs.submit(&1)).unwrap();
+        let (stop, has_failed) = (Notify::new(), Mutex::new(false));
+        let handler = async |_, _| {
+            if situation != "first" {
+                other.submit(&1).await?;
+            }
+            *has_failed.lock().unwrap() = match situation {
+                "own queue" => jobs.submit(&1).await.is_err(),
+                "oversized" => full.submit_all([1, 2]).await.is_err(),
+                "transaction" => {
+                    let txn = Transaction::new();
+                    _ = full.within(&txn).submit(&1);
+                    txn.commit().await.is_err()
+                }
+                _ => full.submit(&1).await.is_err(),
+            };
+            pending().await
+        };
+        let mut worker = pin!(jobs.worker().run_until(stop.notified(), handler));
+        (0..20).for_each(|_| assert!(poll(&mut worker).is_pending()));
+        if situation == "shutdown" {
+            stop.notify_one();
+        }
+        (0..20).for_each(|_| assert!(poll(&mut worker).is_pending()));
+        assert_eq!(*has_failed.lock().unwrap(), situation != "waits", "{situation}");
+    }
 }

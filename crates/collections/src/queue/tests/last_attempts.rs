@@ -1,13 +1,16 @@
 //! Tests which worker gets a task's last attempt in situations that `state::search` doesn't reach: long
 //! backlogs, priorities, polling workers, snapshots and upgrades.
 
+use std::future::pending;
 use std::pin::pin;
+use std::task::Poll;
 use std::time::Duration;
 
 use atomix_resource::{Feature, Registry};
 use atomix_testkit::loopback::{Loopback, ready};
+use tokio::sync::Notify;
 
-use super::tasks::{MS, SECOND, defaults, numbers, take};
+use super::tasks::{MS, SECOND, defaults, numbers, rules_of_0_1_6, take};
 use super::{Numbers, loopback, poll};
 use crate::queue::*;
 use crate::register;
@@ -17,7 +20,8 @@ const DAY: Duration = Duration::from_secs(86_400);
 
 #[test]
 fn a_backlog_survives_a_broken_worker_while_the_others_make_progress() {
-    for run_time in [300 * MS, 5 * SECOND, 4 * MINUTE] {
+    // The broken worker gets a last attempt whenever its backoff is shorter than a run.
+    for (run_time, dead) in [(300 * MS, 0), (5 * SECOND, 3), (50 * SECOND, 6)] {
         let loopback = Loopback::new(register(Registry::new()));
         let [sick, sound @ ..] = [(); 4].map(|()| numbers(&loopback, defaults().attempts(5)));
         ready(sick.submit_all(0..72)).unwrap();
@@ -30,7 +34,7 @@ fn a_backlog_survives_a_broken_worker_while_the_others_make_progress() {
             }
             running.into_iter().for_each(|task| assert_eq!(ready(task.done()), Ok(true)));
         }
-        assert_eq!(ready(sick.counts()), Ok(TaskCounts::default()), "{run_time:?}");
+        assert_eq!(ready(sick.counts()), Ok(TaskCounts { dead, ..TaskCounts::default() }), "{run_time:?}");
     }
 }
 
@@ -54,19 +58,81 @@ fn dead(tasks: &Numbers) -> u64 {
     ready(tasks.counts()).unwrap().dead
 }
 
+/// Returns how long `worker` waits for a task, in whole seconds, and that task.
+fn wait_for_task(loopback: &Loopback, worker: &Numbers) -> (u32, TakenTask<u8>) {
+    let mut taking = pin!(worker.take());
+    for seconds in 0..100 {
+        if let Poll::Ready(task) = poll(&mut taking) {
+            return (seconds, task.unwrap());
+        }
+        loopback.advance(SECOND);
+    }
+    panic!("the worker gets no task");
+}
+
 #[test]
-fn l28_a_broken_worker_next_to_a_long_task_kills_one_task_every_five_minutes() {
+fn l28_the_wait_doubles_up_to_a_minute_and_only_the_workers_own_success_resets_it() {
     let loopback = loopback();
     let [broken, healthy] = [(); 2].map(|()| numbers(&loopback, two_attempts()));
+    let [_running, first] = [(); 2].map(|()| begin_new(&healthy));
+    fail_new(&broken, 12);
+    for expected in [1, 2, 4, 8, 16, 32, 60, 60] {
+        assert_eq!(wait_for_task(&loopback, &broken).0, expected);
+        loopback.snapshot_and_restore(register(Registry::new()));
+    }
+    loopback.advance(50 * SECOND);
+    ready(first.done()).unwrap();
+    let (waited, task) = wait_for_task(&loopback, &broken);
+    assert_eq!(waited, 60, "another worker's success restarts the wait, but doesn't shorten it");
+    ready(task.done()).unwrap();
+    drop([(); 3].map(|()| take(&broken).unwrap()));
+    fail_new(&broken, 1);
+    assert_eq!(wait_for_task(&loopback, &broken).0, 1);
+}
+
+#[test]
+fn l28_no_last_attempt_waits_for_a_worker_that_is_stopping() {
+    let loopback = loopback();
+    let [flaky, old] = [(); 2].map(|()| numbers(&loopback, two_attempts()));
+    ready(old.submit(&0)).unwrap();
+    let stop = Notify::new();
+    let mut draining = pin!(old.worker().run_until(stop.notified(), async |_, _| pending().await));
+    (0..5).for_each(|_| assert!(poll(&mut draining).is_pending()));
+    fail_new(&flaky, 4);
+    let mut taking = pin!(flaky.take());
+    assert!(poll(&mut taking).is_pending());
+    stop.notify_one();
+    assert!(poll(&mut draining).is_pending());
+    assert!(poll(&mut taking).is_ready());
+    loopback.snapshot_and_restore(register(Registry::new()));
+    assert!(take(&flaky).is_some());
+
+    let _running = take(&old).unwrap();
+    assert!(take(&flaky).is_none(), "a session that takes tasks again counts again");
+    ready(flaky.note_caller_stopping(old.handle().session().id())).unwrap();
+    assert!(take(&flaky).is_some());
+}
+
+#[test]
+fn in_logs_of_0_1_6_a_broken_worker_gets_one_last_attempt_every_five_minutes() {
+    let loopback = Loopback::new(rules_of_0_1_6());
+    let [broken, healthy] = [(); 2].map(|()| numbers(&loopback, two_attempts()));
     let _running = begin_new(&healthy);
+    healthy.note_stopping();
     fail_new(&broken, 20);
     let mut failing = pin!(broken.worker().concurrency(4).run(async |_, _| Err("disk full".into())));
     for minute in 1..=60 {
         loopback.advance(MINUTE);
-        loopback.snapshot_and_restore(register(Registry::new()));
+        loopback.snapshot_and_restore(rules_of_0_1_6());
         (0..20).for_each(|_| assert!(poll(&mut failing).is_pending()));
         assert_eq!(dead(&healthy), minute / 5, "after {minute} minutes");
     }
+    loopback.snapshot_and_restore(register(Registry::new()));
+    loopback.advance(5 * MINUTE);
+    (0..20).for_each(|_| assert!(poll(&mut failing).is_pending()));
+    loopback.advance(2 * SECOND);
+    (0..20).for_each(|_| assert!(poll(&mut failing).is_pending()));
+    assert_eq!(dead(&healthy), 14, "after the upgrade, the backoff applies");
 }
 
 #[test]
@@ -101,13 +167,13 @@ fn a_healthy_worker_that_polls_an_empty_queue_is_not_stalled() {
 fn a_healthy_worker_that_the_rate_limit_turns_away_makes_no_progress() {
     let loopback = loopback();
     let [broken, healthy] = [(); 2].map(|()| numbers(&loopback, two_attempts().rate_limit(1, SECOND)));
-    ready(broken.submit_all(0..80)).unwrap();
+    ready(broken.submit_all(0..5)).unwrap();
     loopback.advance(SECOND);
     while take(&broken).is_some() {
         assert!(take(&healthy).is_none());
-        loopback.advance(4 * SECOND);
+        loopback.advance(3 * SECOND);
     }
-    assert_eq!(dead(&broken), 1);
+    assert_eq!(dead(&broken), 2, "the waits of one and two seconds run out");
 }
 
 #[test]
@@ -117,9 +183,12 @@ fn l28_a_last_attempt_waits_one_session_timeout_for_a_worker_between_two_tasks()
     let healthy =
         ready(Numbers::open(&loopback.session_with_timeout(9 * SECOND), "/q", two_attempts())).unwrap();
     ready(begin_new(&healthy).done()).unwrap();
-    fail_new(&broken, 3);
+    fail_new(&broken, 4);
+    for expected in [1, 2, 4] {
+        assert_eq!(wait_for_task(&loopback, &broken).0, expected);
+    }
     let mut taking = pin!(broken.take());
-    loopback.advance(9 * SECOND - MS);
+    loopback.advance(2 * SECOND - MS);
     assert!(poll(&mut taking).is_pending());
     loopback.advance(MS);
     assert!(poll(&mut taking).is_ready(), "the task waits for a worker that has stopped");
@@ -160,7 +229,7 @@ fn a_restarted_broken_worker_is_recognized_by_tasks_that_also_failed_elsewhere()
 /// Turning a feature on doesn't wake a queue, so the manual says to pause and resume one that is stuck.
 #[test]
 fn a_wait_that_began_under_0_1_5_ends_when_the_queue_is_next_used() {
-    let loopback = Loopback::new(register(Registry::new()).as_of(Feature::BoundedWaits.name(), 0));
+    let loopback = Loopback::new(rules_of_0_1_6().as_of(Feature::BoundedWaits.name(), 0));
     let [flaky, busy] = [(); 2].map(|()| numbers(&loopback, two_attempts()));
     let _running = begin_new(&busy);
     fail_new(&flaky, 1);
@@ -203,14 +272,11 @@ fn two_sick_workers_leave_each_other_s_tasks_to_a_sound_one() {
 #[test]
 fn a_worker_that_has_been_busy_since_before_the_upgrade_counts() {
     let loopback = Loopback::new(
-        register(Registry::new())
-            .as_of(Feature::LastAttempts.name(), 0)
-            .as_of(Feature::BoundedWaits.name(), 0),
+        rules_of_0_1_6().as_of(Feature::LastAttempts.name(), 0).as_of(Feature::BoundedWaits.name(), 0),
     );
     let [sick, sound] = [(); 2].map(|()| numbers(&loopback, two_attempts()));
     let _running = begin_new(&sound);
     loopback.snapshot_and_restore(register(Registry::new()));
     fail_new(&sick, 3);
-    loopback.advance(MINUTE);
     assert!(take(&sick).is_none());
 }

@@ -1,6 +1,7 @@
 //! Compares queues with a naive model, and tests their individual guarantees and the encoding of their
 //! operations.
 
+mod control;
 mod expelled;
 mod extras;
 mod full_queues;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use atomix_resource::{Feature, Registry};
 use atomix_testkit::loopback::{Loopback, ready};
 
-use super::tasks::{MS, SECOND, defaults, numbers, take, without_evidence};
+use super::tasks::{MS, SECOND, defaults, numbers, rules_of_0_1_6, take, without_evidence};
 use super::{Numbers, loopback, poll};
 use crate::queue::{Failure, QueueError, TaskCounts, TaskOptions};
 use crate::register;
@@ -182,7 +182,7 @@ fn l28_a_worker_slows_down_only_if_its_failed_tasks_succeed_elsewhere() {
 
 #[test]
 fn in_logs_of_0_1_4_a_last_attempt_waits_only_briefly_and_once() {
-    let loopback = Loopback::new(register(Registry::new()).as_of(Feature::LastAttempts.name(), 0));
+    let loopback = Loopback::new(rules_of_0_1_6().as_of(Feature::LastAttempts.name(), 0));
     let settings = defaults().attempts(2).backoff(Duration::ZERO, Duration::ZERO);
     let [worker, other] = [(); 2].map(|()| numbers(&loopback, settings));
     ready(worker.submit_all([0, 1])).unwrap();

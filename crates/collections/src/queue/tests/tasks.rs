@@ -26,8 +26,14 @@ pub(super) const SECOND: Duration = Duration::from_secs(1);
 
 /// Returns a registry with the rules of 0.1.3.
 pub(super) fn without_evidence() -> Registry {
-    let newer = ["(0.1.4 evidence)", "(0.1.5 last attempts)", "(0.1.6 bounded waits)"];
+    let newer =
+        ["(0.1.4 evidence)", "(0.1.5 last attempts)", "(0.1.6 bounded waits)", "(0.2.0 task control)"];
     newer.into_iter().fold(register(Registry::new()), |registry, feature| registry.as_of(feature, 0))
+}
+
+/// Returns a registry with the operations and rules of 0.1.6.
+pub(super) fn rules_of_0_1_6() -> Registry {
+    register(Registry::new()).as_of("std/queue", 48).as_of("(0.2.0 task control)", 0)
 }
 
 pub(super) fn defaults() -> QueueSettings {

@@ -9,9 +9,10 @@ use crate::contract::frame::{Stage, Trial, Verdict, run_costly_line};
 /// before.
 const FIRST_SWEEPS: u64 = 2;
 const ROUNDS: u32 = 5;
-/// This call asks the server to keep an outcome for ten minutes, which is longer than a round. The tests of the queue
+/// These calls ask the server to keep an outcome for ten minutes, which is longer than a round. The tests of the queue
 /// check that outcomes expire.
-const KEEPS_STATE: &str = "DistributedTaskQueue::submit_tracked";
+const KEEPS_STATE: [&str; 2] =
+    ["DistributedTaskQueue::submit_tracked", "DistributedTaskQueue::submit_and_wait_with"];
 
 #[test]
 fn cancelled_at_each_await_point() {
@@ -52,7 +53,7 @@ async fn cancel(trial: &Trial, steps: usize) -> Verdict<bool> {
 async fn leaks_nothing(stage: &Stage, trial: &Trial, steps: usize) -> Verdict {
     // The name of each gauge, and its least growth in one sweep that counts.
     let gauges = [("bytes of the client's heap", 8), ("tasks", 1), ("bytes of the server's state", 2)];
-    let mut leaks = [true, true, trial.row.name() != KEEPS_STATE];
+    let mut leaks = [true, true, !KEEPS_STATE.iter().any(|name| trial.row.name() == *name)];
     let mut growth = [0; 3];
     let mut sweeps = 0;
     for round in 0..ROUNDS {

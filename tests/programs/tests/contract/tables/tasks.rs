@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use atomix::queue::{Failure, Schedule, TakenTask, TaskOptions, TaskState};
-use atomix::{DistributedTaskQueue, Index, QueueSettings};
+use atomix::queue::{Failure, Outcome, Schedule, TakenTask, TaskOptions, TaskState};
+use atomix::{DistributedTaskQueue, Index, QueueSettings, SessionId};
 use tokio::sync::Notify;
 
 use crate::contract::frame::{Input, Item, Step, Table, TableOf, user_code};
@@ -37,6 +37,14 @@ pub(super) fn tasks() -> Table {
             writes submit_all_explained: tasks.submit_all_explained(&[(x.value(), TaskOptions::new())]).await?;
             writes cancel: tasks.cancel(old(tasks).await?).await?;
             writes cancel_by_key: tasks.cancel_by_key(KEY).await?;
+            writes abort: tasks.abort(old(tasks).await?).await?;
+            writes abort_by_key: tasks.abort_by_key(KEY).await?;
+            calls run_now: tasks.run_now(old(tasks).await?).await?;
+            calls run_now_by_key: tasks.run_now_by_key(KEY).await?;
+            calls pause_for: tasks.pause_for(x.time()).await?;
+            calls resumes_in: tasks.resumes_in().await?;
+            calls note_caller_stopping: tasks.note_caller_stopping(SessionId(1)).await?;
+            calls submit_and_wait_with: submitted_and_canceled(tasks, x).await?;
             writes configure: tasks.configure(QueueSettings::default().backoff(x.time(), x.time()).time_limit(x.time())).await?;
             calls get: tasks.get(old(tasks).await?).await?;
             calls track: tasks.track(old(tasks).await?).await?;
@@ -87,6 +95,12 @@ async fn taken(tasks: &Tasks) -> Step<TakenTask<Item>> {
 async fn submitted_and_taken(tasks: &Tasks, x: &Input) -> Step<TakenTask<Item>> {
     tasks.submit_with(&x.value(), TaskOptions::new().priority(1)).await?;
     Ok(tasks.take().await?)
+}
+
+/// Waits for the outcome of a task that is canceled right after its submission.
+async fn submitted_and_canceled(tasks: &Tasks, x: &Input) -> Step<Outcome> {
+    let outcome = tasks.submit_and_wait_with(&x.value(), TaskOptions::new().key("awaited"));
+    Ok(tokio::try_join!(outcome, tasks.cancel_by_key("awaited"))?.0)
 }
 
 /// Stops a worker whose handler waits for that.

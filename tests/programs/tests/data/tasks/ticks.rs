@@ -66,6 +66,8 @@ impl Ticks {
         let [(interval, period), (cron, _)] = SCHEDULES;
         let every = Schedule::every(Duration::from_millis(period)).missed(Missed::All);
         let expression = Schedule::cron("*/3 * * * * *", "Europe/Berlin").expect("an expression");
+        // By default, a tick would be missed once the next one is due, and the audit expects every tick.
+        let expression = expression.tolerance(Duration::from_secs(60));
         let handler = async |schedule: usize, attempt: Attempt| {
             self.record(schedule, &attempt);
             if program.one_in(10) { Err(Failure::new("not now")) } else { Ok(()) }

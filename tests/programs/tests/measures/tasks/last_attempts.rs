@@ -1,8 +1,8 @@
 //! Checks that a queue saves last attempts for healthy workers.
 //!
 //! As long as a healthy worker is taking or running tasks, a broken worker may use up all the attempts of at
-//! most two tasks, plus one more every five minutes. A task that waits for the healthy worker must not hold
-//! up other work.
+//! most two tasks, plus one more whenever its backoff runs out. A task that waits for the healthy worker must
+//! not hold up other work.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -240,8 +240,12 @@ impl Service {
         let attempts = self.attempts.borrow();
         for (worker, tasks) in used_up {
             let end = tasks.iter().map(|task| attempts[task][&last].1).max().unwrap_or_default();
+            let starts =
+                attempts.values().flat_map(BTreeMap::values).filter(|(session, _)| *session == worker);
+            let begin = starts.map(|(_, time)| *time).min().unwrap_or_default();
             assert!(
-                tasks.len() as u64 <= 2 + end.as_secs() / 300,
+                // The servers' clocks may run a little fast.
+                tasks.len() <= 2 + backoffs_within((end - begin) * 21 / 20),
                 "one worker uses up the attempts of tasks {tasks:?} by {end:?}, in session {worker}: {:?}",
                 self.plan
             );
@@ -255,6 +259,16 @@ impl Service {
             );
         }
     }
+}
+
+/// Returns how many of a failing worker's waits fit into `time`. They double from a second to a minute.
+fn backoffs_within(time: Duration) -> usize {
+    let waits = std::iter::successors(Some(SECOND), |wait| Some((2 * *wait).min(60 * SECOND)));
+    let ends = waits.scan(Duration::ZERO, |end, wait| {
+        *end += wait;
+        Some(*end)
+    });
+    ends.take_while(|end| *end <= time).count()
 }
 
 fn play(world: &mut World, rules: Rules) {

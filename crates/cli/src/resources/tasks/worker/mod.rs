@@ -55,6 +55,7 @@ pub(super) async fn run_one(
             taken = announced(&atomix, &at.path, take(&tasks, wait)) => taken,
         };
         let Some(task) = taken? else { bail!("{} has no task", at.path) };
+        tasks.note_stopping();
         let shutdown = Shutdown::of_run(signals, handler.stop_timeout);
         match attempts.make(task, shutdown.clone()).await? {
             End::Exited { code, .. } if shutdown.has_begun() => {
@@ -139,6 +140,7 @@ impl Worker<'_> {
         stderr::tell(format_args!("working on {path}, {} at a time", self.concurrency));
         let mut running = FuturesUnordered::new();
         let mut result = self.take_all(atomix, &tasks, &mut running, |task| self.attempt(task)).await;
+        tasks.note_stopping();
         while let Some(ended) = running.next().await {
             result = result.and(ended);
         }

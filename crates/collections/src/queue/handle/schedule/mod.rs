@@ -47,7 +47,8 @@ const MAX_SLEEP: Duration = Duration::from_secs(5);
 pub struct Schedule {
     times: Times,
     missed: Missed,
-    tolerance_ms: u64,
+    /// The tolerance, if the application set one.
+    tolerance_ms: Option<u64>,
     pub(super) options: TaskOptions,
 }
 
@@ -62,8 +63,8 @@ enum Times {
 /// What a schedule does about the runs that it missed. A run can be missed because no client was running the
 /// schedule, or because the cluster was unavailable.
 ///
-/// A scheduled time counts as missed once it is overdue by more than the schedule's
-/// [tolerance](Schedule::tolerance).
+/// By default, a scheduled time counts as missed once the next one is due, or once it is overdue by more than a
+/// minute. You can change that with [`Schedule::tolerance`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Missed {
@@ -93,7 +94,7 @@ pub struct ScheduleInfo {
 
 impl Schedule {
     fn new(times: Times) -> Self {
-        Schedule { times, missed: Missed::default(), tolerance_ms: 60_000, options: TaskOptions::new() }
+        Schedule { times, missed: Missed::default(), tolerance_ms: None, options: TaskOptions::new() }
     }
 
     /// Creates a schedule that runs at a fixed interval.
@@ -180,11 +181,11 @@ impl Schedule {
 
     /// Sets how late a scheduled run can be before it counts as missed.
     ///
-    /// The default is one minute, which allows for a leader change, a restart, or clocks that differ by less
-    /// than a minute. The tolerance is raised to at least one second, because a task is never submitted
-    /// exactly on time.
+    /// By default, a run is missed once the next one is due, or after one minute if that comes first. With a
+    /// tolerance, every run that is at most that late is submitted, even if several are due at once. The
+    /// tolerance is raised to at least one second, because a task is never submitted exactly on time.
     pub fn tolerance(self, tolerance: Duration) -> Self {
-        Schedule { tolerance_ms: milliseconds(tolerance).max(1_000), ..self }
+        Schedule { tolerance_ms: Some(milliseconds(tolerance).max(1_000)), ..self }
     }
 
     /// Sets the options with which the schedule submits its tasks.

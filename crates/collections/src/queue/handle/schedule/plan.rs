@@ -4,6 +4,9 @@
 use super::{Missed, Schedule};
 use crate::queue::op::{ScheduleRecord, Span};
 
+/// How late a tick can be by default. This allows for a leader change, a restart, or clocks that differ.
+const DEFAULT_TOLERANCE_MS: u64 = 60_000;
+
 /// The next step for a schedule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Step {
@@ -32,15 +35,17 @@ impl Schedule {
         if !self.is_missed(next, now) || self.missed == Missed::All {
             return Step::Tick(Span { from, to: next });
         }
-        let last_missed = now - self.tolerance_ms - 1;
-        match self.tick_after(last_missed).filter(|tick| *tick <= now) {
-            Some(tick) => Step::Tick(Span { from: last_missed, to: tick }),
-            None if self.missed == Missed::Skip => Step::begin(now),
-            None => {
-                let latest = self.latest_tick(next, now);
-                Step::Tick(Span { from: latest - 1, to: latest })
+        if self.tolerance_ms.is_some() {
+            let last_missed = now - self.tolerance_ms() - 1;
+            if let Some(tick) = self.tick_after(last_missed).filter(|tick| *tick <= now) {
+                return Step::Tick(Span { from: last_missed, to: tick });
             }
         }
+        let latest = self.latest_tick(next, now);
+        if self.missed == Missed::Skip && self.is_missed(latest, now) {
+            return Step::begin(now);
+        }
+        Step::Tick(Span { from: latest - 1, to: latest })
     }
 
     /// Returns the step that records a changed schedule in the queue, or `None` if there is no change to
@@ -53,11 +58,19 @@ impl Schedule {
 
     /// Returns whether a client whose clock is far ahead already marked the upcoming ticks as handled.
     pub(super) fn is_covered_ahead(&self, record: &ScheduleRecord, now: u64) -> bool {
-        self.last_covered(&record.covered, now).is_some_and(|end| self.is_missed(now, end))
+        self.last_covered(&record.covered, now)
+            .is_some_and(|end| end.saturating_sub(now) > self.tolerance_ms())
+    }
+
+    fn tolerance_ms(&self) -> u64 {
+        self.tolerance_ms.unwrap_or(DEFAULT_TOLERANCE_MS)
     }
 
     fn is_missed(&self, tick: u64, now: u64) -> bool {
-        now.saturating_sub(tick) > self.tolerance_ms
+        // `Missed::All` wants every tick, so a newer one never takes an older one's place.
+        let can_be_superseded = self.tolerance_ms.is_none() && self.missed != Missed::All;
+        now.saturating_sub(tick) > self.tolerance_ms()
+            || (can_be_superseded && self.tick_after(tick).is_some_and(|next| next <= now))
     }
 
     /// Returns the time from which this client should look for the next tick, which is the end of a span that
@@ -65,7 +78,7 @@ impl Schedule {
     /// for now.
     fn last_covered(&self, spans: &[Span], now: u64) -> Option<u64> {
         let spans =
-            &spans[..spans.partition_point(|span| span.from <= now.saturating_add(self.tolerance_ms))];
+            &spans[..spans.partition_point(|span| span.from <= now.saturating_add(self.tolerance_ms()))];
         // A client whose clock is ahead can leave a gap between two spans. If the gap's first tick hasn't
         // been missed, continue from the start of the gap.
         let has_open_tick = |pair: &&[Span]| {
@@ -131,17 +144,30 @@ mod tests {
         assert_eq!(plan(Missed::Latest, &[(5, 5)], late), tick(YEAR - 1, YEAR));
         assert_eq!(plan(Missed::All, &[(5, 5)], late), tick(5, HOUR));
         assert_eq!(plan(Missed::Skip, &[(5, 5)], late), Step::begin(late));
-        assert_eq!(plan(Missed::Skip, &[(5, 5)], YEAR + 1), tick(YEAR - 60_000, YEAR));
-        let record = ScheduleRecord { covered: vec![Span { from: 5, to: 5 }], ..ScheduleRecord::default() };
-        let after_gap = Schedule::every(Duration::from_secs(10)).plan(&record, HOUR);
-        assert_eq!(
-            after_gap,
-            tick(HOUR - 60_001, HOUR - 60_000),
-            "the ticks of the last minute are not missed"
-        );
+        assert_eq!(plan(Missed::Skip, &[(5, 5)], YEAR + 1), tick(YEAR - 1, YEAR));
         let changed =
             ScheduleRecord { text: "other".into(), covered: vec![Span { from: 5, to: 5 }], last_tick: None };
         assert_eq!(hourly.change(&changed, late), Some(Step::Pass(Span { from: 5, to: late })));
         assert_eq!(Schedule::every(Duration::MAX).plan(&changed, late), Step::Wait(None));
+    }
+
+    #[test]
+    fn a_frequent_schedule_catches_up_after_downtime_only_if_asked_to() {
+        let frequent = || Schedule::every(Duration::from_secs(10));
+        for (schedule, expected) in [
+            (frequent(), &[40][..]),
+            (frequent().missed(Missed::Skip), &[40]),
+            (frequent().missed(Missed::All), &[10, 20, 30, 40]),
+            (frequent().tolerance(Duration::from_secs(30)), &[20, 30, 40]),
+        ] {
+            let mut record = ScheduleRecord { covered: vec![Span { from: 5, to: 5 }], ..Default::default() };
+            assert_eq!(schedule.plan(&record, 19_999), Step::Tick(Span { from: 5, to: 10_000 }));
+            let mut ticks = Vec::new();
+            while let Step::Tick(span) = schedule.plan(&record, 45_000) {
+                span.add_to(&mut record.covered);
+                ticks.push(span.to / 1_000);
+            }
+            assert_eq!(ticks, expected, "{schedule:?}");
+        }
     }
 }

@@ -5,7 +5,11 @@ mod opening;
 // Rustdoc shows the methods of these modules in this order. Blank lines keep rustfmt from sorting them.
 mod submitting;
 
+mod outcomes;
+
 mod working;
+
+mod control;
 
 mod scheduling;
 
@@ -18,7 +22,7 @@ use std::sync::{Arc, OnceLock};
 
 use atomix_resource::grant::Requests;
 use atomix_resource::receipts::{Keyable, KeyedRequest};
-use atomix_resource::{Handle, Index, ResourceError, ResourceHandle, Session, Sharing, Transaction, open};
+use atomix_resource::{Handle, ResourceError, ResourceHandle, Session, Sharing, Transaction, open};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -30,8 +34,7 @@ pub use self::submitting::TaskOptions;
 use super::DistributedQueue;
 use super::within::TaskQueueWithin;
 use super::worker::{LostAttempts, Shortage};
-use crate::queue::error::QueueError;
-use crate::queue::op::{Cancel, Pause, Reader, Reconfigure, Selector};
+use crate::queue::op::Reader;
 use crate::queue::settings::QueueSettings;
 use crate::queue::state::Queue;
 
@@ -48,8 +51,9 @@ use crate::queue::state::Queue;
 /// | Submit a task with options, or in a transaction | [`submit_with`](Self::submit_with), [`within`](Self::within) |
 /// | Submit tasks on a schedule, as cron does | [`schedule`](Self::schedule) |
 /// | Inspect waiting or dead tasks | [`counts`](Self::counts), [`list`](Self::list) |
+/// | Cancel a task, or run it early | [`cancel`](Self::cancel), [`abort`](Self::abort), [`run_now`](Self::run_now) |
 /// | Retry or remove a dead task | [`revive`](Self::revive), [`discard`](Self::discard) |
-/// | Pause the queue or change its settings | [`pause`](Self::pause), [`resume`](Self::resume), [`configure`](Self::configure) |
+/// | Pause the queue or change its settings | [`pause`](Self::pause), [`pause_for`](Self::pause_for), [`resume`](Self::resume), [`configure`](Self::configure) |
 ///
 /// The handle is cheap to clone, and all clones share the same open queue.
 pub struct DistributedTaskQueue<T> {
@@ -70,115 +74,6 @@ impl<T> DistributedTaskQueue<T> {
     #[must_use]
     pub fn within<'a>(&'a self, transaction: &'a Transaction) -> TaskQueueWithin<'a, T> {
         TaskQueueWithin(self.queue.within(transaction))
-    }
-}
-
-/// # Canceling tasks
-impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
-    /// Cancels the waiting task with the given ID, which removes it from the queue. Returns `false` if the
-    /// task is in progress, dead or no longer in the queue.
-    ///
-    /// # Errors
-    #[doc = atomix_resource::errors_doc!(write)]
-    pub fn cancel(&self, id: Index) -> impl Future<Output = Result<bool, QueueError>> + Send + use<T> {
-        self.handle().command(&Cancel { task: Selector::Id(id) }).reply()
-    }
-
-    /// Cancels the waiting task with the given [deduplication key](TaskOptions::key), which removes it from
-    /// the queue. Returns `false` if no task with that key is waiting.
-    ///
-    /// A waiting [rerun](TaskOptions::rerun) with this key is canceled too, but a task in progress is not. A
-    /// task that exceeded its [visibility timeout](QueueSettings::patience) counts as waiting, even if its
-    /// handler is still running. To cancel a task by its ID, use [`cancel`](DistributedTaskQueue::cancel).
-    ///
-    /// # Errors
-    #[doc = atomix_resource::errors_doc!(write)]
-    pub fn cancel_by_key(&self, key: &str) -> impl Future<Output = Result<bool, QueueError>> + Send + use<T> {
-        self.handle().command(&Cancel { task: Selector::Key(key.into()) }).reply()
-    }
-}
-
-/// # Pausing and configuring
-impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
-    /// Pauses the queue, so that workers receive no tasks until you call [`DistributedTaskQueue::resume`].
-    /// Returns `false` if the queue was already paused.
-    ///
-    /// Attempts that are in progress continue, and producers can still submit tasks. Pausing is useful while
-    /// a dependency of all workers is down, because it keeps tasks from using up their attempts.
-    ///
-    /// ```
-    /// # use atomix_collections::{DistributedTaskQueue, register};
-    /// # use atomix_collections::queue::QueueSettings;
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    /// # let session = atomix_testkit::loopback::Loopback::new(register(atomix_resource::Registry::new())).session();
-    /// # let mails: DistributedTaskQueue<String> = DistributedTaskQueue::open(&session, "/mails", QueueSettings::default()).await?;
-    /// mails.pause().await?;
-    /// mails.submit("ada@example.org").await?;
-    /// assert!(mails.is_paused().await? && mails.take_for(std::time::Duration::ZERO).await?.is_none());
-    /// println!("the oldest mail has waited for {:?}", mails.longest_wait().await?);
-    /// assert!(mails.resume().await?);
-    /// # Ok(())
-    /// # }
-    /// ```
-    ///
-    /// # Errors
-    #[doc = atomix_resource::errors_doc!(write)]
-    pub fn pause(&self) -> impl Future<Output = Result<bool, QueueError>> + Send + use<T> {
-        self.handle().command(&Pause { is_paused: true }).reply()
-    }
-
-    /// Resumes delivering tasks after a [pause](DistributedTaskQueue::pause). Returns `false` if the queue
-    /// wasn't paused.
-    ///
-    /// # Errors
-    #[doc = atomix_resource::errors_doc!(write)]
-    pub fn resume(&self) -> impl Future<Output = Result<bool, QueueError>> + Send + use<T> {
-        self.handle().command(&Pause { is_paused: false }).reply()
-    }
-
-    /// Returns `true` if the queue is [paused](DistributedTaskQueue::pause).
-    ///
-    /// # Errors
-    #[doc = atomix_resource::errors_doc!(read)]
-    pub fn is_paused(&self) -> impl Future<Output = Result<bool, QueueError>> + Send + use<T> {
-        let status = status(self.handle());
-        async move { Ok(status.await?.is_paused) }
-    }
-
-    /// Replaces all of the queue's settings. You can call this method while the queue is in use.
-    ///
-    /// Handles that were opened with other settings keep working under the new ones. From then on, opening
-    /// the queue with different settings succeeds and logs a warning instead of failing. Attempts that are in
-    /// progress keep their visibility timeout and time limit, and waiting tasks keep their due times.
-    ///
-    /// To deploy a version of your application that needs different settings, open the queue with
-    /// `atomix.get(path)`, which accepts any settings, and then call this method.
-    ///
-    /// ```
-    /// # use atomix_collections::{DistributedTaskQueue, register};
-    /// # use atomix_collections::queue::QueueSettings;
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    /// # let session = atomix_testkit::loopback::Loopback::new(register(atomix_resource::Registry::new())).session();
-    /// # let mails: DistributedTaskQueue<String> = DistributedTaskQueue::open(&session, "/mails", QueueSettings::default()).await?;
-    /// mails.configure(QueueSettings::default().attempts(5)).await?;
-    /// # assert_eq!(mails.inspect().await?.settings.get_attempts(), Some(5));
-    /// # Ok(())
-    /// # }
-    /// ```
-    ///
-    /// # Errors
-    /// Returns [`ResourceError::BadConfiguration`] if the visibility timeout or the time limit is zero.
-    ///
-    #[doc = atomix_resource::errors_doc!(effect)]
-    pub fn configure(
-        &self,
-        settings: QueueSettings,
-    ) -> impl Future<Output = Result<(), QueueError>> + Send + use<T> {
-        let checked = settings.check(self.path());
-        let call = checked.map(|()| self.handle().command(&Reconfigure { settings: settings.into() }));
-        async move { call?.reply().await }
     }
 }
 

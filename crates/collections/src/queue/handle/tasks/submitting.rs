@@ -4,8 +4,7 @@ use std::borrow::Borrow;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use atomix_resource::grant::{Denied, Refusal};
-use atomix_resource::{Call, Consistency, Handle, Index, ResourceError, limits};
+use atomix_resource::{Call, Handle, ResourceError, limits};
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -15,10 +14,8 @@ use crate::queue::error::QueueError;
 use crate::queue::handle::capacity::{Demand, Oversized};
 use crate::queue::handle::encoded;
 use crate::queue::handle::worker::rejections::noted;
-use crate::queue::op::{
-    Add, AddTracked, BATCH_TASKS, Enqueue, Extras, Given, NewTask, Outcome, Rejected, Submit, Submitted,
-    Track, Tracking,
-};
+use crate::queue::handle::worker::room::with_room;
+use crate::queue::op::{Add, BATCH_TASKS, Enqueue, Extras, NewTask, Rejected, Submitted};
 use crate::queue::settings::milliseconds;
 use crate::queue::state::Queue;
 
@@ -90,9 +87,10 @@ impl TaskOptions {
     /// is finished.
     ///
     /// If a task with the same key is already waiting, no new task is added. Instead, the waiting task's
-    /// value is replaced with the new one, so that the last run uses the latest data. The waiting task keeps
-    /// its ID, options and attempt count. A task whose handler is still running after its visibility timeout
-    /// is treated as in progress here.
+    /// value is replaced with the new one, so that the last run uses the latest data. The task gets the earlier
+    /// of the two due times and the higher of the two priorities, and keeps its ID, other options and attempt
+    /// count. However, a task that has already run keeps its due time, so a rerun can't cut a backoff short. A
+    /// task whose handler is still running after its visibility timeout is treated as in progress here.
     ///
     /// This option has no effect on a task without a key.
     pub fn rerun(self) -> Self {
@@ -143,6 +141,14 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// last attempt fails, the task remains in the queue as a dead task, which you can
     /// [revive](DistributedTaskQueue::revive).
     ///
+    /// # Submitting from a handler
+    ///
+    /// A handler that fails because a queue is full runs again from the top, and repeats its earlier
+    /// submissions. Once a [worker's](crate::queue::Worker) handler has submitted something, its later
+    /// submissions therefore wait for free space, for up to the client's operation timeout (or 30 seconds if
+    /// there is none). They don't wait on the handler's own queue, in a transaction, or once the worker is
+    /// shutting down. A submission that waits can be overtaken, so await each one if their order matters.
+    ///
     /// # Errors
     /// - Returns [`QueueError::Full`] if the queue has reached its capacity.
     /// - Returns [`ResourceError::Refused`] if the encoded task can't be decoded again as a `T`.
@@ -190,8 +196,14 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         Q: Serialize + ?Sized,
     {
         let task = self.new_task(task, options);
-        let enqueuing = task.map(|task| add(self.handle(), vec![task]));
-        async move { Ok(enqueuing?.await?.1.map_err(noted)?.pop().ok_or(ResourceError::Undecodable)?) }
+        let enqueuing = task.map(|task| {
+            let batch = Batch::new(vec![task]);
+            with_room(self.handle(), move |queue| {
+                let call = batch.send(queue);
+                async move { call.await?.1.map_err(noted) }
+            })
+        });
+        async move { Ok(enqueuing?.await?.pop().ok_or(ResourceError::Undecodable)?) }
     }
 
     /// Submits a batch of tasks, and returns their IDs. The tasks are added in the order in which you pass
@@ -257,60 +269,6 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         )
     }
 
-    /// Submits a task, waits until it is complete, dead or removed, and returns that outcome.
-    ///
-    /// If you drop the future, the task remains in the queue.
-    ///
-    /// # Errors
-    /// This method fails in the same cases as [`DistributedTaskQueue::submit`]. In addition, it returns an
-    /// error whose `is_unknown()` is true in these cases:
-    ///
-    /// - The session ended during the wait. The task remains in the queue.
-    /// - The queue was deleted during the wait. A worker may already have run the task.
-    pub fn submit_and_wait<Q>(
-        &self,
-        task: &Q,
-    ) -> impl Future<Output = Result<Outcome, QueueError>> + Send + use<T, Q>
-    where
-        T: Borrow<Q>,
-        Q: Serialize + ?Sized,
-    {
-        let submit =
-            encoded::<T, Q>(self.handle(), task).map(|value| self.requests().pass(&Submit { value }, None));
-        async move {
-            match submit?.await {
-                Ok((_, Given::Outcome(outcome))) => Ok(outcome),
-                Ok((_, Given::Item(_))) => Err(ResourceError::Undecodable.into()),
-                // The queue sends this rejection only after it added the task, so the effect is unknown.
-                Err(Denied::Refused(Refusal::Deleted)) => {
-                    let reason = "the queue was deleted, but a worker may have already received the task";
-                    Err(ResourceError::Unknown(reason.into()).into())
-                }
-                Err(denied) => Err(noted(denied)),
-            }
-        }
-    }
-
-    /// Submits a task and tells the queue to keep its outcome, which you can look up later with `track`. The
-    /// HTTP gateway uses this method to submit tasks for its callers.
-    #[doc(hidden)]
-    pub fn submit_tracked(
-        &self,
-        task: &T,
-        options: TaskOptions,
-    ) -> impl Future<Output = Result<Submitted, QueueError>> + Send + use<T> {
-        let task = self.new_task(task, options);
-        let adding = task.map(|(task, extras)| self.handle().command(&AddTracked { task, extras }));
-        async move { adding?.await?.1.map_err(noted) }
-    }
-
-    /// Looks up a task that was submitted with `submit_tracked`. The result says whether the task has
-    /// finished and, if so, how.
-    #[doc(hidden)]
-    pub fn track(&self, id: Index) -> impl Future<Output = Result<Tracking, QueueError>> + Send + use<T> {
-        self.handle().query(&Track { task: id }, Consistency::Linearizable).reply()
-    }
-
     pub(in crate::queue::handle) fn new_task<Q>(
         &self,
         task: &Q,
@@ -330,30 +288,35 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         on_oversized: fn(&Handle<Queue>, Oversized) -> QueueError,
     ) -> impl Future<Output = Result<Vec<Submitted>, QueueError>> + Send + use<T> {
         let max_bytes = self.handle().session().command_bytes().min(limits::COMMAND_BYTES) / 2;
-        let submit = |tasks: Vec<FullTask>| (tasks.len(), add(self.handle(), tasks));
         let mut demand = Demand::default();
         tasks.iter().flatten().for_each(|(task, _)| demand.add(task));
         let (places, competes) = (demand.task_count(), demand.competes_with_handler(self.handle()));
-        let commands = tasks.map(|tasks| batches(tasks, max_bytes).into_iter().map(submit).collect());
-        let queue = self.handle().clone();
-        async move {
-            let Interruption { error, progress } = match results(commands?).await {
-                Ok(submitted) => return Ok(submitted),
-                Err(interruption) => interruption,
-            };
-            let oversized = match error {
-                QueueError::Full => Box::pin(Oversized::check(&queue, places, competes)).await,
-                _ => None,
-            };
-            Err(match (progress, oversized) {
-                (None, None) => error,
-                (None, Some(oversized)) => on_oversized(&queue, oversized),
-                (Some(progress), None) => error.after_steps(&progress),
-                (Some(progress), Some(oversized)) => {
-                    ResourceError::PartlyDone(format!("{progress}: {oversized}").into()).into()
+        let enqueuing = tasks.map(|tasks| {
+            let batches = Vec::from_iter(batches(tasks, max_bytes).into_iter().map(Batch::new));
+            with_room(self.handle(), move |queue| {
+                let commands = batches.iter().map(|batch| (batch.len(), batch.send(queue))).collect();
+                let queue = queue.clone();
+                async move {
+                    let Interruption { error, progress } = match results(commands).await {
+                        Ok(submitted) => return Ok(submitted),
+                        Err(interruption) => interruption,
+                    };
+                    let oversized = match error {
+                        QueueError::Full => Box::pin(Oversized::check(&queue, places, competes)).await,
+                        _ => None,
+                    };
+                    Err(match (progress, oversized) {
+                        (None, None) => error,
+                        (None, Some(oversized)) => on_oversized(&queue, oversized),
+                        (Some(progress), None) => error.after_steps(&progress),
+                        (Some(progress), Some(oversized)) => {
+                            ResourceError::PartlyDone(format!("{progress}: {oversized}").into()).into()
+                        }
+                    })
                 }
             })
-        }
+        });
+        async move { enqueuing?.await }
     }
 }
 
@@ -371,12 +334,33 @@ struct Interruption {
     progress: Option<String>,
 }
 
-/// Immediately submits one batch of tasks. If no task has extras, this uses `Enqueue`, which is smaller.
-fn add(queue: &Handle<Queue>, tasks: Vec<FullTask>) -> EnqueueCall {
-    if tasks.iter().all(|(_, extras)| extras.is_empty()) {
-        queue.command(&Enqueue { tasks: tasks.into_iter().map(|(task, _)| task).collect() })
-    } else {
-        queue.command(&Add { tasks })
+/// The command that adds one batch of tasks. If no task has extras, this is `Enqueue`, which is smaller.
+enum Batch {
+    Plain(Enqueue),
+    WithExtras(Add),
+}
+
+impl Batch {
+    fn new(tasks: Vec<FullTask>) -> Self {
+        if tasks.iter().all(|(_, extras)| extras.is_empty()) {
+            Batch::Plain(Enqueue { tasks: tasks.into_iter().map(|(task, _)| task).collect() })
+        } else {
+            Batch::WithExtras(Add { tasks })
+        }
+    }
+
+    fn len(&self) -> usize {
+        match self {
+            Batch::Plain(command) => command.tasks.len(),
+            Batch::WithExtras(command) => command.tasks.len(),
+        }
+    }
+
+    fn send(&self, queue: &Handle<Queue>) -> EnqueueCall {
+        match self {
+            Batch::Plain(command) => queue.command(command),
+            Batch::WithExtras(command) => queue.command(command),
+        }
     }
 }
 

@@ -3,12 +3,14 @@
 use std::convert::Infallible;
 use std::panic::Location;
 
+use atomix_resource::SessionId;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::DistributedTaskQueue;
 use crate::queue::error::QueueError;
 use crate::queue::handle::worker::{self, IntoFailure, Worker};
+use crate::queue::op::{Leave, Stopping};
 
 /// # Running a worker
 impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
@@ -48,5 +50,21 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         worker: impl AsyncFnMut(T) -> Result<(), E>,
     ) -> impl Future<Output = Result<Infallible, QueueError>> {
         worker::work(self, Location::caller(), worker, E::into_failure)
+    }
+
+    /// Tells the queue that this client takes no more tasks, so that no last attempt waits for it. Taking
+    /// another task undoes this. The `atomix` command uses this method, because it has its own worker loop.
+    #[doc(hidden)]
+    pub fn note_stopping(&self) {
+        self.handle().pinned().command_detached(&Leave::STOPPING);
+    }
+
+    /// Does the same as `note_stopping` for another session. The HTTP gateway uses this method for its callers.
+    #[doc(hidden)]
+    pub fn note_caller_stopping(
+        &self,
+        worker: SessionId,
+    ) -> impl Future<Output = Result<(), QueueError>> + Send + use<T> {
+        self.handle().command(&Stopping { worker }).reply()
     }
 }

@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::future::pending;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use atomix_resource::fencing::{Fencing, FencingToken};
@@ -11,6 +11,7 @@ use atomix_resource::{ClusterId, Handle, Index, Joinable, Sequence, Transaction}
 use tokio::sync::watch;
 
 use super::rejections::Rejections;
+use super::spawned::SpawnedHandler;
 use crate::queue::error::QueueError;
 use crate::queue::handle::schedule::wall_clock::{WallTime, from_millis};
 use crate::queue::handle::within::{Completion, TakenWithin};
@@ -56,6 +57,8 @@ pub(super) struct Inner {
     pub(super) phase: Option<watch::Receiver<Phase>>,
     pub(super) completion: Completion,
     pub(super) rejections: Arc<Rejections>,
+    /// The handler's presence, if it runs in a separate tokio task.
+    pub(super) spawned: OnceLock<Weak<SpawnedHandler>>,
 }
 
 /// How far a worker's shutdown has progressed.
@@ -183,14 +186,16 @@ impl Attempt {
     }
 
     pub(super) fn reaches(&self, wanted: Phase) -> impl Future<Output = ()> + Send + use<> {
-        let phase = self.0.phase.clone();
-        async move {
-            match phase {
-                // An error means that the worker was dropped, which also ends the wait.
-                Some(mut phase) => drop(phase.wait_for(|phase| *phase >= wanted).await),
-                None => pending().await,
-            }
-        }
+        reaches(self.0.phase.clone(), wanted)
+    }
+}
+
+/// Waits until a worker's shutdown has reached the `wanted` phase. Never resolves if `phase` is `None`.
+pub(super) async fn reaches(phase: Option<watch::Receiver<Phase>>, wanted: Phase) {
+    match phase {
+        // An error means that the worker was dropped, which also ends the wait.
+        Some(mut phase) => drop(phase.wait_for(|phase| *phase >= wanted).await),
+        None => pending().await,
     }
 }
 

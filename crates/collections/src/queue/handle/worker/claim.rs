@@ -5,7 +5,7 @@ use std::any::type_name;
 use std::future::ready;
 use std::panic::{Location, catch_unwind};
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 
 use atomix_resource::encoding::decode_value;
 use atomix_resource::generated::Outline;
@@ -87,9 +87,10 @@ impl<T: DeserializeOwned> DistributedTaskQueue<T> {
                 number: item.attempts,
                 ticket,
                 extras: postcard::from_bytes(tail).unwrap_or_default(),
+                rejections: Rejections::new(queue.handle().path(), phase.clone()),
                 phase,
                 completion: Completion::default(),
-                rejections: Rejections::new(queue.handle().path()),
+                spawned: OnceLock::new(),
             };
             Ok(TaskClaim { hold, attempt: Attempt(Arc::new(inner)), lost, shortage })
         }
@@ -175,6 +176,7 @@ impl TaskClaim {
                 attempt = self.attempt.number(),
                 "canceled the task's handler because the worker no longer holds the task"
             );
+            self.leave_once_stopped();
             return None;
         };
         Some(match result {
@@ -183,6 +185,18 @@ impl TaskClaim {
                 .report(Err(Failure::new("the task's only attempt was canceled because the worker stopped"))),
             None => self.give_back(),
         })
+    }
+
+    /// Gives up a lost task. If the task was aborted, this lets its group continue, so it must not happen
+    /// while a spawned handler is still running on another thread.
+    fn leave_once_stopped(self) {
+        let Inner { queue, request, spawned, .. } = &*self.attempt.0;
+        if self.hold.loss() == Some(Loss::Withdrawn)
+            && let Some(handler) = spawned.get().and_then(Weak::upgrade)
+        {
+            handler.leave_when_dropped(queue.clone(), *request);
+            self.hold.ended();
+        }
     }
 
     /// Records the attempt as lost if its session ended or may have ended. We later report this to the queue,

@@ -6,6 +6,7 @@ mod claim;
 mod failure;
 mod lost;
 pub(super) mod rejections;
+pub(super) mod room;
 mod shortage;
 mod spawned;
 mod taken;
@@ -18,7 +19,7 @@ use std::pin::pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use atomix_resource::{ResourceError, Sequence};
+use atomix_resource::ResourceError;
 use futures_util::future::{BoxFuture, OptionFuture, join, select};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use serde::Serialize;
@@ -88,11 +89,8 @@ pub(super) async fn work<T: Serialize + DeserializeOwned, E>(
 /// A broken worker, such as one with a wrong password, can fail tasks much faster than other workers complete
 /// them. The queue limits the damage in two ways.
 ///
-/// First, if a worker keeps failing, the queue saves each task's last attempt for a healthy worker, if there
-/// is one, even if that worker is busy. However, the wait for that worker is limited, and the queue needs a
-/// few failures to recognize a broken worker, so some tasks can still become dead. See
-/// [`QueueSettings::attempts`](crate::queue::QueueSettings::attempts) for the full rule and for how many
-/// tasks can be affected.
+/// First, if a worker keeps failing, each task's last attempt waits for a healthy worker for a limited time.
+/// See [`QueueSettings::attempts`](crate::queue::QueueSettings::attempts) for the rule.
 ///
 /// Second, if other workers go on to complete the tasks that a worker failed, and that worker continues to
 /// fail, the queue marks it as unhealthy. An unhealthy worker has to wait up to 5 seconds between tasks,
@@ -217,9 +215,9 @@ impl<T: Serialize + DeserializeOwned> Worker<T> {
         mut running: Handlers<H>,
         phase: &watch::Sender<Phase>,
     ) -> Result<(), QueueError> {
-        // This command is a no-op that acts as a barrier. Its response confirms that the earlier commands,
-        // which withdrew the worker's open requests, were applied.
-        let withdrawn = self.tasks.handle().pinned().reserved().command(&Leave::from(Sequence::ZERO));
+        // This command keeps last attempts from waiting for this worker. Its response also confirms that the
+        // earlier commands, which withdrew the worker's open requests, were applied.
+        let withdrawn = self.tasks.handle().pinned().reserved().command(&Leave::STOPPING);
         let withdrawn = select(withdrawn, self.sleep(STOP_TIMEOUT));
         let give_up = self.report_timeout();
         running.failed_report = None;

@@ -11,8 +11,12 @@
 use std::cell::RefCell;
 use std::future::poll_fn;
 use std::pin::Pin;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use tokio::sync::watch;
+
+use super::attempt::Phase;
 use crate::queue::error::QueueError;
 use crate::queue::handle::capacity::Oversized;
 
@@ -75,18 +79,32 @@ pub(in crate::queue::handle) fn is_handler_of(path: &str) -> bool {
     CURRENT.with_borrow(|current| current.as_ref().is_some_and(|attempt| attempt.queue == path))
 }
 
-/// Tracks the calls that were rejected during one attempt because a queue was full.
+/// Returns the record of the attempt whose handler is the caller, if there is one.
+pub(super) fn current() -> Option<Arc<Rejections>> {
+    CURRENT.with_borrow(Clone::clone)
+}
+
+/// Tracks the calls that were rejected during one attempt because a queue was full, along with the facts that
+/// decide whether such a call [waits](super::room).
 pub(super) struct Rejections {
-    queue: String,
+    pub(super) queue: String,
+    pub(super) phase: Option<watch::Receiver<Phase>>,
+    pub(super) has_submitted: AtomicBool,
     own: Mutex<Record>,
     /// The value of `OUTSIDE_HANDLERS.count` at the start of the attempt.
     start: u64,
 }
 
 impl Rejections {
-    pub(super) fn new(queue: &str) -> Arc<Self> {
+    pub(super) fn new(queue: &str, phase: Option<watch::Receiver<Phase>>) -> Arc<Self> {
         let start = lock(&OUTSIDE_HANDLERS).count;
-        Arc::new(Rejections { queue: queue.into(), own: Mutex::new(Record::EMPTY), start })
+        Arc::new(Rejections {
+            queue: queue.into(),
+            phase,
+            has_submitted: false.into(),
+            own: Mutex::new(Record::EMPTY),
+            start,
+        })
     }
 
     /// Runs `handler`, and attributes any rejections that occur while it is being polled to this attempt.

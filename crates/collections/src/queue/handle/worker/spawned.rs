@@ -3,9 +3,10 @@
 use std::convert::Infallible;
 use std::future::pending;
 use std::panic::resume_unwind;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use atomix_resource::grant::{Lost, WeakHold};
+use atomix_resource::{Handle, Sequence};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::Semaphore;
@@ -15,6 +16,8 @@ use tracing::Instrument;
 use super::rejections::Rejections;
 use super::{Attempt, Failure, Worker};
 use crate::queue::error::QueueError;
+use crate::queue::op::Leave;
+use crate::queue::state::Queue;
 
 /// # Running a worker
 impl<T: Serialize + DeserializeOwned + Send + 'static> Worker<T> {
@@ -75,7 +78,10 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Worker<T> {
         let spawning = move |task, attempt: Attempt| {
             let (handler, places) = (handler.clone(), places.clone());
             let (hold, rejections) = (attempt.0.hold.clone(), attempt.0.rejections.clone());
+            let presence = Arc::<SpawnedHandler>::default();
+            attempt.0.spawned.get_or_init(|| Arc::downgrade(&presence));
             spawned(hold, rejections, async move {
+                let _presence = presence;
                 let _place = places.acquire().await;
                 handler(task, attempt).await
             })
@@ -99,6 +105,25 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Worker<T> {
     {
         self.run_spawned_until(pending::<Infallible>(), handler).await?;
         unreachable!("a worker without a stop signal should only exit with an error")
+    }
+}
+
+/// Lives for as long as a spawned handler's future does, which can be longer than the worker holds its task.
+#[derive(Default)]
+pub(super) struct SpawnedHandler(OnceLock<(Handle<Queue>, Sequence)>);
+
+impl SpawnedHandler {
+    /// Makes the end of the handler confirm to the queue that the attempt of `request` has stopped.
+    pub(super) fn leave_when_dropped(&self, queue: Handle<Queue>, request: Sequence) {
+        self.0.get_or_init(|| (queue, request));
+    }
+}
+
+impl Drop for SpawnedHandler {
+    fn drop(&mut self) {
+        if let Some((queue, request)) = self.0.get() {
+            queue.command_detached(&Leave::from(*request));
+        }
     }
 }
 

@@ -216,8 +216,8 @@ impl<T> TakenTask<T> {
 
     /// Returns a future that resolves when this client loses the task.
     ///
-    /// The task is lost when it is delivered again, becomes dead, is removed or exceeds its time limit. It is
-    /// also lost when the session ended or may have ended.
+    /// The task is lost when it is delivered again, becomes dead, is removed or aborted, or exceeds its time
+    /// limit. It is also lost when the session ended or may have ended.
     pub fn lost(&self) -> Joinable<impl Future<Output = ()> + Send> {
         self.claim.get().hold.lost()
     }

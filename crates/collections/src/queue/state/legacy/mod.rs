@@ -5,8 +5,9 @@
 //!   [`Feature::Evidence`] is enabled.
 //! - Version 0.1.4 briefly held back a last attempt so that another worker could try it. This rule applies
 //!   until [`Feature::LastAttempts`] is enabled.
-//! - The rule of version 0.1.5 is in [`last_attempts`].
+//! - The rule of version 0.1.5 is in [`last_attempts`], and that of version 0.1.6 is in [`bounded_waits`].
 
+mod bounded_waits;
 mod last_attempts;
 
 use std::time::Duration;

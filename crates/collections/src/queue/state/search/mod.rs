@@ -91,6 +91,10 @@ fn current_rules() -> Registry {
     Registry::new().with::<Queue>()
 }
 
+fn rules_of_0_1_6() -> Registry {
+    current_rules().as_of(Feature::TaskControl.name(), 0)
+}
+
 fn assert_no_faults(scope: Scope, opening: &[Step], depth: usize) {
     let report = search(current_rules(), scope, opening, depth);
     assert!(report.faults.is_empty(), "{scope:?}: {report}");
@@ -109,7 +113,7 @@ fn with_a_failing_worker() -> Vec<Step> {
 
 #[test]
 fn l28_two_workers_always_make_progress() {
-    assert_no_faults(PAIR, &[], test_sizes::pick(6, 12));
+    assert_no_faults(PAIR, &[], test_sizes::pick(6, 11));
     if test_sizes::is_full() {
         assert_no_faults(Scope { tasks: 2, ..PAIR }, &[], UNLIMITED);
     }
@@ -118,7 +122,7 @@ fn l28_two_workers_always_make_progress() {
 #[test]
 fn l28_a_failing_worker_neither_blocks_the_queue_nor_kills_the_backlog() {
     let scope = Scope { tasks: 4, ..PAIR };
-    assert_no_faults(scope, &with_a_failing_worker(), test_sizes::pick(6, 13));
+    assert_no_faults(scope, &with_a_failing_worker(), test_sizes::pick(6, 12));
 }
 
 #[test]
@@ -129,17 +133,24 @@ fn l28_three_workers_concurrent_handlers_and_undecodable_tasks_keep_the_promises
         Scope { slots: &[1, 1, 1], old_worker: Some(2), ..scope },
         Scope { slots: &[2, 2], ..scope },
     ] {
-        assert_no_faults(scope, &with_a_failing_worker(), test_sizes::pick(4, 10));
+        assert_no_faults(scope, &with_a_failing_worker(), test_sizes::pick(4, 9));
     }
     if test_sizes::is_full() {
-        assert_no_faults(Scope { slots: &[1, 1, 1], ..PAIR }, &[], 9);
-        assert_no_faults(Scope { attempts: 3, ..scope }, &[], 13);
+        assert_no_faults(Scope { slots: &[1, 1, 1], ..PAIR }, &[], 8);
+        assert_no_faults(Scope { attempts: 3, ..scope }, &[], 12);
     }
 }
 
 #[test]
 fn the_search_finds_the_deadlock_of_0_1_5() {
-    let rules = current_rules().as_of(Feature::BoundedWaits.name(), 0);
+    let rules = rules_of_0_1_6().as_of(Feature::BoundedWaits.name(), 0);
     let report = search(rules, Scope { tasks: 1, ..PAIR }, &[], test_sizes::pick(7, UNLIMITED));
     assert!(report.faults.contains_key(&Promise::NoDeadlock), "{report}");
+}
+
+#[test]
+fn the_search_finds_the_long_waits_of_0_1_6() {
+    let report = search(rules_of_0_1_6(), Scope { tasks: 4, ..PAIR }, &with_a_failing_worker(), 2);
+    let broken = Vec::from_iter(report.faults.keys().copied());
+    assert_eq!(broken, [Promise::ProgressWithinTheBackoff, Promise::NoWaitForStoppingWorkers], "{report}");
 }

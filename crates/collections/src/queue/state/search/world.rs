@@ -6,7 +6,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
 use atomix_resource::grant::Wait;
-use atomix_resource::{Bytes, Caller, ClusterTime, Index, Registry, Sequence, SessionId};
+use atomix_resource::{Bytes, Caller, Index, Registry, Sequence, SessionId};
 use test_histories::Server;
 
 use super::promises::{Monitor, Promise};
@@ -14,9 +14,9 @@ use crate::queue::QueueSettings;
 use crate::queue::op::{Claim, Done, Enqueue, Fail, Leave, NewTask, Reader, Retry, Returned};
 use crate::queue::state::Queue;
 
-/// Simulated time advances in steps of this length. One step equals the session timeout, and two steps equal
-/// the longest time that a last attempt is held back.
-pub(super) const PERIOD: Duration = Duration::from_secs(150);
+/// Simulated time advances in steps of this length. One step equals the session timeout, and also a failing
+/// worker's first backoff.
+const PERIOD: Duration = Duration::from_secs(1);
 /// Identifies the task type of an outdated worker, which can't decode the first task.
 const OLD_READER: Reader = Reader(2);
 
@@ -43,6 +43,10 @@ pub(super) enum Step {
     Drain {
         worker: usize,
     },
+    /// The worker announces that it takes no more tasks, and keeps running the ones that it has.
+    Stop {
+        worker: usize,
+    },
     /// The worker's session expires, and a new process takes its place.
     Crash {
         worker: usize,
@@ -65,8 +69,9 @@ pub(super) enum Step {
 
 #[derive(Clone)]
 pub(super) struct Worker {
-    caller: Caller,
-    reader: Reader,
+    pub(super) caller: Caller,
+    pub(super) reader: Reader,
+    pub(super) is_stopping: bool,
     pub(super) request: Option<Sequence>,
     /// The tasks that the worker is running. Each has the sequence number of its request, and the subtask
     /// that its handler is waiting for, if any.
@@ -114,6 +119,9 @@ impl World {
             } else if state.running.len() < self.scope.slots[worker] {
                 steps.push(Step::Ask { worker });
             }
+            if state.request.is_none() && !state.running.is_empty() && !state.is_stopping {
+                steps.push(Step::Stop { worker });
+            }
             for (&task, _) in state.running.iter().filter(|(_, (_, subtask))| !self.is_open(*subtask)) {
                 steps.extend([Step::Succeed { worker, task }, Step::Fail { worker, task }]);
                 if self.submitted < self.scope.tasks + self.scope.subtasks {
@@ -128,9 +136,13 @@ impl World {
     pub(super) fn take(&mut self, step: Step) {
         match step {
             Step::Ask { worker } => {
-                let Worker { caller, reader, request, .. } = &mut self.workers[worker];
+                let Worker { caller, reader, request, is_stopping, .. } = &mut self.workers[worker];
                 self.server.command(caller, &Claim { wait: Wait::Forever, reader: *reader });
-                *request = Some(caller.sequence);
+                (*request, *is_stopping) = (Some(caller.sequence), false);
+            }
+            Step::Stop { worker } => {
+                self.server.command(&mut self.workers[worker].caller, &Leave::STOPPING);
+                self.workers[worker].is_stopping = true;
             }
             Step::Drain { worker } => {
                 let Worker { caller, request, .. } = &mut self.workers[worker];
@@ -188,12 +200,12 @@ impl World {
             let task = self.queue().in_hand[&id].clone();
             let number = task.item.value[0];
             self.workers[worker].request = None;
+            if task.item.attempts == self.scope.attempts {
+                self.check_last_attempt(worker, id, &task);
+            }
+            self.monitor.note_progress(worker, self.server.now);
             if self.workers[worker].can_read(number) {
-                if task.item.attempts == self.scope.attempts {
-                    self.check_last_attempt(worker, id, &task);
-                }
                 self.workers[worker].running.insert(number, (request, None));
-                self.monitor.note_progress(worker, self.server.now);
             } else {
                 let decline = Fail { request, error: String::new(), retry: Retry::Unreadable(OLD_READER) };
                 self.server.command(&mut self.workers[worker].caller, &decline);
@@ -227,6 +239,7 @@ impl World {
     /// explores just one of them.
     pub(super) fn fingerprint(&self) -> u64 {
         let (queue, now, mut hasher) = (self.queue(), self.server.now, DefaultHasher::new());
+        let age = |since, until| self.monitor.age(since, until);
         let position = |session: SessionId| self.workers.iter().position(|it| it.caller.session == session);
         let open = BTreeMap::from_iter(queue.waiting.tasks().iter().chain(queue.in_hand.iter()));
         let times =
@@ -234,6 +247,8 @@ impl World {
         for (id, task) in &open {
             let waits = queue.waiting.tasks().contains_key(*id);
             let order = waits.then(|| (times.range(..task.details.due).count(), task.details.due.cmp(&now)));
+            let is_last = waits && task.item.attempts + 1 == self.scope.attempts;
+            is_last.then(|| age(task.details.due, now)).hash(&mut hasher);
             let only_at = queue.waiting.failed_only_at(**id).and_then(position);
             (task.item.value[0], task.item.attempts, order, only_at, task.decliners().is_empty())
                 .hash(&mut hasher);
@@ -245,20 +260,14 @@ impl World {
                 let idle = record.activity.map(|activity| age(activity.at, now));
                 (now < record.present_until, record.failed_tasks, record.is_sick, idle)
             });
-            (Vec::from_iter(running), record).hash(&mut hasher);
+            (Vec::from_iter(running), worker.is_stopping, record).hash(&mut hasher);
         }
         Vec::from_iter(queue.takers.commands().map(|taker| position(taker.session))).hash(&mut hasher);
         let timer = self.server.next_timer().map(|timer| age(now, timer));
-        (self.submitted, age(queue.workers.last_release, now), timer).hash(&mut hasher);
+        (self.submitted, timer).hash(&mut hasher);
         self.monitor.hash(now, &mut hasher);
         hasher.finish()
     }
-}
-
-/// Returns the number of whole periods between two times. The result is capped at two, because the queue
-/// treats all longer times the same.
-pub(super) fn age(since: ClusterTime, now: ClusterTime) -> u64 {
-    if since == ClusterTime::ZERO { 2 } else { (now.since(since).as_secs() / PERIOD.as_secs()).min(2) }
 }
 
 fn connect(server: &mut Server, scope: Scope) -> Caller {
@@ -268,5 +277,11 @@ fn connect(server: &mut Server, scope: Scope) -> Caller {
 
 fn start_worker(server: &mut Server, scope: Scope, at: usize) -> Worker {
     let reader = if scope.old_worker == Some(at) { OLD_READER } else { Reader(1) };
-    Worker { caller: connect(server, scope), reader, request: None, running: BTreeMap::new() }
+    Worker {
+        caller: connect(server, scope),
+        reader,
+        is_stopping: false,
+        request: None,
+        running: BTreeMap::new(),
+    }
 }

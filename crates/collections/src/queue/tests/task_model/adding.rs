@@ -63,7 +63,8 @@ impl World {
             .tasks
             .iter()
             .rposition(|task| key.is_some() && task.key == key && task.state != TaskState::Dead);
-        if let Some(at) = last.filter(|at| !is_dead && (!is_rerun || self.tasks[*at].owner.is_none())) {
+        let is_duplicate = |task: &Task| !task.is_aborted && (!is_rerun || task.owner.is_none());
+        if let Some(at) = last.filter(|at| !is_dead && is_duplicate(&self.tasks[*at])) {
             return (at, false);
         }
         if !is_dead {
@@ -82,6 +83,8 @@ impl World {
             turn,
             number: self.numbers,
             attempts: 0,
+            has_run: false,
+            is_aborted: false,
             owner: None,
         });
         (self.tasks.len() - 1, true)
@@ -107,6 +110,11 @@ impl World {
             return Err(Rejected::Full);
         }
         for (draft, (at, _)) in drafts.iter().zip(&admitted) {
+            if draft.is_rerun {
+                let task = &mut self.tasks[*at];
+                task.priority = task.priority.max(draft.priority);
+                task.due = task.due.min(if task.has_run { u64::MAX } else { self.now + draft.delay_ms });
+            }
             if draft.is_rerun && self.tasks[*at].value != draft.value {
                 let former = std::mem::replace(&mut self.tasks[*at].value, draft.value.clone());
                 self.tell_watchers(QueueEvent::Removed(former));

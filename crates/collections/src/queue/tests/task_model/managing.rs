@@ -69,6 +69,28 @@ impl World {
         }
     }
 
+    /// Aborts a task or makes it due, by its ID or by its key.
+    pub(super) fn control(&mut self, step: &Step) {
+        let Some(&Task { id, key, .. }) = self.tasks.get(step.index(self.tasks.len())) else { return };
+        let key = key.filter(|_| step.one_in(2));
+        let is_chosen = |task: &Task| if key.is_some() { task.key == key } else { task.id == id };
+        let task = key.map_or(Selector::Id(id), |key| Selector::Key(key.into()));
+        let mut found = 0;
+        if step.name == "Abort" {
+            found = self.remove_all(TaskState::Waiting, &is_chosen);
+            for task in
+                self.tasks.iter_mut().filter(|task| task.state == TaskState::InHand && is_chosen(task))
+            {
+                (task.is_aborted, found) = (true, found + 1);
+            }
+            return assert_eq!(self.client.run(Abort { task }), found > 0);
+        }
+        for task in self.tasks.iter_mut().filter(|task| task.state == TaskState::Waiting && is_chosen(task)) {
+            (task.due, found) = (task.due.min(self.now), found + 1);
+        }
+        assert_eq!(self.client.run(RunNow { task }), found > 0);
+    }
+
     pub(super) fn manage(&mut self, step: &Step) {
         let value = step.pick(&self.values);
         let with_value =
@@ -129,9 +151,22 @@ impl World {
             }
             "Pause" => {
                 let is_paused = step.one_in(5);
-                assert_eq!(self.client.run(Pause { is_paused }), is_paused != self.is_paused);
+                let is_change = self.pause_end.take().is_some() || is_paused != self.is_paused;
+                assert_eq!(self.client.run(Pause { is_paused }), is_change);
                 self.is_paused = is_paused;
             }
+            "PauseFor" => {
+                let ms = step.below(3);
+                let end = self.pause_end.unwrap_or(if self.is_paused { u64::MAX } else { self.now });
+                assert_eq!(self.client.run(PauseFor { ms }), self.now + ms > end);
+                if self.now + ms > end {
+                    (self.is_paused, self.pause_end) = (true, Some(self.now + ms));
+                }
+            }
+            "ResumesIn" => {
+                assert_eq!(self.client.ask(ResumesIn {}), self.pause_end.map(|end| end - self.now))
+            }
+            "Stopping" => self.client.run(Stopping { worker: self.waiter.session() }),
             "Inspect" => {
                 let found = self.client.ask(Inspect {});
                 assert_eq!([found.ready, found.in_hand, found.dead], lengths);

@@ -48,6 +48,8 @@ struct Task {
     /// Its place among the tasks of one millisecond.
     number: u64,
     attempts: u32,
+    has_run: bool,
+    is_aborted: bool,
     owner: Option<Owner>,
 }
 
@@ -86,6 +88,7 @@ struct World {
     tokens: Vec<(usize, FencingToken)>,
     settings: QueueSettings,
     is_paused: bool,
+    pause_end: Option<u64>,
     values: [Bytes; 3],
     now: u64,
     tasks: Vec<Task>,
@@ -129,6 +132,7 @@ impl World {
             tokens: Vec::new(),
             settings,
             is_paused: false,
+            pause_end: None,
             values: [0, 1, longest_value].map(|length| encode_value(&"v".repeat(length)).unwrap()),
             now: 0,
             tasks: Vec::new(),
@@ -165,6 +169,7 @@ impl World {
             "Done" | "Fail" | "Leave" => self.report(step),
             "Pass" => self.pass(),
             "Cancel" | "Revive" | "Discard" | "Acquit" | "Find" | "FindExtras" => self.manage_one(step),
+            "Abort" | "RunNow" => self.control(step),
             "Pop" | "Peek" | "Remove" | "Contains" | "Clear" | "ReviveAll" | "DiscardAll" | "Dead" => {
                 self.manage(step)
             }
@@ -307,7 +312,7 @@ impl World {
         while self.client.is_watching() {
             self.client.run(Unwatch { watch: self.client.pop_watch() });
         }
-        for task in &self.tasks {
+        for task in self.tasks.iter().filter(|task| !task.is_aborted) {
             assert!(
                 ready(self.queue.cancel(task.id)).unwrap() || ready(self.queue.discard(task.id)).unwrap()
             );
@@ -331,6 +336,9 @@ fn a_task_queue_does_what_its_model_does() {
         ("Leave", 2),
         ("Extend", 4),
         ("Cancel", 2),
+        ("Abort", 4),
+        ("RunNow", 2),
+        ("PauseFor", 2),
         ("Revive", 3),
         ("Pause", 3),
         ("Pass", 16),

@@ -17,6 +17,7 @@ impl World {
         let at = *self.available().first()?;
         self.hand_outs.push(self.now);
         self.tasks[at].attempts += 1;
+        self.tasks[at].has_run = true;
         self.tasks[at].owner = None;
         Some(at)
     }
@@ -110,7 +111,12 @@ impl World {
         self.waiter = Client::open(&self.loopback, &None);
     }
 
+    /// Returns the position of the task for which a hand-out's results and token still count.
     pub(super) fn owned_by(&self, number: usize) -> Option<usize> {
+        self.handed_out_as(number).filter(|at| !self.tasks[*at].is_aborted)
+    }
+
+    fn handed_out_as(&self, number: usize) -> Option<usize> {
         self.tasks.iter().position(|task| task.owner.is_some_and(|owner| owner.number == number))
     }
 
@@ -136,10 +142,11 @@ impl World {
         };
         let owned = self.owned_by(number);
         assert_eq!(has_counted, Ok(owned.is_some()));
-        let Some(at) = owned else { return };
+        let Some(at) = self.handed_out_as(number) else { return };
         let task = &mut self.tasks[at];
         task.owner = None;
         match (step.name, retry) {
+            _ if task.is_aborted => self.remove(at, Outcome::Removed),
             ("Done", _) => self.remove(at, Outcome::Done),
             // A late attempt has counted already.
             ("Leave", _) if task.state == TaskState::Waiting => {}
@@ -158,13 +165,17 @@ impl World {
         // Queries see the time of the last entry.
         assert_eq!(ready(self.queue.cancel(Index::ZERO)), Ok(false));
         self.now += 1;
+        self.is_paused &= self.pause_end.take_if(|end| *end <= self.now).is_none();
         // Timers fire in the order of the hand-outs.
-        let mut order = Vec::from_iter(0..self.tasks.len());
-        order.sort_by_key(|at| self.tasks[*at].owner.map(|owner| owner.number));
-        for at in order {
+        let owners = self.tasks.iter().filter_map(|task| Some((task.owner?.number, task.owner?)));
+        for (number, owner) in BTreeMap::from_iter(owners) {
+            let Some(at) = self.handed_out_as(number) else { continue };
             let task = &mut self.tasks[at];
-            let Some(owner) = task.owner else { continue };
             if task.state == TaskState::InHand && owner.patience_ends.min(owner.limit) <= self.now {
+                if task.is_aborted {
+                    self.remove(at, Outcome::Removed);
+                    continue;
+                }
                 task.fail(self.now, &self.settings);
             }
             task.owner.take_if(|owner| owner.limit <= self.now);

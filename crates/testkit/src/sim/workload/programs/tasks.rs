@@ -6,9 +6,9 @@
 use std::time::Duration;
 
 use atomix_collections::queue::op::{
-    Acquit, AddTracked, Cancel, Declare, Extras, Find, HasOrigins, Import, ImportId, ImportOnce, Imported,
-    List, LocalTick, NewTask, Origin, Outcome, QueueRecord, Selector, Span, Survey, TaskRecord, Tick, Track,
-    Tracking,
+    Abort, Acquit, AddTracked, Cancel, Declare, Extras, Find, HasOrigins, Import, ImportId, ImportOnce,
+    Imported, List, LocalTick, NewTask, Origin, Outcome, PauseFor, QueueRecord, ResumesIn, RunNow, Selector,
+    Span, Stopping, Survey, TaskRecord, Tick, Track, Tracking,
 };
 use atomix_collections::queue::{Failure, Queue, TakenTask, TaskOptions, TaskState};
 use atomix_collections::{DistributedQueue, DistributedTaskQueue};
@@ -28,6 +28,8 @@ const TICKS: &str = "the schedule of the task queue";
 const TICK_COUNT: u64 = 24;
 /// How long a queue must keep an outcome after the task leaves the queue, as documented for [`Tracking`].
 const OUTCOME_RETENTION: Duration = Duration::from_mins(10);
+/// The length of a timed pause. It is short, so that it often ends before the client checks it.
+const PAUSE: Duration = Duration::from_millis(50);
 
 type Tasks = DistributedTaskQueue<u64>;
 
@@ -150,6 +152,7 @@ impl User {
         let known = queue.query(&HasOrigins { origins: vec![origin] }, Consistency::Linearizable).await?.1;
         let tasks = queue.query(&Survey {}, Consistency::Linearizable).await?.1.tasks;
         self.track(&queue).await?;
+        self.control(&queue).await?;
         management::delete(&self.session, &path, false).await?;
         let is_right = totals == [2, 2, 3, 3] && known == [true] && tasks == [3, 0, 1];
         Ok(check!(
@@ -172,6 +175,25 @@ impl User {
             self.check_outcome(queue, id, canceled).await?;
         }
         Ok(())
+    }
+
+    /// Makes a delayed task due and aborts it, and pauses its queue for a while. The queue has no workers.
+    async fn control(&self, queue: &Handle<Queue>) -> Pass {
+        let task = NewTask { value: vec![0].into(), delay_ms: u64::MAX, priority: 0, key: None };
+        let id = queue.command(&AddTracked { task, extras: Extras::default() }).await?.1?.id;
+        let is_waiting = queue.command(&RunNow { task: Selector::Id(id) }).await?.1;
+        let found = queue.query(&Find { task: Selector::Id(id) }, Consistency::Linearizable).await?.1;
+        let is_due = is_waiting && found.as_ref().is_some_and(|task| task.delay_ms == 0);
+        check!(Invariant::ResourceGuarantees, is_due, "a task that was told to run now is {found:?}")?;
+        let began = self.session.now();
+        queue.command(&Stopping { worker: self.session.id() }).await?;
+        queue.command(&PauseFor { ms: PAUSE.as_millis() as u64 }).await?;
+        queue.command(&PauseFor { ms: 1 }).await?;
+        queue.command(&Abort { task: Selector::Id(id) }).await?;
+        if queue.query(&ResumesIn {}, Consistency::Linearizable).await?.1.is_none() {
+            self.check_not_early("a queue's pause", PAUSE, began)?;
+        }
+        self.check_outcome(queue, id, began).await
     }
 
     /// Checks the outcome of a task that the client canceled no earlier than `canceled`.
@@ -309,7 +331,8 @@ impl User {
         check!(Invariant::ResourceGuarantees, is_right, "task {number} was handed out as {attempt:?}")?;
         self.check_once(TOKENS, attempt.fencing_token().token.0, restores)?;
         self.work_until(task.lost()).await;
-        let is_lost = self.random.chance(0.4) && !attempt.extend(self.task_time()).await?;
+        let is_aborted = number.is_multiple_of(8) && tasks.abort(attempt.id()).await?;
+        let is_lost = is_aborted || (self.random.chance(0.4) && !attempt.extend(self.task_time()).await?);
         if self.random.chance(0.2) {
             // This result is often late.
             self.sleep(4 * self.settings.demand.hold).await;
