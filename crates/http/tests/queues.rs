@@ -146,3 +146,23 @@ async fn a_time_limit_or_visibility_timeout_of_zero_changes_nothing() {
         .await
         .ok();
 }
+
+#[tokio::test]
+async fn a_delayed_task_can_run_now_and_a_pause_can_have_a_duration() {
+    let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
+    for zero in [json!({"time_limit_ms": 0}), json!({"patience_ms": 0})] {
+        assert_eq!(http.put("/v1/tasks/settings/t", zero).await.problem(), (400, "malformed"));
+    }
+    http.post("/v1/tasks/submit/t?key=k&delay_ms=86400000", 1).await.ok();
+    for for_ms in [86_400_000, 1] {
+        http.post(&format!("/v1/tasks/pause/t?for_ms={for_ms}"), "").await.ok();
+    }
+    http.post("/v1/tasks/run-now/t?key=k", "").await.ok();
+    let counts = http.get("/v1/tasks/counts/t").await.ok();
+    assert!(counts["due"] == 1 && counts["resumes_in_ms"].as_u64() > Some(3_600_000), "{counts}");
+    http.post("/v1/tasks/resume/t", "").await.ok();
+    http.post("/v1/tasks/pause/t?for_ms=20", "").await.ok();
+    let _running = atomix.get::<DistributedTaskQueue<u32>>("/t").await.unwrap().take().await.unwrap();
+    assert_eq!(http.post("/v1/tasks/run-now/t?key=k", "").await.problem(), (404, "not-found"));
+    assert_eq!(http.post("/v1/tasks/abort/t?key=other", "").await.problem(), (404, "not-found"));
+}

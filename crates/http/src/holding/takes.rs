@@ -19,13 +19,14 @@ use super::{Options, Wait};
 use crate::gateway::Routes;
 use crate::problem::{Problem, Result};
 use crate::request::json::Json;
-use crate::request::{At, Params};
+use crate::request::{At, NoParams, Params};
 
 pub(super) fn routes() -> Routes {
     let items =
         Routes::new().routes(routes!(take_item)).routes(routes!(finish_item)).routes(routes!(fail_item));
     let tasks =
         Routes::new().routes(routes!(take_task)).routes(routes!(finish_task)).routes(routes!(fail_task));
+    let tasks = tasks.routes(routes!(stop_taking_tasks));
     items.merge(tasks.routes(routes!(release_task)).routes(routes!(extend_task)))
 }
 
@@ -199,4 +200,13 @@ async fn extend_task(
     Params(params): Params<Extend>,
 ) -> Result<Json<Grant>> {
     request.extend(&path, params.grant, Duration::from_millis(params.by_ms)).await.map(Json)
+}
+
+/// Tells the queue that the session's worker is shutting down, so that no task's last attempt waits for it.
+///
+/// Send this after the worker's last `take` has ended, if it still has tasks to finish. Another `take` undoes it.
+#[utoipa::path(post, path = "/v1/tasks/stopping/{*path}", tag = "tasks", params(At, SessionHeader),
+    responses((status = 204, description = "The queue no longer saves tasks for the session")))]
+async fn stop_taking_tasks(request: SessionRequest, At(path): At, _: NoParams) -> Result<StatusCode> {
+    request.note_stopping(&path).await.map(|()| StatusCode::NO_CONTENT)
 }

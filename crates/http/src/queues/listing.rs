@@ -91,6 +91,8 @@ struct Counts {
     dead: u64,
     /// Whether the queue is paused.
     paused: bool,
+    /// Milliseconds until a pause that has a duration ends, or `null` if there is no such pause.
+    resumes_in_ms: Option<u64>,
     /// How long the oldest waiting task has been due, in milliseconds.
     longest_wait_ms: u64,
 }
@@ -192,11 +194,13 @@ async fn get_task(caller: Caller, At(path): At, Params(chosen): Params<Chosen>) 
 async fn count_tasks(caller: Caller, At(path): At, _: NoParams) -> Result<Json<Counts>> {
     let count = |tasks: TaskQueue| async move {
         let (counts, is_paused, longest_wait) = (tasks.counts(), tasks.is_paused(), tasks.longest_wait());
-        Ok((counts.await?, is_paused.await?, milliseconds(longest_wait.await?)))
+        let (counts, is_paused) = (counts.await?, is_paused.await?);
+        let resumes_in = if is_paused { tasks.resumes_in().await? } else { None };
+        Ok((counts, is_paused, resumes_in.map(milliseconds), milliseconds(longest_wait.await?)))
     };
-    let (TaskCounts { due, delayed, unreadable, in_hand, dead, .. }, paused, longest_wait_ms) =
+    let (TaskCounts { due, delayed, unreadable, in_hand, dead, .. }, paused, resumes_in_ms, longest_wait_ms) =
         caller.find(&path, count).await?.unwrap_or_default();
-    Ok(Json(Counts { due, delayed, unreadable, in_hand, dead, paused, longest_wait_ms }))
+    Ok(Json(Counts { due, delayed, unreadable, in_hand, dead, paused, resumes_in_ms, longest_wait_ms }))
 }
 
 /// Lists the queue's schedules, which are run by Rust applications or the command line.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use atomix::QueueSettings;
 use axum::http::StatusCode;
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
+use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::routes;
 
 use super::TaskQueue;
@@ -15,7 +15,7 @@ use crate::gateway::Routes;
 use crate::json::{MAX_EXACT, milliseconds};
 use crate::problem::{Problem, Result};
 use crate::request::json::Json;
-use crate::request::{At, NoParams};
+use crate::request::{At, NoParams, Params};
 
 pub(super) fn routes() -> Routes {
     let pause = Routes::new().routes(routes!(pause_tasks)).routes(routes!(resume_tasks));
@@ -135,13 +135,32 @@ async fn put_task_settings(
     caller.create(&path, configure).await.map(|()| StatusCode::NO_CONTENT)
 }
 
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+struct PauseLength {
+    /// Resumes the queue automatically after this many milliseconds. This never shortens or ends a longer
+    /// pause. By default, the queue is paused until you resume it.
+    for_ms: Option<u64>,
+}
+
 /// Pauses the queue.
 ///
 /// Workers receive no new tasks, but running attempts continue and clients can still submit tasks.
-#[utoipa::path(post, path = "/v1/tasks/pause/{*path}", tag = "tasks", params(At),
+#[utoipa::path(post, path = "/v1/tasks/pause/{*path}", tag = "tasks", params(At, PauseLength),
     responses((status = 204, description = "The queue is paused")))]
-async fn pause_tasks(caller: Caller, At(path): At, _: NoParams) -> Result<StatusCode> {
-    let pause = |tasks: TaskQueue| async move { Ok(tasks.pause().await?) };
+async fn pause_tasks(
+    caller: Caller,
+    At(path): At,
+    Params(length): Params<PauseLength>,
+) -> Result<StatusCode> {
+    let duration = length.for_ms.map(Duration::from_millis);
+    let pause = |tasks: TaskQueue| async move {
+        Ok(match duration {
+            Some(duration) => tasks.pause_for(duration).await?,
+            None => tasks.pause().await?,
+        })
+    };
     caller.create(&path, pause).await.map(|_| StatusCode::NO_CONTENT)
 }
 

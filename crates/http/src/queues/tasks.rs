@@ -1,4 +1,4 @@
-//! Routes for submitting, canceling, reviving and discarding tasks.
+//! Routes for submitting, canceling, rescheduling, reviving and discarding tasks.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,7 +22,8 @@ use crate::transactions::task_key;
 
 pub(super) fn routes() -> Routes {
     let waiting = Routes::new().routes(routes!(submit_task)).routes(routes!(cancel_task));
-    waiting.routes(routes!(revive_task)).routes(routes!(discard_task))
+    let control = waiting.routes(routes!(abort_task)).routes(routes!(run_task_now));
+    control.routes(routes!(revive_task)).routes(routes!(discard_task))
 }
 
 #[derive(Deserialize, IntoParams)]
@@ -37,7 +38,8 @@ struct Submit {
     /// A deduplication key of up to 1,024 bytes. The task isn't added if another task with this key is
     /// waiting or running.
     key: Option<String>,
-    /// Adds the task even if a task with the same `key` is running. The new task runs afterward.
+    /// Adds the task even if a task with the same `key` is running. The new task runs afterward. If that
+    /// task is waiting instead, it gets this body, the earlier due time and the higher priority.
     rerun: Option<bool>,
     /// The task's group, up to 1,024 bytes. Tasks in a group run one at a time, in the order in which they
     /// were submitted.
@@ -228,6 +230,44 @@ async fn cancel_task(caller: Caller, At(path): At, Params(chosen): Params<Chosen
         selector,
         format!("no such task is waiting in {path}: it may be running, dead or already completed"),
     )
+}
+
+/// Cancels a task, even if it is running.
+///
+/// The worker of a running task loses its grant, the task isn't retried, and its fenced writes are rejected.
+/// The next task with the same group or key starts once that worker has reported or released the task, its grant
+/// has expired, or the attempt has timed out.
+#[utoipa::path(post, path = "/v1/tasks/abort/{*path}", tag = "tasks", params(At, Chosen), responses(
+    (status = 204, description = "The task was canceled"),
+    (status = 404, description = "No such task is waiting or running"),
+))]
+async fn abort_task(caller: Caller, At(path): At, Params(chosen): Params<Chosen>) -> Result<StatusCode> {
+    let selector = &chosen.selector()?;
+    let abort = |tasks: TaskQueue| async move {
+        Ok(match selector {
+            Selector::Id(id) => tasks.abort(*id).await?,
+            Selector::Key(key) => tasks.abort_by_key(key).await?,
+        })
+    };
+    let absent = format!("no such task is waiting or running in {path}: it may be dead or already completed");
+    found(caller.create(&path, abort).await?, selector, absent)
+}
+
+/// Ends the delay or backoff of a waiting task. The task keeps its ID and its place in its group.
+#[utoipa::path(post, path = "/v1/tasks/run-now/{*path}", tag = "tasks", params(At, Chosen), responses(
+    (status = 204, description = "The task is due"),
+    (status = 404, description = "No such task is waiting"),
+))]
+async fn run_task_now(caller: Caller, At(path): At, Params(chosen): Params<Chosen>) -> Result<StatusCode> {
+    let selector = &chosen.selector()?;
+    let run_now = |tasks: TaskQueue| async move {
+        Ok(match selector {
+            Selector::Id(id) => tasks.run_now(*id).await?,
+            Selector::Key(key) => tasks.run_now_by_key(key).await?,
+        })
+    };
+    let absent = format!("no such task is waiting in {path}: it may be running, dead or already completed");
+    found(caller.create(&path, run_now).await?, selector, absent)
 }
 
 /// Returns a dead task to the queue and resets its attempts.

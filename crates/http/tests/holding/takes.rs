@@ -62,6 +62,24 @@ async fn a_take_and_its_result_can_be_repeated() {
 }
 
 #[tokio::test]
+async fn an_aborted_task_is_lost_and_its_group_continues_after_a_report() {
+    let World { http, cluster: _cluster, .. } = World::new(1).await;
+    let worker = session(&http, LONG).await;
+    for task in ["a", "b"] {
+        http.post(&format!("/v1/tasks/submit/t?group=g&key={task}"), 1).await.ok();
+    }
+    let grant = take(&worker, "a").await.ok();
+    http.post("/v1/tasks/abort/t?key=a", "").await.ok();
+    assert_eq!(worker.put(CURRENT, "").await.ok()["lost"][0]["grant"], grant["grant"]);
+    let fenced = http.with("atomix-fence", grant["fence"].as_str().unwrap());
+    assert_eq!(fenced.put("/v1/maps/entry/m?key=k", 1).await.problem(), (409, "fenced"));
+    assert_eq!(worker.with("idempotency-key", "b").post("/v1/tasks/take/t", "").await.status, 204);
+    assert_eq!(report(&worker, "done", &grant, json!({})).await.problem(), (409, "lost"));
+    assert_eq!(take(&worker, "c").await.ok()["key"], "b");
+    worker.post("/v1/tasks/stopping/t", "").await.ok();
+}
+
+#[tokio::test]
 async fn a_poll_that_has_ended_takes_nothing() {
     let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
     let tasks: Tasks = atomix.task_queue("/t", QueueSettings::default().attempts(1)).await.unwrap();

@@ -152,10 +152,11 @@ fn a_timed_pause_outlasts_its_caller_and_never_ends_a_longer_one() {
     loopback.expire(caller.handle().session().id());
     loopback.snapshot_and_restore(register(Registry::new()));
     let tasks = numbers(&loopback, defaults());
-    assert_eq!((ready(tasks.is_paused()), ready(tasks.resumes_in())), (Ok(true), Ok(Some(DAY))));
+    let left = ready(tasks.resumes_in()).unwrap().unwrap();
+    assert!(ready(tasks.is_paused()).unwrap() && DAY - left < 60 * SECOND, "{left:?}");
     ready(tasks.submit(&1)).unwrap();
     let mut next = pin!(tasks.take());
-    loopback.advance(DAY - MS);
+    loopback.advance(left - MS);
     assert!(poll(&mut next).is_pending());
     loopback.advance(MS);
     assert!(poll(&mut next).is_ready());
@@ -239,5 +240,15 @@ fn the_bytes_of_task_control_never_change() {
     ready(tasks.counts()).unwrap();
     let snapshot = loopback.snapshot();
     let state = snapshot.windows(9).rposition(|kind| kind == b"std/queue").unwrap() + 9;
-    assert_eq!(snapshot[state..].escape_ascii().to_string(), concat!(""));
+    assert_eq!(
+        snapshot[state..].escape_ascii().to_string(),
+        concat!(
+            r"\x01\x02\x00\x00\x00\x01\x01\x02\x04\xa0\x1f\x01\x01\x01\x00\x00\x00\x00\x00\x00\x00\x00",
+            r"\x00\x00\x00\x00\x01\xfa\x01\xe0\xa7\x12\x00\x01\x88\'\x01\x00\x00\x00\x00\x00\x00\x00",
+            r"\x01\x01\x02\x04\xa0\x1f\x01\x88\'\x00\x00\x00\x01\x01\x00\x00\x00\x00\x00\x01\x00\x01",
+            r"\x00\x00\x00\x00\x00\x00\x00\x01\x00\x01\x00\x01\x00\x00\x01\x01\x01\x00\x88\'\x00\x00",
+            r"\x00\x00\x01\x00\x00\x00\x00\x01\x01\x01\x00\x00\x00\x00\x01\x01\xa0\x1f\x01\xe8\x07\x01",
+            r"\x00\xe8\x07\x00\x01\x01\x00\x00\x01\xe7\x00\x00\x00\x00\x00\x00\x00",
+        )
+    );
 }

@@ -28,6 +28,7 @@ use super::rejection::Rejection;
 use crate::callers::{Caller, Client};
 use crate::json::milliseconds;
 use crate::problem::{Code, Problem, Result};
+use crate::queues::TaskQueue;
 
 /// The minimum timeout for connecting to the leader, and for reconnecting during a long poll. It is long
 /// enough to cover an election.
@@ -201,6 +202,13 @@ impl SessionRequest {
             _ => unexpected(),
         };
         Err(problem.into())
+    }
+
+    /// Tells a task queue that this session takes no more tasks.
+    pub(super) async fn note_stopping(&self, path: &str) -> Result<()> {
+        let worker = self.id.key.session;
+        let note = |tasks: TaskQueue| async move { Ok(tasks.note_caller_stopping(worker).await?) };
+        self.caller.create(path, note).await
     }
 
     /// Extends a task's visibility timeout.

@@ -11,7 +11,7 @@ use test_histories::Server;
 
 use super::promises::{Monitor, Promise};
 use crate::queue::QueueSettings;
-use crate::queue::op::{Claim, Done, Enqueue, Fail, Leave, NewTask, Reader, Retry, Returned};
+use crate::queue::op::{Claim, Done, Enqueue, Fail, Leave, NewTask, Reader, Reconfigure, Retry, Returned};
 use crate::queue::state::Queue;
 
 /// Simulated time advances in steps of this length. One step equals the session timeout, and also a failing
@@ -97,7 +97,9 @@ pub(super) struct World {
 impl World {
     pub(super) fn new(registry: Registry, scope: Scope) -> Self {
         let mut server = Server::new(registry);
-        let producer = connect(&mut server, scope);
+        let mut producer = connect(&mut server, scope);
+        // Opening a queue doesn't set its backoff.
+        server.command(&mut producer, &Reconfigure { settings: settings(scope).into() });
         let workers = Vec::from_iter((0..scope.slots.len()).map(|at| start_worker(&mut server, scope, at)));
         let monitor = Monitor::new(workers.len());
         let mut world = World { scope, server, producer, submitted: 0, workers, monitor };
@@ -270,9 +272,12 @@ impl World {
     }
 }
 
+fn settings(scope: Scope) -> QueueSettings {
+    QueueSettings::default().attempts(scope.attempts).backoff(Duration::ZERO, Duration::ZERO)
+}
+
 fn connect(server: &mut Server, scope: Scope) -> Caller {
-    let settings = QueueSettings::default().attempts(scope.attempts).backoff(Duration::ZERO, Duration::ZERO);
-    server.connect::<Queue>(&Some(settings), PERIOD)
+    server.connect::<Queue>(&Some(settings(scope)), PERIOD)
 }
 
 fn start_worker(server: &mut Server, scope: Scope, at: usize) -> Worker {
