@@ -140,8 +140,9 @@ async fn state(http: &Http) -> Value {
         "/v1/tasks/counts/tasks".into(),
     ] {
         let mut reply = http.get(&uri).await;
-        // It grows without a write.
-        reply.json.as_object_mut().and_then(|fields| fields.remove("longest_wait_ms"));
+        for changing_with_time in ["longest_wait_ms", "resumes_in_ms"] {
+            reply.json.as_object_mut().and_then(|fields| fields.remove(changing_with_time));
+        }
         assert!(reply.status == 200 || !uri.contains("counts"), "{uri}: {reply:?}");
         state[uri] = json!([reply.json, reply.headers.get("etag").map(|tag| tag.to_str().unwrap())]);
     }
@@ -215,7 +216,7 @@ async fn with_task(atomix: &Atomix, uri: &str) -> String {
     let path = format!("/tasks-{}", uri.split('/').nth(3).unwrap());
     let tasks = atomix.task_queue::<u8>(&path, QueueSettings::default().attempts(1)).await.unwrap();
     let id = tasks.submit_with(&1, TaskOptions::new()).await.unwrap().id;
-    if !uri.contains("/cancel/") {
+    if uri.contains("/revive/") || uri.contains("/discard/") {
         tasks.take().await.unwrap().fail("a test").await.unwrap();
     }
     format!("{}&id={}", uri.replace("/tasks?", &format!("{path}?")), id.0)
