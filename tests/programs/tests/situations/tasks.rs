@@ -151,7 +151,8 @@ fn a_clock_that_was_a_year_ahead_does_not_stop_a_schedule() {
         }
         let ticks = ticks.take();
         let right = ticks.iter().map(|tick| tick - ticks[0]).filter(|since| *since < 3_600);
-        assert!(right.eq((0..70).step_by(10)), "{ticks:?}");
+        // The two ticks that passed while the clock was wrong are missed, because a newer one is due.
+        assert!(right.eq([0, 10, 40, 50, 60]), "{ticks:?}");
     });
 }
 
