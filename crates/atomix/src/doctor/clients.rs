@@ -58,11 +58,11 @@ fn unreadable_task(waiter: &Participant) -> Option<Finding> {
     if waiter.kind != "queue" || !detail.starts_with("a worker that can decode") {
         return None;
     }
-    let age = time(waiter.duration.time);
-    let problem = format!("{path} is waiting for {detail}; the task was submitted {age} ago");
+    let problem = format!("{path} has been waiting {} for {detail}", time(waiter.duration.time));
     let remedy = format!(
-        "run `atomix tasks list {0} --state unreadable` to see why; then deploy a worker that can decode the \
-         task, for example by giving a new field a default, or remove the task with `atomix tasks cancel {0} ID`",
+        "run `atomix tasks list {0} --state unreadable` to see why; then deploy a worker that can decode \
+         the task, for example by giving a new field a default, or remove the task with `atomix tasks \
+         cancel {0} ID`",
         argument(path)
     );
     Some(Finding::new(Severity::Warning, Subject::LongWait, &problem, &remedy))

@@ -111,27 +111,28 @@ impl QueueSettings {
     ///
     /// # Which worker gets the last attempt
     ///
-    /// If `attempts` is 2 or more, the queue tries to keep one broken worker from using up the attempts of tasks
-    /// that other workers would complete.
+    /// If `attempts` is 2 or more, the queue tries to keep one broken worker from using up the attempts of
+    /// tasks that other workers would complete.
     ///
-    /// - A worker *keeps failing* once it has failed three different tasks with no success in between. Any other
-    ///   worker is *healthy*. Errors, panics, timeouts and [`Failure::retry_after`](super::Failure::retry_after)
-    ///   count as failures, but permanent failures, postponements and undecodable tasks don't.
+    /// - A worker *keeps failing* once it has failed three different tasks with no success in between. Any
+    ///   other worker is *healthy*. Errors, panics, timeouts and
+    ///   [`Failure::retry_after`](super::Failure::retry_after) count as failures, but permanent failures,
+    ///   postponements and undecodable tasks don't.
     /// - A worker that keeps failing leaves last attempts to the healthy workers, even if they are busy. A
     ///   healthy worker only counts if it isn't shutting down, can decode the task as far as the queue knows,
     ///   and has asked for or run a task within its session timeout.
-    /// - The wait starts when the task is due, and starts again whenever such a worker takes or finishes a task.
-    ///   When it runs out, the failing worker gets the oldest last attempt, and its next wait starts.
-    /// - A worker's first wait is one second, and each further one is twice as long, up to a minute. Only that
-    ///   worker's own success resets the wait.
+    /// - The wait starts when the task is due, and starts again whenever such a worker takes or finishes a
+    ///   task. When it runs out, the failing worker gets the oldest last attempt, and its next wait starts.
+    /// - A worker's first wait is one second, and each further one is twice as long, up to a minute. Only
+    ///   that worker's own success resets the wait.
     ///
     /// No other last attempt waits. If a task has failed on only one worker, the queue merely prefers another
     /// worker that is idle and has failed no more tasks since its last success.
     ///
     /// The queue identifies a worker by its session, so workers that share a client count as one, and a
     /// restarted worker begins as healthy. A broken worker can therefore make up to
-    /// [`concurrency`](super::Worker::concurrency) + 2 tasks dead before the queue recognizes it, and one more
-    /// whenever its wait runs out. You should revive those tasks once you have fixed the cause.
+    /// [`concurrency`](super::Worker::concurrency) + 2 tasks dead before the queue recognizes it, and one
+    /// more whenever its wait runs out. You should revive those tasks once you have fixed the cause.
     #[must_use]
     #[doc(alias("retries", "max_attempts"))]
     pub fn attempts(mut self, attempts: u32) -> Self {

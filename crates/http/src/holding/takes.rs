@@ -204,7 +204,8 @@ async fn extend_task(
 
 /// Tells the queue that the session's worker is shutting down, so that no task's last attempt waits for it.
 ///
-/// Send this after the worker's last `take` has ended, if it still has tasks to finish. Another `take` undoes it.
+/// Send this after the worker's last `take` has ended, if it still has tasks to finish. Another `take` undoes
+/// it.
 #[utoipa::path(post, path = "/v1/tasks/stopping/{*path}", tag = "tasks", params(At, SessionHeader),
     responses((status = 204, description = "The queue no longer saves tasks for the session")))]
 async fn stop_taking_tasks(request: SessionRequest, At(path): At, _: NoParams) -> Result<StatusCode> {

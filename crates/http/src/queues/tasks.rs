@@ -235,8 +235,8 @@ async fn cancel_task(caller: Caller, At(path): At, Params(chosen): Params<Chosen
 /// Cancels a task, even if it is running.
 ///
 /// The worker of a running task loses its grant, the task isn't retried, and its fenced writes are rejected.
-/// The next task with the same group or key starts once that worker has reported or released the task, its grant
-/// has expired, or the attempt has timed out.
+/// The next task with the same group or key starts once that worker has reported or released the task, its
+/// grant has expired, or the attempt has timed out.
 #[utoipa::path(post, path = "/v1/tasks/abort/{*path}", tag = "tasks", params(At, Chosen), responses(
     (status = 204, description = "The task was canceled"),
     (status = 404, description = "No such task is waiting or running"),

@@ -36,8 +36,8 @@ pub(super) fn absent(chosen: &ChosenTask) -> Failure {
     }
 }
 
-/// Applies a change to the chosen task. If the queue rejects it, fails with the reason that `explain` gives for
-/// the task's state.
+/// Applies a change to the chosen task. If the queue rejects it, fails with the reason that `explain` gives
+/// for the task's state.
 async fn change(
     chosen: &ChosenTask,
     apply: impl AsyncFn(&AnyTasks) -> Result<bool>,
@@ -53,8 +53,8 @@ async fn change(
     if is_changed.await? { Ok(()) } else { Err(absent(chosen)) }
 }
 
-const DEAD: &str = "is dead, so it can't be canceled: if you don't need it to run again, remove it with `atomix \
-    tasks discard`";
+const DEAD: &str = "is dead, so it can't be canceled: if you don't need it to run again, remove it with \
+    `atomix tasks discard`";
 
 /// Runs `atomix tasks cancel`.
 pub(super) async fn cancel(chosen: &ChosenTask) -> Result {

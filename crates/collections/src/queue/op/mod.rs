@@ -134,8 +134,8 @@ operations! {
         49: Abort(task: Selector) -> bool [frees],
         /// Ends the delay or backoff of a waiting task. Returns whether the task is waiting.
         50: RunNow(task: Selector) -> bool [without_data],
-        /// Pauses the delivery of tasks for `ms` milliseconds, unless the queue is already paused for at least
-        /// that long. Returns whether this changed the queue's state.
+        /// Pauses the delivery of tasks for `ms` milliseconds, unless the queue is already paused for at
+        /// least that long. Returns whether this changed the queue's state.
         51: PauseFor(ms: u64) -> bool [frees],
         /// Tells the queue that a worker takes no more tasks, so that no last attempt waits for it. The
         /// worker's next [`Claim`] undoes this. A gateway sends this command for its callers' sessions.

@@ -104,7 +104,8 @@ impl Queue {
         let Some(mut task) = self.waiting.remove(id) else { return };
         if cx.is_on(Feature::TaskControl) {
             task.details.priority = task.details.priority.max(rerun.details.priority);
-            // A task that has already run keeps its time. Otherwise, frequent reruns would defeat its backoff.
+            // A task that has already run keeps its time. Otherwise, frequent reruns would defeat its
+            // backoff.
             if task.item.returned.is_none() {
                 task.details.due = task.details.due.min(rerun.details.due);
             }

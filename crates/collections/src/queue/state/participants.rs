@@ -53,19 +53,15 @@ impl Queue {
         self.watchers.list_in(list);
     }
 
-    /// Lists the oldest task that workers couldn't decode, among the first tasks of the lanes. Every entry needs
-    /// a session, so this one uses that of any current worker. `atomix doctor` parses the detail text.
+    /// Lists the oldest task that workers couldn't decode, among the first tasks of the lanes. Every entry
+    /// needs a session, so this one uses that of any current worker. `atomix doctor` parses the detail text.
     fn list_unreadable(&self, list: &mut Participants) {
         let Some((id, task)) = self.waiting.first_unreadable().min_by_key(|(id, _)| *id) else { return };
         let Some(worker) = self.extension.claims.keys().chain(self.grants.keys()).next() else { return };
         let group = if task.group().is_some() { ", which holds up its group" } else { "" };
         // Other versions match on "a worker that can decode", so never reword it.
         let detail = format!("a worker that can decode task {id}{group}");
-        let waiter = list.waiter(worker.session).detail(detail).item(id.0);
-        match task.details.added {
-            Some(added) => waiter.since_time(added),
-            None => waiter.since_entry(id),
-        };
+        list.waiter(worker.session).detail(detail).item(id.0).since_time(task.unreadable_since());
     }
 
     /// Lists tasks whose last attempt is waiting because a worker is leaving it to another worker. Only the

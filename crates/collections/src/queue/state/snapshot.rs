@@ -158,7 +158,8 @@ impl ControlForm {
         (form != Self::default()).then_some(form)
     }
 
-    /// Restores this state. The grants must have been restored first, because aborted tasks lose their tokens.
+    /// Restores this state. The grants must have been restored first, because aborted tasks lose their
+    /// tokens.
     fn restore(self, queue: &mut Queue) {
         for (worker, holdback) in self.holdbacks {
             queue.workers.change(worker, |record| record.holdback = holdback);

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::queue::op::{
     AttemptEnd, ERROR_BYTES, Extras, Item, KEPT_ERRORS, NewTask, Reader, Returned, TaskRecord,
 };
+use crate::queue::settings::Timing;
 
 /// The approximate size of a task in a snapshot, excluding its value and strings.
 pub(super) const TASK_BYTES: usize = 24;
@@ -286,6 +287,17 @@ impl Task {
         rare.decliners.add(reader);
         rare.declines = rare.declines.saturating_add(1);
         rare.declines
+    }
+
+    /// Estimates since when workers have failed to decode the task, by subtracting the backoffs between those
+    /// failures from the time of the last one.
+    pub(super) fn unreadable_since(&self) -> ClusterTime {
+        let Timing { first_wait_ms, longest_wait_ms, .. } = Timing::default();
+        let waits = self.details.rare.as_ref().map_or(0, |rare| rare.declines).saturating_sub(1);
+        let doubling = waits.min((longest_wait_ms / first_wait_ms).ilog2() + 1);
+        let elapsed = first_wait_ms * ((1 << doubling) - 1) + longest_wait_ms * u64::from(waits - doubling);
+        let last = self.errors().last().map_or(0, |(time, _)| time.0);
+        ClusterTime(last.saturating_sub(elapsed)).max(self.details.added.unwrap_or_default())
     }
 
     /// Forgets which task types couldn't decode the task.

@@ -237,3 +237,42 @@ fn a_submission_fails_at_once_wherever_waiting_could_do_harm() {
         assert_eq!(*has_failed.lock().unwrap(), situation != "waits", "{situation}");
     }
 }
+
+#[test]
+fn a_wait_for_room_ends_before_the_attempt_times_out() {
+    for settings in [defaults().time_limit(8 * SECOND), defaults().patience(8 * SECOND)] {
+        let loopback = loopback();
+        let (jobs, parts) = (numbers(&loopback, settings), parts(&loopback, "/parts", 2));
+        ready(jobs.submit(&1)).unwrap();
+        let mut worker = pin!(jobs.worker().run(async |_, _| {
+            parts.submit(&1).await?;
+            Ok(parts.submit(&2).await?)
+        }));
+        for _ in 0..6 {
+            (0..20).for_each(|_| assert!(poll(&mut worker).is_pending()));
+            only(&jobs, TaskState::InHand);
+            loopback.advance(SECOND);
+        }
+        (0..20).for_each(|_| assert!(poll(&mut worker).is_pending()));
+        assert_eq!(only(&jobs, TaskState::Waiting).attempts, 0, "{settings}");
+    }
+}
+
+#[test]
+fn concurrent_waits_for_outcomes_also_wait_for_room() {
+    let loopback = loopback();
+    let (jobs, parts) = (numbers(&loopback, defaults()), parts(&loopback, "/parts", 3));
+    ready(jobs.submit(&1)).unwrap();
+    let mut worker = pin!(jobs.worker().run(async |_, _| {
+        futures_util::future::try_join_all((1..5).map(|part| parts.submit_and_wait(&part))).await?;
+        Ok(())
+    }));
+    for _ in 0..5 {
+        (0..20).for_each(|_| assert!(poll(&mut worker).is_pending()));
+        only(&jobs, TaskState::InHand);
+        ready(take(&parts).unwrap().done()).unwrap();
+        loopback.advance(SECOND);
+    }
+    (0..20).for_each(|_| assert!(poll(&mut worker).is_pending()));
+    assert!(take(&parts).is_none() && ready(jobs.counts()) == Ok(TaskCounts::default()));
+}

@@ -206,6 +206,8 @@ impl SessionRequest {
 
     /// Tells a task queue that this session takes no more tasks.
     pub(super) async fn note_stopping(&self, path: &str) -> Result<()> {
+        // The command only names the session, so first check that it is open and belongs to this caller.
+        self.renew().await?;
         let worker = self.id.key.session;
         let note = |tasks: TaskQueue| async move { Ok(tasks.note_caller_stopping(worker).await?) };
         self.caller.create(path, note).await

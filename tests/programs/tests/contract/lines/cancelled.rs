@@ -9,8 +9,8 @@ use crate::contract::frame::{Stage, Trial, Verdict, run_costly_line};
 /// before.
 const FIRST_SWEEPS: u64 = 2;
 const ROUNDS: u32 = 5;
-/// These calls ask the server to keep an outcome for ten minutes, which is longer than a round. The tests of the queue
-/// check that outcomes expire.
+/// These calls ask the server to keep an outcome for ten minutes, which is longer than a round. The tests of
+/// the queue check that outcomes expire.
 const KEEPS_STATE: [&str; 2] =
     ["DistributedTaskQueue::submit_tracked", "DistributedTaskQueue::submit_and_wait_with"];
 

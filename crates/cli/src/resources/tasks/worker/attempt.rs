@@ -31,8 +31,8 @@ const SIGNAL_LAG: Duration = Duration::from_millis(250);
 /// it would take and return tasks as fast as it can until the session is renewed.
 const RENEWAL_PAUSE: Duration = Duration::from_millis(250);
 /// The likely reasons for losing a task, for use in an error message.
-const LOSS: &str = "the task exceeded the queue's --patience or --time-limit, the task was aborted or removed, \
-    or the cluster was unreachable";
+const LOSS: &str = "the task exceeded the queue's --patience or --time-limit, the task was aborted or \
+    removed, or the cluster was unreachable";
 
 /// The settings that all of a worker's attempts share.
 pub(super) struct Attempts<'a> {

@@ -63,8 +63,8 @@ enum Times {
 /// What a schedule does about the runs that it missed. A run can be missed because no client was running the
 /// schedule, or because the cluster was unavailable.
 ///
-/// By default, a scheduled time counts as missed once the next one is due, or once it is overdue by more than a
-/// minute. You can change that with [`Schedule::tolerance`].
+/// By default, a scheduled time counts as missed once the next one is due, or once it is overdue by more than
+/// a minute. You can change that with [`Schedule::tolerance`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Missed {

@@ -23,12 +23,13 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         self.handle().command(&Cancel { task: Selector::Id(id) }).reply()
     }
 
-    /// Cancels the waiting task with the given [deduplication key](super::TaskOptions::key), which removes it from
-    /// the queue. Returns `false` if no task with that key is waiting.
+    /// Cancels the waiting task with the given [deduplication key](super::TaskOptions::key), which removes it
+    /// from the queue. Returns `false` if no task with that key is waiting.
     ///
-    /// A waiting [rerun](super::TaskOptions::rerun) with this key is canceled too, but a task in progress is not. A
-    /// task that exceeded its [visibility timeout](QueueSettings::patience) counts as waiting, even if its
-    /// handler is still running. To cancel a task by its ID, use [`cancel`](DistributedTaskQueue::cancel).
+    /// A waiting [rerun](super::TaskOptions::rerun) with this key is canceled too, but a task in progress is
+    /// not. A task that exceeded its [visibility timeout](QueueSettings::patience) counts as waiting, even if
+    /// its handler is still running. To cancel a task by its ID, use
+    /// [`cancel`](DistributedTaskQueue::cancel).
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(write)]
@@ -45,7 +46,8 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     ///
     /// This method doesn't wait for the handler to stop. The task counts as in progress, and holds up later
     /// tasks with the same group or key, until the worker confirms that the handler has stopped, the attempt
-    /// times out, or the worker's session ends. Its outcome is then [`Removed`](crate::queue::Outcome::Removed).
+    /// times out, or the worker's session ends. Its outcome is then
+    /// [`Removed`](crate::queue::Outcome::Removed).
     ///
     /// ```
     /// # use atomix_collections::{DistributedTaskQueue, register};
@@ -73,8 +75,9 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         self.handle().command(&Abort { task: Selector::Id(id) }).reply()
     }
 
-    /// [Aborts](Self::abort) the task with the given [deduplication key](super::TaskOptions::key), along with any
-    /// waiting [rerun](super::TaskOptions::rerun). Returns `false` if no task with that key is waiting or in progress.
+    /// [Aborts](Self::abort) the task with the given [deduplication key](super::TaskOptions::key), along with
+    /// any waiting [rerun](super::TaskOptions::rerun). Returns `false` if no task with that key is waiting or
+    /// in progress.
     ///
     /// You can submit a new task with the same key immediately. It starts once the old one has stopped.
     ///
@@ -84,8 +87,8 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         self.handle().command(&Abort { task: Selector::Key(key.into()) }).reply()
     }
 
-    /// Ends the delay or backoff of the waiting task with the given ID, so that it is due now. Returns `false`
-    /// if the task is in progress, dead or no longer in the queue.
+    /// Ends the delay or backoff of the waiting task with the given ID, so that it is due now. Returns
+    /// `false` if the task is in progress, dead or no longer in the queue.
     ///
     /// The task keeps its ID, its attempt count and its place in its group. Like any due task, it still waits
     /// for earlier tasks in that group, for the end of a pause and for the rate limit.
@@ -158,8 +161,8 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         self.handle().command(&Pause { is_paused: true }).reply()
     }
 
-    /// Pauses the queue for `duration`, for example because a provider asked you to slow down. Returns `false`
-    /// if this changed nothing, because the queue was already paused for at least that long.
+    /// Pauses the queue for `duration`, for example because a provider asked you to slow down. Returns
+    /// `false` if this changed nothing, because the queue was already paused for at least that long.
     ///
     /// The servers resume the queue, even if this client has crashed. The call never shortens a longer pause,
     /// and never ends one that was started with [`pause`](Self::pause), so many handlers can make it at once.
@@ -192,8 +195,8 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         self.handle().command(&PauseFor { ms: milliseconds(duration) }).reply()
     }
 
-    /// Returns how much of a [timed pause](Self::pause_for) remains, or `None` if the queue isn't paused or is
-    /// paused until you resume it.
+    /// Returns how much of a [timed pause](Self::pause_for) remains, or `None` if the queue isn't paused or
+    /// is paused until you resume it.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(read)]

@@ -50,7 +50,8 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
                     match submit.await {
                         Ok((_, Given::Outcome(outcome))) => Ok(outcome),
                         Ok((_, Given::Item(_))) => Err(ResourceError::Undecodable.into()),
-                        // The queue sends this rejection only after it added the task, so the effect is unknown.
+                        // The queue sends this rejection only after it added the task, so the effect is
+                        // unknown.
                         Err(Denied::Refused(Refusal::Deleted)) => {
                             let reason =
                                 "the queue was deleted, but a worker may have already received the task";
@@ -67,8 +68,8 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// Submits a task with options, such as a deduplication key or a task group, waits until it is complete,
     /// dead or removed, and returns that outcome.
     ///
-    /// If the task is a duplicate, this method waits for the existing task with the same key, so any number of
-    /// callers can share one run. The client polls for the outcome, and can notice it up to half a second
+    /// If the task is a duplicate, this method waits for the existing task with the same key, so any number
+    /// of callers can share one run. The client polls for the outcome, and can notice it up to half a second
     /// late. If the client recovers from a lost session, the wait continues. If you drop the future, the task
     /// remains in the queue.
     ///
@@ -82,9 +83,9 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// ```
     ///
     /// # Errors
-    /// This method fails in the same cases as [`DistributedTaskQueue::submit_with`]. If the task was submitted
-    /// but its outcome can't be read, for example because the queue was deleted, the error's `is_unknown()` is
-    /// true.
+    /// This method fails in the same cases as [`DistributedTaskQueue::submit_with`]. If the task was
+    /// submitted but its outcome can't be read, for example because the queue was deleted, the error's
+    /// `is_unknown()` is true.
     pub fn submit_and_wait_with<Q>(
         &self,
         task: &Q,

@@ -87,10 +87,11 @@ impl TaskOptions {
     /// is finished.
     ///
     /// If a task with the same key is already waiting, no new task is added. Instead, the waiting task's
-    /// value is replaced with the new one, so that the last run uses the latest data. The task gets the earlier
-    /// of the two due times and the higher of the two priorities, and keeps its ID, other options and attempt
-    /// count. However, a task that has already run keeps its due time, so a rerun can't cut a backoff short. A
-    /// task whose handler is still running after its visibility timeout is treated as in progress here.
+    /// value is replaced with the new one, so that the last run uses the latest data. The task gets the
+    /// earlier of the two due times and the higher of the two priorities, and keeps its ID, other options and
+    /// attempt count. However, a task that has already run keeps its due time, so a rerun can't cut a backoff
+    /// short. A task whose handler is still running after its visibility timeout is treated as in progress
+    /// here.
     ///
     /// This option has no effect on a task without a key.
     pub fn rerun(self) -> Self {
@@ -147,7 +148,9 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// submissions. Once a [worker's](crate::queue::Worker) handler has submitted something, its later
     /// submissions therefore wait for free space, for up to the client's operation timeout (or 30 seconds if
     /// there is none). They don't wait on the handler's own queue, in a transaction, or once the worker is
-    /// shutting down. A submission that waits can be overtaken, so await each one if their order matters.
+    /// shutting down. They also give up after three quarters of the attempt's time limit or visibility
+    /// timeout, so that the task is postponed instead of timing out. A submission that waits can be
+    /// overtaken, so await each one if their order matters.
     ///
     /// # Errors
     /// - Returns [`QueueError::Full`] if the queue has reached its capacity.

@@ -59,7 +59,8 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         self.handle().pinned().command_detached(&Leave::STOPPING);
     }
 
-    /// Does the same as `note_stopping` for another session. The HTTP gateway uses this method for its callers.
+    /// Does the same as `note_stopping` for another session. The HTTP gateway uses this method for its
+    /// callers.
     #[doc(hidden)]
     pub fn note_caller_stopping(
         &self,

@@ -143,6 +143,7 @@ impl Attempt {
     /// # Errors
     #[doc = atomix_resource::errors_doc!(write)]
     pub fn extend(&self, by: Duration) -> impl Future<Output = Result<bool, QueueError>> + Send + use<> {
+        self.0.rejections.waiting.note_extension(by);
         self.0.queue.reserved().command(&Extend { request: self.0.request, by_ms: milliseconds(by) }).reply()
     }
 

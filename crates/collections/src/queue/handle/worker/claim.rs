@@ -21,6 +21,7 @@ use super::calling::unless_panic;
 use super::failure::Failure;
 use super::lost::LostAttempts;
 use super::rejections::Rejections;
+use super::room::Waiting;
 use super::shortage::Shortage;
 use crate::queue::error::QueueError;
 use crate::queue::handle::tasks::DistributedTaskQueue;
@@ -80,6 +81,7 @@ impl<T: DeserializeOwned> DistributedTaskQueue<T> {
             if !Arc::ptr_eq(present.session(), hold.session()) {
                 return Err(queue.handle().session_ended().into());
             }
+            let rejections = Rejections::new(Waiting::new(present.clone(), phase.clone()));
             let inner = Inner {
                 queue: present,
                 request: hold.request(),
@@ -87,7 +89,7 @@ impl<T: DeserializeOwned> DistributedTaskQueue<T> {
                 number: item.attempts,
                 ticket,
                 extras: postcard::from_bytes(tail).unwrap_or_default(),
-                rejections: Rejections::new(queue.handle().path(), phase.clone()),
+                rejections,
                 phase,
                 completion: Completion::default(),
                 spawned: OnceLock::new(),

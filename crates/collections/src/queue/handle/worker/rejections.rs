@@ -11,12 +11,9 @@
 use std::cell::RefCell;
 use std::future::poll_fn;
 use std::pin::Pin;
-use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use tokio::sync::watch;
-
-use super::attempt::Phase;
+use super::room::Waiting;
 use crate::queue::error::QueueError;
 use crate::queue::handle::capacity::Oversized;
 
@@ -76,7 +73,8 @@ pub(in crate::queue::handle) fn noted(error: impl Into<QueueError>) -> QueueErro
 
 /// Returns whether the caller is the handler of a task from the queue at `path`.
 pub(in crate::queue::handle) fn is_handler_of(path: &str) -> bool {
-    CURRENT.with_borrow(|current| current.as_ref().is_some_and(|attempt| attempt.queue == path))
+    CURRENT
+        .with_borrow(|current| current.as_ref().is_some_and(|attempt| attempt.waiting.queue.path() == path))
 }
 
 /// Returns the record of the attempt whose handler is the caller, if there is one.
@@ -84,27 +82,18 @@ pub(super) fn current() -> Option<Arc<Rejections>> {
     CURRENT.with_borrow(Clone::clone)
 }
 
-/// Tracks the calls that were rejected during one attempt because a queue was full, along with the facts that
-/// decide whether such a call [waits](super::room).
+/// Tracks the calls that were rejected during one attempt because a queue was full.
 pub(super) struct Rejections {
-    pub(super) queue: String,
-    pub(super) phase: Option<watch::Receiver<Phase>>,
-    pub(super) has_submitted: AtomicBool,
+    pub(super) waiting: Waiting,
     own: Mutex<Record>,
     /// The value of `OUTSIDE_HANDLERS.count` at the start of the attempt.
     start: u64,
 }
 
 impl Rejections {
-    pub(super) fn new(queue: &str, phase: Option<watch::Receiver<Phase>>) -> Arc<Self> {
+    pub(super) fn new(waiting: Waiting) -> Arc<Self> {
         let start = lock(&OUTSIDE_HANDLERS).count;
-        Arc::new(Rejections {
-            queue: queue.into(),
-            phase,
-            has_submitted: false.into(),
-            own: Mutex::new(Record::EMPTY),
-            start,
-        })
+        Arc::new(Rejections { waiting, own: Mutex::new(Record::EMPTY), start })
     }
 
     /// Runs `handler`, and attributes any rejections that occur while it is being polled to this attempt.

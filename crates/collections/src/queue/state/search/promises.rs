@@ -18,8 +18,8 @@ pub(super) enum Promise {
     /// A healthy worker never has to wait while a task that it can decode is due.
     HealthyWorkersNeverWait,
     /// If a worker is idle and a task that it can decode is due, some worker takes or finishes a task within
-    /// the idle worker's backoff, or within its pause if it is being slowed down. Each task has a limited number
-    /// of attempts, so no task waits forever.
+    /// the idle worker's backoff, or within its pause if it is being slowed down. Each task has a limited
+    /// number of attempts, so no task waits forever.
     ProgressWithinTheBackoff,
     /// No task is held back if all healthy workers are stopping.
     NoWaitForStoppingWorkers,
