@@ -12,7 +12,7 @@ Outcome: TypeAlias = Literal["done", "dead", "removed"]
 
 - `"done"`: A worker completed the task.
 - `"dead"`: The task used up its attempts or failed permanently.
-- `"removed"`: A client canceled the task, or discarded it after it became dead.
+- `"removed"`: A client canceled or aborted the task, or discarded it after it became dead.
 """
 
 
@@ -132,6 +132,8 @@ class TaskCounts:
     """The number of dead tasks, which used up their attempts or failed permanently."""
     is_paused: bool
     """Whether the queue is paused. See `TaskQueue.pause`."""
+    resumes_in: float | None = None
+    """The seconds until a pause from `TaskQueue.pause_for` ends, or `None` if there is no such pause."""
 
 
 @dataclass(frozen=True, kw_only=True)

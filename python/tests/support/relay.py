@@ -81,6 +81,10 @@ class Relay:
                     # A stream then resumes as at another server, which does not know its position.
                     data = data.replace(b"Last-Event-ID: ", b"Last-Event-ID: other")
                     if self.is_old:
-                        data = re.sub(rb"(keep_ttl=|tagged=|batches=|Atomix-Accept:)", rb"x\1", data)
+                        data = re.sub(
+                            rb"(keep_ttl=|for_ms=|abort/|run-now/|tagged=|batches=|Atomix-Accept:)",
+                            rb"x\1",
+                            data,
+                        )
                 target.sendall(data)
         self._shut(source, target)

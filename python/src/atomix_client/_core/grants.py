@@ -189,6 +189,21 @@ class Grants:
         if holding.returning:
             await asyncio.wait([holding.returning], timeout=CLOSING_TIME)
 
+    def announce_stop(self, tasks: list[Holding]) -> None:
+        """Tells the queue that the worker of `tasks` takes no more, so that no last attempt waits for it.
+
+        This is only a hint, so failures are ignored. Doesn't block, and is safe to call from any thread.
+        """
+
+        def announce() -> None:
+            for session, path in {(self._session_of(task), task.slot.path) for task in tasks}:
+                if session:
+                    spawn(
+                        session.send(session.request("POST", f"tasks/stopping{path}"), now() + CLOSING_TIME)
+                    )
+
+        post(announce)
+
     def completed(self, holding: Holding) -> None:
         """Forgets a task that a transaction completed. Safe to call from any thread."""
 

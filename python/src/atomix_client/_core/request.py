@@ -130,7 +130,7 @@ class Request:
         self.content: bytes | None
         self.content, is_tagged = (None, False) if body is NO_BODY else serialize(body)
         self.novelty = "store bytes, infinity or NaN" if is_tagged else None
-        """What this request needs that a 0.1.6 server lacks. Such a server rejects it as malformed."""
+        """What this request needs that a 0.1.6 server lacks. Such a server rejects its query or route."""
         fields: dict[str, Any] = {**(query or {}), "tagged": is_tagged or None}
         if is_tagged and fields.get("json_key"):
             fields["key"] = dumps(tag(json.loads(fields["key"])))

@@ -175,7 +175,9 @@ class Transport:
         is_decided = not (request.is_write and reply.leaves_doubt)
         if reply.is_ok or (reply.code in request.accept and is_decided):
             return True
-        is_server_too_old = request.novelty and reply.code == "malformed" and not reply.is_tagged
+        is_server_too_old = (
+            request.novelty and reply.code in ("malformed", "no-route") and not reply.is_tagged
+        )
         if not (reply.is_transient or is_server_too_old):
             raise request.refusal(reply)
         return False

@@ -6,6 +6,7 @@ from functools import cached_property
 from typing import Any, Generic
 
 from .._codec import Codec, V, decoded
+from .._core.fan_out import HandlerScope
 from .._core.holding import Holding
 from .._core.loop import log
 from .._core.protection import check_outside_transaction
@@ -190,6 +191,10 @@ class Attempt(Guard, Generic[V]):
     def _begin(self) -> None:
         """Records that the task is being handed to the application's code."""
         self._has_begun = True
+        holding = self._holding
+        HandlerScope(
+            self.path, lambda: not (holding.is_ended or holding.loss()), lambda: self.is_stopping
+        ).enter()
         self._holding.is_spent = self.is_last and self.number == 1
 
     def _is_spared(self, error: BaseException) -> bool:

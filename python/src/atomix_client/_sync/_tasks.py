@@ -5,10 +5,11 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Any, Generic, Literal
 
 from .._codec import Codec, V, decoded
+from .._core.fan_out import may_wait_for, note_submission
 from .._core.grants import POLL_TIME
 from .._core.job import STALLED, Job
 from .._core.link import Link
-from .._core.request import Poll, Request
+from .._core.request import Poll, Reply, Request
 from .._errors import NotDone, ResultLost, Unavailable
 from .._records import Deferred, Outcome, QueueSettings, Submitted, Task, TaskCounts
 from .._signals import at_sigterm
@@ -28,6 +29,11 @@ def _options(
     names = {name: str(text) for name, text in (("key", key), ("group", group)) if text is not None}
     options = {"priority": priority, "rerun": rerun, "headers": dict(headers or {})}
     return {name: value for name, value in options.items() if value} | names
+
+
+def _submitted(reply: Reply) -> Submitted:
+    note_submission()
+    return Submitted(int(reply.data["id"]), reply.data["is_new"])
 
 
 class TaskQueue(Handle, Generic[V]):
@@ -61,6 +67,10 @@ class TaskQueue(Handle, Generic[V]):
     ) -> Submitted:
         """Adds a task to the queue.
 
+        If the queue is full, this method normally fails immediately. In a handler that has already submitted
+        a task, it waits for space for up to the client's `timeout`, so that a retry doesn't have to repeat
+        the earlier submissions. It never waits for the handler's own queue, or while the worker is stopping.
+
         Args:
             task: The payload, which the handler receives as `attempt.data`.
             delay: How long to wait before the task can run.
@@ -70,7 +80,8 @@ class TaskQueue(Handle, Generic[V]):
                 progress.
             rerun: Whether to add the task even if a task with the same `key` is in progress. The new task
                 runs after that one finishes. If a task with the key is still waiting, `rerun` replaces that
-                task's payload instead of adding a task.
+                task's payload instead of adding a task, and keeps the earlier due time and the higher
+                priority.
             group: The name of a task group. Tasks in the same group run one at a time, in the order in which
                 they were submitted.
             headers: Metadata for the handler, such as a trace context.
@@ -85,10 +96,17 @@ class TaskQueue(Handle, Generic[V]):
         """
         query = {"delay_ms": milliseconds(delay), **_options(priority, key, rerun, group, headers)}
         query["keep_outcome"] = keep_outcome or None
-        request = Request("POST", f"tasks/submit{self.path}", query, self._codec.encode(task))
-        return write(
-            self._link, request, lambda reply: Submitted(int(reply.data["id"]), reply.data["is_new"])
-        )
+        data = self._codec.encode(task)
+        deadline, pause = now() + self._link.settings.timeout, 0.05
+        while True:
+            try:
+                return write(self._link, Request("POST", f"tasks/submit{self.path}", query, data), _submitted)
+            except NotDone as error:
+                is_queue_full = error._is_shortage and error.code == "refused"
+                if not (is_queue_full and may_wait_for(self.path) and now() + pause < deadline):
+                    raise
+            _bridge.sleep(pause)
+            pause = min(2 * pause, 1)
 
     def submit_and_wait(
         self,
@@ -265,13 +283,18 @@ class TaskQueue(Handle, Generic[V]):
     def counts(self) -> TaskCounts:
         """Returns how many tasks are due, delayed, in progress and dead, and whether the queue is paused."""
         found = self._get("tasks/counts")
-        return TaskCounts(found["due"], found["delayed"], found["in_hand"], found["dead"], found["paused"])
+        left = found.get("resumes_in_ms")
+        resumes_in = None if left is None else left / 1000
+        return TaskCounts(
+            found["due"], found["delayed"], found["in_hand"], found["dead"], found["paused"], resumes_in
+        )
 
     def cancel(self, id: int) -> bool:
         """Removes the waiting task with the given `id`.
 
         Returns:
-            `True` if the task was removed, or `False` if it is in progress, dead or not in the queue.
+            `True` if the task was removed, or `False` if it is in progress, dead or not in the queue. To stop
+                a task that is in progress, use `abort`.
         """
         return self._manage("cancel", id=id)
 
@@ -282,6 +305,35 @@ class TaskQueue(Handle, Generic[V]):
             `True` if a task was removed, or `False` if no waiting task has that key.
         """
         return self._manage("cancel", key=key)
+
+    def abort(self, id: int) -> bool:
+        """Cancels the task with the given `id`, even if it is in progress. The task isn't retried.
+
+        A running handler loses the task, as it does at a time limit: an `async` handler is canceled, and
+        `Attempt.check` raises `Lost`. Its worker finds out within a third of its `session_timeout`, but the
+        cluster rejects the handler's fenced writes and its result immediately. The next task of its group
+        starts once the handler has stopped, or when the attempt would have timed out.
+
+        Returns:
+            `True` if the task was canceled, or `False` if it is dead or not in the queue.
+        """
+        return self._manage("abort", "abort a task", id=id)
+
+    def abort_by_key(self, key: str) -> bool:
+        """Cancels the task with the deduplication key `key` like `abort`. Returns whether it existed."""
+        return self._manage("abort", "abort a task", key=key)
+
+    def run_now(self, id: int) -> bool:
+        """Ends the delay or backoff of the task with the given `id`. It keeps its place in its group.
+
+        Returns:
+            `True` if the task is now due, or `False` if it is in progress, dead or not in the queue.
+        """
+        return self._manage("run-now", "run a task early", id=id)
+
+    def run_now_by_key(self, key: str) -> bool:
+        """Makes the waiting task with the deduplication key `key` due, and returns whether there was one."""
+        return self._manage("run-now", "run a task early", key=key)
 
     def revive(self, id: int) -> bool:
         """Queues the dead task with the given `id` again, with a fresh set of attempts.
@@ -304,8 +356,22 @@ class TaskQueue(Handle, Generic[V]):
         """
         write(self._link, Request("POST", f"tasks/pause{self.path}"), nothing)
 
+    def pause_for(self, duration: Duration) -> None:
+        """Pauses the queue for at least `duration`, for example after a provider has responded with 429.
+
+        The queue then resumes automatically, even if this process has crashed. This method never shortens or
+        ends a longer pause.
+        """
+        request = Request("POST", f"tasks/pause{self.path}", {"for_ms": milliseconds(seconds(duration))})
+        request.novelty = "pause a queue for a duration"
+        write(self._link, request, nothing)
+
+    def resumes_in(self) -> float | None:
+        """Returns the seconds until a pause from `pause_for` ends, or `None` if there is no such pause."""
+        return (self.counts()).resumes_in
+
     def resume(self) -> None:
-        """Resumes delivering tasks to workers after `pause`."""
+        """Resumes delivering tasks to workers after `pause` or `pause_for`."""
         write(self._link, Request("POST", f"tasks/resume{self.path}"), nothing)
 
     def configure(self, settings: QueueSettings) -> None:
@@ -347,10 +413,10 @@ class TaskQueue(Handle, Generic[V]):
         """Returns a handle that submits and cancels this queue's tasks as part of `transaction`."""
         return TaskQueueWithin(transaction, self)
 
-    def _manage(self, action: str, **query: object) -> bool:
-        return write(
-            self._link, Request("POST", f"tasks/{action}{self.path}", query, accept=("not-found",)), is_ok
-        )
+    def _manage(self, action: str, novelty: str | None = None, **query: object) -> bool:
+        request = Request("POST", f"tasks/{action}{self.path}", query, accept=("not-found",))
+        request.novelty = novelty
+        return write(self._link, request, is_ok)
 
     def _task(self, found: Any) -> Task[V]:
         names = ("state", "attempts", "priority", "key", "group", "headers", "error")

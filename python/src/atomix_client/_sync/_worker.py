@@ -51,6 +51,7 @@ class Worker(Generic[V]):
         self._hangs = HangDetector()
         self._postponements = Postponements()
         self._is_stopping = False
+        self._has_announced_stop = False
         self._deadline = math.inf
         self._error: BaseException | None = None
 
@@ -69,6 +70,7 @@ class Worker(Generic[V]):
         lanes = _bridge.Lanes(self._concurrency, self._serve)
         try:
             while now() < self._deadline and not lanes.join(0.2):
+                self._announce_stop()
                 self._check_handlers()
         finally:
             self.stop()
@@ -87,6 +89,18 @@ class Worker(Generic[V]):
         self._deadline = min(self._deadline, now() + self._grace)
         self._is_stopping = True
         post(self._end_waits)
+
+    def _announce_stop(self) -> None:
+        attempts = list(self._attempts)
+        # Wait until no request for a task is left, because a later one would undo the announcement.
+        if (
+            self._is_stopping
+            and not self._has_announced_stop
+            and attempts
+            and all(it._has_begun for it in attempts)
+        ):
+            self._has_announced_stop = True
+            attempts[0]._grants.announce_stop([it._holding for it in attempts])
 
     def _check_handlers(self) -> None:
         attempts = list(self._attempts)

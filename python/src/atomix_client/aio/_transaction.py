@@ -10,6 +10,7 @@ from typing import Any
 
 from .._carry import Original
 from .._codec import Codec, V
+from .._core.fan_out import note_submission
 from .._core.link import Link
 from .._core.protection import TransactionScope
 from .._core.request import Reply, Request
@@ -131,6 +132,8 @@ class Transaction:
         if not reply.is_ok:
             raise self._unmet(reply)
         self._results[:] = reply.data["then"]
+        if any(effect["op"] == "tasks submit" for effect in self._effects):
+            note_submission()
         for attempt in self._attempts:
             attempt._grants.completed(attempt._holding)
         version: int | None = reply.data["version"]

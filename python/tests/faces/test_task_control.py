@@ -1,0 +1,118 @@
+"""Aborting, hastening and pausing tasks, waiting for space, and announcing that a worker stops."""
+
+import pytest
+
+from atomix_client import Fenced, Lost, NotDone, QueueSettings
+from atomix_client.aio import Attempt, Client
+from tests.support.relay import Relay
+from tests.support.servers import SHORT, WAIT, Dev
+from tests.support.tasks import together, until
+
+
+async def test_an_aborted_task_stops_before_its_group_continues(dev: Dev, path: str) -> None:
+    async with Client(dev.url, session_timeout=SHORT) as atomix:
+        jobs, steps = atomix.task_queue(path, str), []
+        first = await jobs.submit("first", key="k", group="g", keep_outcome=True)
+        await jobs.submit("second", group="g")
+
+        async def handle(attempt: Attempt[str]) -> None:
+            steps.append(attempt.data)
+            if attempt.data == "second":
+                worker.stop()
+                return
+            try:
+                await attempt.lost(WAIT)
+            finally:
+                steps.append("valid" if attempt.is_valid else "stopped")
+
+        async def abort() -> None:
+            await until(lambda: steps)
+            assert not await jobs.cancel(first.id) and await jobs.abort_by_key("k")
+
+        worker = jobs.worker(handle, concurrency=2)
+        await together(worker.run, abort)
+        assert steps == ["first", "stopped", "second"]
+        assert await jobs.wait(first.id, WAIT) == "removed" and not await jobs.abort(first.id)
+
+
+async def test_an_aborted_attempt_can_neither_write_nor_finish(atomix: Client, path: str) -> None:
+    jobs = atomix.task_queue(path, int)
+    await jobs.submit(1)
+    attempt = await jobs.take(WAIT)
+    assert attempt and await jobs.abort(attempt.id)
+    with pytest.raises(Fenced):
+        await atomix.number(f"{path}/n").fenced(attempt).add()
+    with pytest.raises(Lost):
+        await attempt.done()
+
+
+async def test_a_task_can_run_early_and_a_pause_ends_by_itself(atomix: Client, path: str) -> None:
+    jobs = atomix.task_queue(path, int)
+    task = await jobs.submit(1, delay=3600, key="k")
+    await jobs.pause_for(3600)
+    await jobs.pause_for(0.01)
+    assert await jobs.run_now(task.id) and await jobs.run_now_by_key("k")
+    assert await jobs.take(0) is None and 3000 < (await jobs.resumes_in() or 0) < 3700
+    await jobs.resume()
+    await jobs.pause_for(0.1)
+    attempt = await jobs.take(WAIT)
+    assert attempt and attempt.id == task.id and not await jobs.run_now(task.id)
+    assert await jobs.resumes_in() is None
+
+
+async def test_an_old_server_is_not_mistaken_for_a_missing_task(relay: Relay, path: str) -> None:
+    relay.is_old = True
+    async with Client(relay.url) as far:
+        jobs = far.task_queue(path, int)
+        for call in (lambda: jobs.abort(1), lambda: jobs.run_now(1), lambda: jobs.pause_for(1)):
+            with pytest.raises(NotDone, match="too old") as error:
+                await call()
+            assert error.value.code == "needs-upgrade"
+        assert not (await jobs.counts()).is_paused
+
+
+async def test_a_handler_waits_for_space_only_after_it_has_submitted(relay: Relay, path: str) -> None:
+    async with Client(relay.url, timeout=540) as atomix:
+        imports, rows = atomix.task_queue(f"{path}/imports", int), atomix.task_queue(f"{path}/rows", int)
+        for queue in (imports, rows):
+            await queue.configure(QueueSettings(capacity=1))
+            await queue.submit(0)
+        relay.requests.clear()
+
+        async def handle() -> None:
+            attempt = await imports.take(WAIT)
+            assert attempt
+            with pytest.raises(NotDone, match="full"):
+                await rows.submit(1)
+            await atomix.task_queue(f"{path}/other", int).submit(1)
+            with pytest.raises(NotDone, match="full"):
+                await imports.submit(1)
+            await rows.submit(1)
+            attempt.is_stopping = True
+            with pytest.raises(NotDone, match="full"):
+                await rows.submit(2)
+
+        async def make_space() -> None:
+            await until(lambda: sum(f"submit{rows.path}".encode() in it for it in relay.requests) >= 3)
+            attempt = await rows.take(WAIT)
+            assert attempt
+            await attempt.done()
+
+        await together(handle, make_space)
+        assert [task.data async for task in rows.list("waiting")] == [1]
+
+
+async def test_a_worker_announces_its_stop_after_its_last_take(relay: Relay, path: str) -> None:
+    async with Client(relay.url) as atomix:
+        jobs = atomix.task_queue(path, int)
+        await jobs.submit(1)
+
+        async def handle(_: Attempt[int]) -> None:
+            await until(lambda: sum(b"/tasks/take" in it for it in relay.requests) >= 2)
+            worker.stop()
+            await until(lambda: any(b"/tasks/stopping" in it for it in relay.requests))
+
+        worker = jobs.worker(handle, concurrency=2)
+        await worker.run()
+        routes = [it.split(b"/")[3] for it in relay.requests if it.startswith(b"POST /v1/tasks/")]
+        assert routes[-2:] == [b"stopping", b"done"]
