@@ -67,7 +67,8 @@ impl ShardMember {
     /// - The new version initially takes just one shard from the other members, so that a canary has some
     ///   work. That shard is never taken from a member that has only one.
     /// - When a member leaves, members that run the new version are the first choice for its shards.
-    /// - A new member of the longest-running version gets its share immediately.
+    /// - A new member of the longest-running version gets its share immediately, unless that version is in a
+    ///   crash loop.
     ///
     /// Rebalancing resumes when only one version is left, or two minutes after a member last left or a member
     /// of a newer version joined. No member goes without its share for longer than those two minutes.
