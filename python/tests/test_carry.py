@@ -28,6 +28,11 @@ class Refund:
     kind: Literal["refund"] = "refund"
 
 
+@dataclass
+class Payment:
+    kind: Literal["card", "cash"]
+
+
 @dataclass(frozen=True)
 class Label:
     name: str
@@ -120,6 +125,7 @@ KEPT: list[tuple[Any, Any, Callable[[Any], Any], Any]] = [
     (Renamed, A, lambda _: Renamed(cents=5), line(5, "a")),
     (Codec(asdict, lambda data: Line(data.pop("cents"))), A, lambda _: Line(5), line(5, "a")),
     (Card | Cash, {"kind": "card", "x": 1}, lambda _: {"kind": "card"}, {"kind": "card", "x": 1}),
+    (Payment, {"kind": "card", "x": 1}, lambda _: Payment("cash"), {"kind": "cash", "x": 1}),
     (Traced, A, lambda _: Traced(5, "t"), line(5, "a") | {"trace": "t"}),
     (Doubled, {"cents": 1, "twice": 2}, lambda _: Doubled(5), {"cents": 5, "twice": 10}),
     (

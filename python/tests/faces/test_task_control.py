@@ -1,5 +1,8 @@
 """Aborting, hastening and pausing tasks, waiting for space, and announcing that a worker stops."""
 
+from contextvars import copy_context
+from functools import partial
+
 import pytest
 
 from atomix_client import Fenced, Lost, NotDone, QueueSettings
@@ -100,6 +103,80 @@ async def test_a_handler_waits_for_space_only_after_it_has_submitted(relay: Rela
 
         await together(handle, make_space)
         assert [task.data async for task in rows.list("waiting")] == [1]
+
+
+@pytest.mark.parametrize("limit", ["time_limit", "patience"])
+async def test_a_wait_for_space_ends_before_the_attempt_does(dev: Dev, path: str, limit: str) -> None:
+    async with Client(dev.url, timeout=540) as atomix:
+        imports, rows = atomix.task_queue(f"{path}/imports", int), atomix.task_queue(f"{path}/rows", int)
+        await imports.configure(
+            QueueSettings(time_limit=4) if limit == "time_limit" else QueueSettings(patience=4)
+        )
+        await rows.configure(QueueSettings(capacity=1))
+        await imports.submit(0)
+        attempt = await imports.take(WAIT)
+        assert attempt
+        await rows.submit(1)
+        if limit == "time_limit":
+            await attempt.extend(3600)
+        with pytest.raises(NotDone, match="full"):
+            await rows.submit(2)
+        assert attempt.valid_for > 0
+        await attempt.done()
+
+
+async def test_an_extension_prolongs_the_wait_for_space(relay: Relay, path: str) -> None:
+    async with Client(relay.url, timeout=540) as atomix:
+        imports, rows = atomix.task_queue(f"{path}/imports", int), atomix.task_queue(f"{path}/rows", int)
+        await imports.configure(QueueSettings(patience=2))
+        await rows.configure(QueueSettings(capacity=1))
+        await imports.submit(0)
+
+        async def handle() -> None:
+            attempt = await imports.take(WAIT)
+            assert attempt
+            await attempt.extend(3600)
+            await rows.submit(1)
+            await rows.submit(2)
+
+        async def make_space() -> None:
+            # The pauses before the second row's sixth try add up to more than three quarters of `patience`.
+            await until(lambda: sum(f"submit{rows.path}".encode() in it for it in relay.requests) >= 7)
+            attempt = await rows.take(WAIT)
+            assert attempt
+            await attempt.done()
+
+        await together(handle, make_space)
+        assert [task.data async for task in rows.list("waiting")] == [2]
+
+
+async def test_a_pending_submission_lets_another_wait(dev: Dev, relay: Relay, path: str) -> None:
+    async with Client(dev.url, timeout=540) as atomix, Client(relay.url, timeout=540) as far:
+        imports, rows = atomix.task_queue(f"{path}/imports", int), atomix.task_queue(f"{path}/rows", int)
+        await rows.configure(QueueSettings(capacity=1))
+        for queue in (imports, rows):
+            await queue.submit(0)
+        assert await imports.take(WAIT)
+        relay.own_prefix = f"POST /v1/tasks/submit{path}/other".encode()
+        relay.own_response = b"HTTP/1.1 503 Service Unavailable\r\nContent-Length: 0\r\n\r\n"
+
+        async def first() -> None:
+            await far.task_queue(f"{path}/other", int).submit(1)
+
+        async def second() -> None:
+            await until(lambda: relay.requests)
+            await far.task_queue(rows.path, int).submit(2)
+
+        async def make_space() -> None:
+            await until(lambda: sum(f"submit{rows.path}".encode() in it for it in relay.requests) >= 2)
+            relay.own_response = None
+            attempt = await rows.take(WAIT)
+            assert attempt
+            await attempt.done()
+
+        # Unlike an asyncio task, a thread doesn't inherit the handler's context.
+        await together(*(partial(copy_context().run, it) for it in (first, second)), make_space)
+        assert [task.data async for task in rows.list("waiting")] == [2]
 
 
 async def test_a_worker_announces_its_stop_after_its_last_take(relay: Relay, path: str) -> None:

@@ -13,7 +13,7 @@ from .._core.protection import check_outside_transaction
 from .._errors import AtomixError, NotDone
 from .._failure import describe
 from .._records import Dead, Retry
-from .._time import Duration, milliseconds, seconds
+from .._time import Duration, milliseconds, now, seconds
 from . import _bridge
 from ._grant import Guard
 from ._handle import Handle
@@ -52,6 +52,7 @@ class Attempt(Guard, Generic[V]):
         self._queue = queue
         self._codec = codec
         self._has_begun = False
+        self._scope: HandlerScope | None = None
         self._is_postponed_for_space = False
         self.is_stopping = False
         """Whether the worker is shutting down and waiting for this handler to finish.
@@ -111,7 +112,10 @@ class Attempt(Guard, Generic[V]):
         if seconds(by) == 0:
             raise ValueError("`by` must be more than zero: to give the task up, call `release` or `fail`")
         query = {"grant": self._holding.grant["grant"], "by_ms": milliseconds(by)}
+        sent = now()
         _bridge.run(self._grants.amend(self._holding, "POST", "tasks/extend", query))
+        if self._scope:
+            self._scope.note_extension(sent, seconds(by))
 
     def done(self) -> None:
         """Completes the task, which removes it from the queue.
@@ -192,9 +196,13 @@ class Attempt(Guard, Generic[V]):
         """Records that the task is being handed to the application's code."""
         self._has_begun = True
         holding = self._holding
-        HandlerScope(
-            self.path, lambda: not (holding.is_ended or holding.loss()), lambda: self.is_stopping
-        ).enter()
+        self._scope = HandlerScope(
+            self._queue._link,
+            self.path,
+            lambda: not (holding.is_ended or holding.loss()),
+            lambda: self.is_stopping,
+        )
+        self._scope.enter()
         self._holding.is_spent = self.is_last and self.number == 1
 
     def _is_spared(self, error: BaseException) -> bool:

@@ -4,12 +4,12 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from typing import Any, Generic, Literal
 
 from .._codec import Codec, V, decoded
-from .._core.fan_out import may_wait_for, note_submission
+from .._core.fan_out import HandlerScope, may_wait_for, note_submission, submitting
 from .._core.grants import POLL_TIME
 from .._core.job import STALLED, Job
 from .._core.link import Link
 from .._core.request import Poll, Reply, Request
-from .._errors import NotDone, ResultLost, Unavailable
+from .._errors import AtomixError, NotDone, ResultLost, Unavailable
 from .._records import Deferred, Outcome, QueueSettings, Submitted, Task, TaskCounts
 from .._signals import at_sigterm
 from .._time import Duration, limit, milliseconds, now, seconds
@@ -33,6 +33,38 @@ def _options(
 def _submitted(reply: Reply) -> Submitted:
     note_submission()
     return Submitted(int(reply.data["id"]), reply.data["is_new"])
+
+
+class _WaitForSpace:
+    """The backoff of one submission to the full queue at `path`."""
+
+    def __init__(self, path: str, timeout: float) -> None:
+        self._path = path
+        self._deadline = now() + timeout
+        self._pause = 0.05
+        self._limits: dict[HandlerScope, list[float | None]] = {}
+
+    async def pause(self, handlers: list[HandlerScope]) -> bool:
+        """Sleeps until the next try, or returns `False` if the submission should give up."""
+        if not may_wait_for(self._path):
+            return False
+        try:
+            ends = [await self._end_for(handler) for handler in handlers if handler.is_open()]
+        except AtomixError:
+            # Without its queue's settings, we can't tell whether the attempt would time out.
+            return False
+        if now() + self._pause >= min([self._deadline, *ends]):
+            return False
+        await _bridge.sleep(self._pause)
+        self._pause = min(2 * self._pause, 1)
+        return True
+
+    async def _end_for(self, handler: HandlerScope) -> float:
+        if handler not in self._limits:
+            found = await Handle(handler.link, handler.path)._get("tasks/settings")
+            limits = found.get("time_limit_ms"), found.get("patience_ms")
+            self._limits[handler] = [None if it is None else it / 1000 for it in limits]
+        return handler.wait_ends(*self._limits[handler])
 
 
 class TaskQueue(Handle, Generic[V]):
@@ -69,6 +101,9 @@ class TaskQueue(Handle, Generic[V]):
         If the queue is full, this method normally fails immediately. In a handler that has already submitted
         a task, it waits for space for up to the client's `timeout`, so that a retry doesn't have to repeat
         the earlier submissions. It never waits for the handler's own queue, or while the worker is stopping.
+        Another submission of the handler counts even if it is still pending. The wait also ends after three
+        quarters of the attempt's `time_limit` or `patience` (which `Attempt.extend` moves), so that the
+        handler can report the full queue instead of timing out.
 
         Args:
             task: The payload, which the handler receives as `attempt.data`.
@@ -96,18 +131,17 @@ class TaskQueue(Handle, Generic[V]):
         query = {"delay_ms": milliseconds(delay), **_options(priority, key, rerun, group, headers)}
         query["keep_outcome"] = keep_outcome or None
         data = self._codec.encode(task)
-        deadline, pause = now() + self._link.settings.timeout, 0.05
-        while True:
-            try:
-                return await write(
-                    self._link, Request("POST", f"tasks/submit{self.path}", query, data), _submitted
-                )
-            except NotDone as error:
-                is_queue_full = error._is_shortage and error.code == "refused"
-                if not (is_queue_full and may_wait_for(self.path) and now() + pause < deadline):
-                    raise
-            await _bridge.sleep(pause)
-            pause = min(2 * pause, 1)
+        wait = _WaitForSpace(self.path, self._link.settings.timeout)
+        with submitting() as handlers:
+            while True:
+                try:
+                    return await write(
+                        self._link, Request("POST", f"tasks/submit{self.path}", query, data), _submitted
+                    )
+                except NotDone as error:
+                    is_queue_full = error._is_shortage and error.code == "refused"
+                    if not (is_queue_full and await wait.pause(handlers)):
+                        raise
 
     async def submit_and_wait(
         self,
