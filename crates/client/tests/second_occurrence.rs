@@ -25,7 +25,7 @@ impl Rig {
     async fn new() -> Self {
         let network = MemoryNetwork::new();
         let server = Server::start(&network, "server", Script::Echo).await;
-        let mut options = paused_options();
+        let options = paused_options();
         let client = Client::connect(options, Arc::new(network)).await.expect("connected");
         Rig { server, client }
     }

@@ -243,13 +243,16 @@ async fn each_write_sets_its_time_to_live() {
     let World { http, cluster: _cluster, .. } = World::new(1).await;
     for request in routes_with(&http, "ttl_ms").await.into_iter().flatten() {
         for lifetime in ["&ttl_ms=600000", ""] {
-            prepare(&http, request.header.is_none_or(|(name, _)| name == "if-match")).await;
+            let exists = request.header.is_none_or(|(name, _)| name == "if-match");
+            prepare(&http, exists).await;
+            let stays_permanent = exists && request.uri.contains("keep_ttl=true");
             let written =
                 Request { uri: request.uri.clone() + lifetime, ..request.clone() }.send(&http).await;
             // `If-Match` of a value takes no `*`.
             if written.status != 400 || request.header != Some(("if-match", "*")) {
                 written.ok();
-                assert_eq!(has_lifetime(&http, &request.entry()).await, !lifetime.is_empty(), "{request:?}");
+                let expires = !lifetime.is_empty() && !stays_permanent;
+                assert_eq!(has_lifetime(&http, &request.entry()).await, expires, "{request:?}");
             }
         }
     }

@@ -387,7 +387,7 @@ fn an_item_that_does_not_decode_is_an_error_of_its_own() {
     let numbers: DistributedQueue<u8> = ready(DistributedQueue::open(&session, "/q")).unwrap();
     ready(words.push("a word")).unwrap();
     let error = ready(numbers.take()).unwrap_err();
-    assert!(error.to_string().contains("a word"), "{error}");
+    assert!(error.to_string().contains("expected u8") && !format!("{error} {error:?}").contains("a word"));
     let taken = ready(words.take()).unwrap();
     assert_eq!((taken.as_str(), taken.returned()), ("a word", Some(Returned::Unreadable)));
     drop(taken);
