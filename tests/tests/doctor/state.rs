@@ -79,19 +79,23 @@ async fn a_last_attempt_that_waits_for_a_hung_worker_is_named() -> Test {
     let settings = QueueSettings::default().attempts(2);
     let at_hung = hung.task_queue::<u32>("/mails", settings).await?;
     let at_sick = sick.task_queue::<u32>("/mails", settings).await?;
-    at_hung.submit_all(0..4).await?;
-    let _in_progress = at_hung.take().await?;
-    let tasks = [at_sick.take().await?, at_sick.take().await?, at_sick.take().await?];
+    at_hung.submit_all(0..5).await?;
+    let mut in_progress = vec![at_hung.take().await?];
+    let tasks = [at_sick.take().await?, at_sick.take().await?, at_sick.take().await?, at_sick.take().await?];
     let peer = hung.session().await?.id();
-    let problem = format!("session {peer}, to make the last attempt of task {}", tasks[0].attempt().id());
+    let problem = format!("session {peer}, to make the last attempt of task {}", tasks[3].attempt().id());
     for task in tasks {
         task.fail("wrong password").await?;
-        // The backoff has a random part, so this keeps the first task the oldest.
+        // The backoff has a random part, so this keeps the tasks in order.
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
     let doctor = sick.doctor().long_wait(Duration::from_secs(10));
     report_of(&doctor, &[]).await;
-    assert!(at_sick.take_for(Duration::from_secs(12)).await?.is_none());
+    // The waits for the first three last attempts run out after 1, 3 and 7 seconds, and the fourth after 15.
+    for _ in 0..3 {
+        in_progress.push(at_sick.take().await?);
+    }
+    assert!(at_sick.take_for(Duration::from_secs(6)).await?.is_none());
     says(&finding(&doctor, Warning, Subject::LongWait).await, &problem, "time limit");
     Ok(())
 }

@@ -44,7 +44,7 @@ async fn list(State(atomix): State<Atomix>) -> Result<String, StatusCode> {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    tracing_subscriber::fmt().init();
+    tracing_subscriber::fmt().with_env_filter(std::env::var("RUST_LOG").unwrap_or("info".into())).init();
     let listener = TcpListener::bind(std::env::var("SHOP_LISTEN").unwrap_or("0.0.0.0:8080".into())).await?;
     let builder = Service::builder(Settings::from_env()?).registry(|kinds| kinds.with::<Tickets>());
     let service = builder.start().await?;
