@@ -156,5 +156,5 @@ async fn an_entry_whose_key_is_bytes_is_edited_in_place() {
     map.remove(&key).await.unwrap();
     browser.confirm("another client updated or removed the entry").await;
     assert_eq!(map.get(&key).await.unwrap(), None);
-    browser.close(&[404]).await;
+    browser.close(&[412]).await;
 }
