@@ -29,7 +29,7 @@ use upgrade::Versions;
 
 /// How many releases' data is checked at once. Each release runs up to five servers, and an idle debug build
 /// uses about a tenth of a core. With many more, two cores would have no time left for the scripts.
-const CONCURRENT_RELEASES: usize = 3;
+const CONCURRENT_RELEASES: usize = 2;
 
 #[derive(clap::Subcommand)]
 pub(crate) enum Action {
