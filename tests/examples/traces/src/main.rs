@@ -1,0 +1,2 @@
+//! Exports the traces of tasks.
+fn main() {}
