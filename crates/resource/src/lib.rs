@@ -165,12 +165,12 @@ pub mod permissions;
 pub mod prelude;
 #[doc(hidden)]
 pub mod receipts;
+#[doc(hidden)]
+pub mod reservations;
 pub mod revocation;
 mod server;
 mod state;
 pub mod transaction;
-#[doc(hidden)]
-pub mod turns;
 mod wire;
 
 #[cfg(test)]

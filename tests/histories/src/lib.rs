@@ -6,9 +6,9 @@
 //! reference model.
 
 mod client;
+mod reservations;
 mod server;
 mod state;
-mod turns;
 
 use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -19,9 +19,9 @@ use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt as _, SeedableRng as _};
 
 pub use crate::client::{Client, NO_REQUEST, PATH};
+pub use crate::reservations::ReservationModel;
 pub use crate::server::{Server, encode};
 pub use crate::state::State;
-pub use crate::turns::TurnModel;
 
 /// Number of histories at the full size, unless `PROPTEST_CASES` asks for more.
 const HISTORIES: u64 = 320;

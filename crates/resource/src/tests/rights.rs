@@ -184,7 +184,7 @@ fn a1_a_query_needs_a_right_at_each_path_that_it_reveals() {
     let participants = |selection| ListParticipants::new(selection, Position::default()).encode();
     for (body, needed) in [
         (SupportQuery::TakeSnapshot(reading).encode(), &reads[..]),
-        (SupportQuery::TakeTurn { renews: None, reads: calls.clone(), hold_ms: 1 }.encode(), &changes),
+        (SupportQuery::Reserve { renews: None, reads: calls.clone(), hold_ms: 1 }.encode(), &changes),
         (SupportQuery::MayWrite(calls).encode(), &changes),
         (FindTroubles::default().encode(), &[(Read, "/")]),
         (participants(Selection::At("/a".into())), &[(Read, "/a")]),

@@ -10,10 +10,10 @@ pub(crate) mod path;
 pub mod permissions;
 pub(crate) mod receipts;
 pub(crate) mod request;
+pub(crate) mod reservations;
 pub(crate) mod revocation;
 pub(crate) mod transaction;
 pub(crate) mod ttl;
-pub(crate) mod turns;
 pub(crate) mod unwritten;
 pub(crate) mod version;
 

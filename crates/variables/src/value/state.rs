@@ -9,7 +9,7 @@ use atomix_resource::fencing::{Fences, Guarded};
 use atomix_resource::footprint::{Keys, KeysRead, KeysWritten, Precondition};
 use atomix_resource::parts::{Deadlines, Watchers};
 use atomix_resource::receipts::changed_reply;
-use atomix_resource::turns::{TakesTurns, Turn, Turns};
+use atomix_resource::reservations::{Reservable, Turn, Turns};
 use atomix_resource::{
     Answer, Apply, BadConfiguration, Bytes, Caller, CommandContext, Context, Deletion, Hooks, Measure,
     Participants, QueryContext, Resource, SessionId, SizeChange, Slice, StateSize, TimerId, Ttl, decode_as,
@@ -18,7 +18,7 @@ use atomix_resource::{
 use serde::{Deserialize, Serialize};
 
 use super::op::{
-    EndTurn, Get, GetToUpdate, Held, Renew, Set, SetKeeping, TakeTurn, TimeLeft, Unwatch, ValueEvent,
+    EndReservation, Get, GetToUpdate, Held, Renew, Reserve, Set, SetKeeping, TimeLeft, Unwatch, ValueEvent,
     ValueOperations, Watch, When, Written,
 };
 
@@ -152,9 +152,9 @@ impl Guarded for Value {
     }
 }
 
-impl TakesTurns for Value {
-    type Take = TakeTurn;
-    type End = EndTurn;
+impl Reservable for Value {
+    type Take = Reserve;
+    type End = EndReservation;
 }
 
 impl Value {
@@ -238,14 +238,14 @@ impl Apply<TimeLeft> for Value {
     }
 }
 
-impl Apply<TakeTurn> for Value {
-    fn apply(&mut self, cx: &mut CommandContext<'_>, TakeTurn { request }: TakeTurn) -> Turn {
+impl Apply<Reserve> for Value {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, Reserve { request }: Reserve) -> Turn {
         self.turns.take(cx, request)
     }
 }
 
-impl Apply<EndTurn> for Value {
-    fn apply(&mut self, cx: &mut CommandContext<'_>, EndTurn { turn }: EndTurn) {
+impl Apply<EndReservation> for Value {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, EndReservation { turn }: EndReservation) {
         let caller = Caller { sequence: turn, ..cx.caller() };
         self.turns.end(cx, caller);
     }

@@ -10,7 +10,7 @@ use atomix_resource::management::delete;
 use atomix_resource::stream::{Stream, StreamEnd};
 use atomix_resource::{Bytes, Index, Registry, Resource, Sequence, Session, StreamItem, Ttl};
 use atomix_testkit::loopback::ready;
-use test_histories::{Client, PATH, Step, TurnModel};
+use test_histories::{Client, PATH, ReservationModel, Step};
 
 use super::op::*;
 use super::*;
@@ -24,7 +24,7 @@ struct Model {
     /// Whether the current step has an event for watchers.
     has_event: bool,
     greatest_token: Index,
-    turns: TurnModel,
+    turns: ReservationModel,
 }
 
 fn encoded(value: Option<u8>) -> Option<Bytes> {
@@ -112,11 +112,11 @@ impl Model {
             }
             "Watch" => assert_eq!(client.watch(Watch {}), encoded(self.value)),
             "Unwatch" => client.run(Unwatch { watch: client.draw_watch(step) }),
-            "TakeTurn" => {
-                let turn = client.run(TakeTurn { request: TurnModel::request(&[]) });
+            "Reserve" => {
+                let turn = client.run(Reserve { request: ReservationModel::request(&[]) });
                 assert_eq!(turn, self.turns.take(client.session(), client.sequence()));
             }
-            "EndTurn" => client.run(EndTurn { turn: self.turns.end(client.session(), step) }),
+            "EndReservation" => client.run(EndReservation { turn: self.turns.end(client.session(), step) }),
             "Get" | "GetToUpdate" | "TimeLeft" => self.compare(value, client),
             _ => step.unknown(),
         }
@@ -134,7 +134,7 @@ impl Model {
 #[test]
 fn a_value_does_what_its_model_does() {
     let weights =
-        [("Set", 8), ("SetKeeping", 4), ("Renew", 2), ("TakeTurn", 2), ("Pass", 7), ("EndSession", 1)];
+        [("Set", 8), ("SetKeeping", 4), ("Renew", 2), ("Reserve", 2), ("Pass", 7), ("EndSession", 1)];
     test_histories::check(ValueOperations::LIST, &weights, |_, steps| {
         let loopback = loopback();
         let mut clients = [0; 2].map(|_| Client::<Value>::open(&loopback, &()));
@@ -235,8 +235,13 @@ fn released_operations_never_change() {
     );
     assert_eq!(postcard::to_allocvec(&asked).unwrap(), b"\x01\x01v\x02\xac\x02\x01\x01\x07");
     let keeping = SetKeeping { value: Some(value.clone()), when: When::Always, keep_ms: Some(1) };
-    let asked =
-        (keeping, Renew { keep_ms: Some(300) }, TimeLeft {}, EndTurn { turn: Sequence(7) }, GetToUpdate {});
+    let asked = (
+        keeping,
+        Renew { keep_ms: Some(300) },
+        TimeLeft {},
+        EndReservation { turn: Sequence(7) },
+        GetToUpdate {},
+    );
     assert_eq!(postcard::to_allocvec(&asked).unwrap(), b"\x01\x01v\x00\x01\x01\x01\xac\x02\x07");
     let reply = Written { is_done: true, before: Some(Held { value: value.clone(), version: Index(300) }) };
     assert_eq!(postcard::to_allocvec(&reply).unwrap(), b"\x01\x01\x01v\xac\x02");

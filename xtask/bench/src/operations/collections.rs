@@ -24,10 +24,10 @@ fn table(stage: Stage, size: u32, kind: &'static str) -> Scene {
     for number in 0..count {
         scene.send(me, 1, (key(number), Some(value(number)), FIRST, HOUR.filter(|_| number % 2 == 0)));
     }
-    let turns = scene.crowd(CLIENTS * size, 17, |number| (number, 1_000_u32));
+    let reservations = scene.crowd(CLIENTS * size, 17, |number| (number, 1_000_u32));
     scene.crowd(CLIENTS * size, 4, |number| (2_u8, key(number), Some(key(number + 1))));
     let watchers = scene.crowd(CLIENTS * size, 4, |number| (1_u8, key(number)));
-    let ((watcher, watch), (taker, turn)) = (middle(&watchers), middle(&turns));
+    let ((watcher, watch), (taker, reservation)) = (middle(&watchers), middle(&reservations));
     let it = key(count / 2);
     let write = (&it, Some(value(0)), FIRST, HOUR);
     let span = (&it, Some(key(count / 2 + 100)));
@@ -46,8 +46,8 @@ fn table(stage: Stage, size: u32, kind: &'static str) -> Scene {
     scene.command(4, "Watch", me, (1_u8, &it)).gives((FIRST, SOME));
     scene.command(5, "Unwatch", *watcher, watch.sequence);
     scene.command(16, "TimeLeft", me, &it);
-    scene.command(17, "TakeTurn", me, (u32::MAX, 1_000_u32));
-    scene.command(18, "EndTurn", *taker, turn.sequence);
+    scene.command(17, "Reserve", me, (u32::MAX, 1_000_u32));
+    scene.command(18, "EndReservation", *taker, reservation.sequence);
     scene.query(6, "Get", &it).gives(SOME);
     scene.query(7, "Contains", &it).gives(true);
     scene.query(8, "Len", ()).gives(u64::from(count));

@@ -25,9 +25,9 @@ fn variable(stage: Stage, size: u32) -> Scene {
     let (me, fence) = (scene.me, scene.fence());
     let (set, hour) = (|number| (Some(value(number)), FIRST, NONE), Some(3_600_000_u64));
     scene.send(me, 1, set(0));
-    let turns = scene.crowd(CLIENTS * size, 10, |_| (0_u64, 1_000_u32));
+    let reservations = scene.crowd(CLIENTS * size, 10, |_| (0_u64, 1_000_u32));
     let watchers = scene.crowd(CLIENTS * size, 2, |_| ());
-    let ((watcher, watch), (taker, turn)) = (middle(&watchers), middle(&turns));
+    let ((watcher, watch), (taker, reservation)) = (middle(&watchers), middle(&reservations));
     scene.command(1, "Set", me, set(1)).gives(true);
     scene.command(5, "Fenced<Set>", me, (fence, set(1))).gives((FIRST, true));
     scene.command(7, "SetKeeping", me, set(1)).gives(true);
@@ -37,8 +37,8 @@ fn variable(stage: Stage, size: u32) -> Scene {
     scene.command(2, "Watch", me, ()).gives(SOME);
     scene.command(3, "Unwatch", *watcher, watch.sequence);
     scene.command(9, "TimeLeft", me, ());
-    scene.command(10, "TakeTurn", me, (0_u64, 1_000_u32));
-    scene.command(11, "EndTurn", *taker, turn.sequence);
+    scene.command(10, "Reserve", me, (0_u64, 1_000_u32));
+    scene.command(11, "EndReservation", *taker, reservation.sequence);
     scene.query(4, "Get", ()).gives(SOME);
     scene.query(12, "GetToUpdate", ()).gives(SOME);
     scene.endings(Some(6), *watcher);

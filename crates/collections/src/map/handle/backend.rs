@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use atomix_resource::fencing::{Fenceable, Fenced, Fencing, FencingToken};
-use atomix_resource::turns::{Update, Updates};
+use atomix_resource::reservations::{Update, Updates};
 use atomix_resource::{
     Apply, Call, Consistency, Effect, Handle, Index, PerSession, Resource, ResourceError, Sequence,
 };
@@ -174,7 +174,7 @@ impl MapBackend {
             MapBackend::Table(table) => {
                 update.read(table, &table::Get { key: key.clone() }, &table::GetToUpdate { key }).await
             }
-            MapBackend::Legacy(map) => update.read_without_turn(map, &op::Get { key }).await,
+            MapBackend::Legacy(map) => update.read_unreserved(map, &op::Get { key }).await,
         }
     }
 

@@ -271,7 +271,7 @@ where
             };
             let when = held.as_ref().map_or(When::Absent, |held| When::Version(held.version));
             let write = self.submit_with(key.clone(), value, when, lifetime);
-            update.end_turn();
+            update.end_reservation();
             if write.reply.await?.1.done {
                 return Ok(result);
             }

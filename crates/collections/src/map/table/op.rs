@@ -6,7 +6,7 @@
 //! Entries, pages, events and rejections keep the format that they had in Atomix 0.1.0, because maps created
 //! by that release use the same types.
 
-use atomix_resource::turns::{Turn, TurnRequest};
+use atomix_resource::reservations::{Reservation, ReservationRequest};
 use atomix_resource::{Fact, Index, Sequence, Ttl, operations};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -50,10 +50,10 @@ operations! {
         /// would only see the time of the most recent log entry.
         16: TimeLeft(key: Bytes) -> Ttl [for_readers],
         /// Requests a reservation, which is a place in the line of clients that want to update a key.
-        17: TakeTurn(request: TurnRequest) -> Turn [without_data],
-        /// Releases a reservation that was requested with [`TakeTurn`]. Both commands must be sent through
+        17: Reserve(request: ReservationRequest) -> Reservation [without_data],
+        /// Releases a reservation that was requested with [`Reserve`]. Both commands must be sent through
         /// the same resource instance.
-        18: EndTurn(turn: Sequence) -> () [frees],
+        18: EndReservation(reservation: Sequence) -> () [frees],
         /// Stores a value like an unconditional [`Write`], but doesn't return the previous entry.
         22: Set(key: Bytes, value: Bytes, keep_ms: Option<u64>) -> Result<(), MapRefusal>,
     }

@@ -5,7 +5,7 @@ use std::fmt::Debug;
 use std::time::Duration;
 
 use atomix_resource::fencing::{Fenced, FencingToken};
-use atomix_resource::turns::{KeyHash, Turn, TurnRequest};
+use atomix_resource::reservations::{KeyHash, Reservation, ReservationRequest};
 use atomix_resource::{Handle, Index, Registry, Resource, ResourceId, Sequence, Sharing, Ttl, limits};
 use atomix_testkit::loopback::{Loopback, ready};
 use bytes::Bytes;
@@ -58,9 +58,12 @@ fn released_operations_never_change() {
     golden((TimeLeft { key: key.clone() }, GetToUpdate { key }), b"\x01k\x01k");
     let remaining = Ttl::Remaining(Duration::from_millis(1_001));
     golden([Ttl::Absent, Ttl::Unlimited, remaining], b"\x00\x01\x02\x01\xc0\x84\x3d");
-    let request = TurnRequest { key: KeyHash::of(b"123456789"), hold_ms: 300 };
-    golden((TakeTurn { request }, EndTurn { turn: Sequence(7) }), b"\x83\xa5\x9a\x98\x0e\xac\x02\x07");
-    golden([Turn::Now, Turn::Later, Turn::Refused], b"\x00\x01\x02");
+    let request = ReservationRequest { key: KeyHash::of(b"123456789"), hold_ms: 300 };
+    golden(
+        (Reserve { request }, EndReservation { reservation: Sequence(7) }),
+        b"\x83\xa5\x9a\x98\x0e\xac\x02\x07",
+    );
+    golden([Reservation::Now, Reservation::Later, Reservation::Refused], b"\x00\x01\x02");
     let before = Some(Entry { value: Bytes::from_static(b"val"), version: Index(300) });
     golden(Written { done: true, before }, b"\x01\x01\x03val\xac\x02");
 }

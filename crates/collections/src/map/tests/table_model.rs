@@ -6,13 +6,13 @@ use std::time::Duration;
 use atomix_resource::{Index, Registry, Sequence, SessionId, Ttl};
 use atomix_testkit::loopback::Loopback;
 use bytes::Bytes;
-use test_histories::{Client, Step, TurnModel};
+use test_histories::{Client, ReservationModel, Step};
 
 use crate::map::table::op::*;
 use crate::map::table::{Span, Table};
 use crate::register::loopback;
 
-/// Turns are taken at the first key.
+/// Reservations are taken at the first key.
 const KEYS: [&str; 4] = ["a", "a\0", "b", "c"];
 /// A value that ends its page.
 const LARGE: usize = 256 << 10;
@@ -27,7 +27,7 @@ struct Model {
     /// The events of the current step, each with the keys that it concerns.
     events: Vec<(Vec<Bytes>, MapEvent)>,
     greatest_token: Index,
-    turns: TurnModel,
+    reservations: ReservationModel,
 }
 
 fn span(step: &Step) -> Span {
@@ -164,11 +164,14 @@ impl Model {
                     held.map_or(Ttl::Absent, |_| left.unwrap_or(Ttl::Unlimited))
                 );
             }
-            "TakeTurn" => {
-                let turn = client.run(TakeTurn { request: TurnModel::request(KEYS[0].as_bytes()) });
-                assert_eq!(turn, self.turns.take(client.session(), client.sequence()));
+            "Reserve" => {
+                let reservation =
+                    client.run(Reserve { request: ReservationModel::request(KEYS[0].as_bytes()) });
+                assert_eq!(reservation, self.reservations.take(client.session(), client.sequence()));
             }
-            "EndTurn" => client.run(EndTurn { turn: self.turns.end(client.session(), step) }),
+            "EndReservation" => {
+                client.run(EndReservation { reservation: self.reservations.end(client.session(), step) })
+            }
             "Get" => assert_eq!(client.ask(Get { key }), held),
             "Contains" => assert_eq!(client.ask(Contains { key }), held.is_some()),
             "Len" => assert_eq!(client.ask(Len {}), self.entries.len() as u64),
@@ -184,7 +187,7 @@ impl Model {
     }
 
     fn pass(&mut self) {
-        self.turns.pass();
+        self.reservations.pass();
         for (key, left) in self.left.clone() {
             if left == 1 { self.set(key, None, None) } else { self.renew(&key, Some(left - 1)) }
         }
@@ -193,7 +196,7 @@ impl Model {
     fn compare(&self, client: &Client<Table>) {
         for key in KEYS {
             let expected =
-                (self.entries.get(key.as_bytes()).cloned(), key == KEYS[0] && self.turns.is_taken());
+                (self.entries.get(key.as_bytes()).cloned(), key == KEYS[0] && self.reservations.is_taken());
             assert_eq!(client.ask(GetToUpdate { key: key.into() }), expected);
         }
     }
@@ -219,7 +222,7 @@ fn a_table_does_what_its_model_does() {
         ("TimeLeft", 3),
         ("Range", 5),
         ("Watch", 4),
-        ("TakeTurn", 3),
+        ("Reserve", 3),
         ("Pass", 8),
         ("EndSession", 1),
     ];
@@ -239,7 +242,7 @@ fn a_table_does_what_its_model_does() {
                 }
                 "EndSession" => {
                     loopback.close(client.session());
-                    model.turns.end_session(client.session());
+                    model.reservations.end_session(client.session());
                     *client = Client::open(&loopback, &());
                 }
                 _ => model.take(client, step),

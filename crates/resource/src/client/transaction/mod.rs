@@ -12,11 +12,11 @@ pub(crate) mod guard;
 mod nesting;
 pub(crate) mod read;
 mod reads;
+mod reservation;
 pub(crate) mod rewrites;
 mod running;
 pub(crate) mod scope;
 pub(super) mod targets;
-mod turn;
 
 use std::fmt;
 

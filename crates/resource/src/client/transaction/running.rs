@@ -12,10 +12,10 @@ use atomix_session::Session;
 use super::Transaction;
 use super::draft::{Draft, SharedDraft};
 use super::error::{Part, TransactionError};
-use super::turn::Turn;
+use super::reservation::Reservation;
 use crate::client::own_writes::ClosureLog;
+use crate::client::reservations::{Update, Updates};
 use crate::client::retry::pause_after_conflict;
-use crate::client::turns::{Update, Updates};
 use crate::error::ResourceError;
 
 /// How long to keep retrying a closure, measured from its first conflict. If the closure has to queue behind
@@ -48,7 +48,7 @@ where
     }
 }
 
-/// The queue in which a client's conflicting closures wait their turn, paired with the session that provides
+/// The queue in which a client's conflicting closures wait in order, paired with the session that provides
 /// the clock.
 type Queue = OnceLock<(Arc<Updates>, Arc<dyn Session>)>;
 
@@ -60,7 +60,7 @@ struct Attempts<'a> {
     queue: &'a Queue,
     /// Set once the closure has reached the front of `queue`. It keeps that position until this is dropped.
     place: Option<Update<'a>>,
-    turn: Turn,
+    reservation: Reservation,
     conflicts: Conflicts,
     /// Holds the draft while the closure isn't running.
     draft: Draft,
@@ -73,7 +73,7 @@ impl<'a> Attempts<'a> {
             log: Arc::default(),
             queue,
             place: None,
-            turn: Turn::default(),
+            reservation: Reservation::default(),
             conflicts: Conflicts::default(),
             draft: Draft::default(),
         }
@@ -124,7 +124,7 @@ impl<'a> Attempts<'a> {
         // Release the snapshot now. If the commit conflicts, the next attempt needs a newer state anyway, and
         // may not start for a long time.
         self.draft.reads.snapshot = None;
-        self.turn.wait_for_reservations(&mut self.draft).await;
+        self.reservation.wait_for_reservations(&mut self.draft).await;
         let submitted = self.draft.submit()?;
         self.log.end_attempt();
         self.draft.finish(submitted).await.map(drop)
@@ -142,11 +142,11 @@ impl<'a> Attempts<'a> {
         {
             let path = part.path().unwrap_or_default();
             let (updates, session) = self.queue.get_or_init(|| (Updates::at(&*session, path), session));
-            self.turn.end();
+            self.reservation.end();
             self.place = Some(updates.begin(session, part.encoded_key()).await);
             self.conflicts = Conflicts::default();
         }
-        if !self.conflicts.wait_to_retry(&mut self.draft, &mut self.turn, conflict.part()).await {
+        if !self.conflicts.wait_to_retry(&mut self.draft, &mut self.reservation, conflict.part()).await {
             return Err(last_conflict(conflict, &self.log));
         }
         self.draft = std::mem::take(&mut self.draft).for_next_attempt();
@@ -179,7 +179,12 @@ struct Conflicts {
 
 impl Conflicts {
     /// Waits until the next attempt may start. Returns `false` if `RETRY_TIMEOUT` has elapsed.
-    async fn wait_to_retry(&mut self, draft: &mut Draft, turn: &mut Turn, part: Option<&Part>) -> bool {
+    async fn wait_to_retry(
+        &mut self,
+        draft: &mut Draft,
+        reservation: &mut Reservation,
+        part: Option<&Part>,
+    ) -> bool {
         let Some(clock) = draft.targets.clock() else { return false };
         let now = clock.now();
         if now.since(*self.first.get_or_insert(now)) >= RETRY_TIMEOUT {
@@ -191,7 +196,7 @@ impl Conflicts {
         let is_of_commit = draft.reads.is_old;
         self.count += 1;
         self.commits += u32::from(is_of_commit);
-        if !turn.follow_conflict(draft, part, self.count, attempt).await && is_of_commit {
+        if !reservation.follow_conflict(draft, part, self.count, attempt).await && is_of_commit {
             pause_after_conflict(&*clock, attempt, self.commits, draft.reads.index.0).await;
         }
         self.attempted_at = Some(clock.now());

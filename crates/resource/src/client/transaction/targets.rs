@@ -203,7 +203,7 @@ impl Request {
             }
             Request::Support(
                 SupportQuery::ReadSnapshot { reads: calls, .. }
-                | SupportQuery::TakeTurn { reads: calls, .. }
+                | SupportQuery::Reserve { reads: calls, .. }
                 | SupportQuery::MayWrite(calls),
             ) => return calls.iter_mut().for_each(change),
             Request::Support(SupportQuery::End(_)) => return,

@@ -1,5 +1,4 @@
 //! The queries for read snapshots and reservations, which help a transaction finish under contention (M17).
-//! The code calls a reservation a *turn*.
 //!
 //! A client sends these queries only after it has received a [`Note`] from a server. An older server rejects
 //! them as malformed, and the client then continues without them.
@@ -15,7 +14,7 @@ use crate::wire::transaction::{EncodedOperation, MOST_PARTS, Reading};
 
 /// The longest time that a reservation lasts without being renewed, which is also the longest that another
 /// transaction waits for it.
-pub(crate) const MAX_TURN: Duration = Duration::from_secs(4);
+pub(crate) const MAX_RESERVATION: Duration = Duration::from_secs(4);
 
 /// Identifies one of a session's read snapshots or reservations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -42,7 +41,7 @@ pub(crate) enum SupportQuery {
     },
     /// Reserves the keys that these queries read, or renews a reservation. The response is [`Answer::No`] if
     /// another reservation overlaps, or if the server has too many.
-    TakeTurn { renews: Option<Id>, reads: Vec<EncodedOperation>, hold_ms: u32 },
+    Reserve { renews: Option<Id>, reads: Vec<EncodedOperation>, hold_ms: u32 },
     /// Asks whether these commands can run without writing to any reserved key.
     MayWrite(Vec<EncodedOperation>),
     /// Releases a snapshot or a reservation.
@@ -54,7 +53,7 @@ pub(crate) enum SupportQuery {
 pub(crate) enum Answer {
     No,
     Yes,
-    Turn(Id),
+    Reservation(Id),
 }
 
 /// Extra information that a server appends to the results of a [`Reading`]. Decoding ignores trailing bytes,
@@ -62,7 +61,7 @@ pub(crate) enum Answer {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Note {
     /// Whether any resource that the session has open has a reservation.
-    pub(crate) has_turns: bool,
+    pub(crate) has_reservations: bool,
     /// The ID of the snapshot, if the server took one.
     pub(crate) snapshot: Option<Id>,
 }
@@ -85,7 +84,7 @@ impl SupportQuery {
         let (reading, calls) = match self {
             SupportQuery::TakeSnapshot(reading) => (Some(reading), &[][..]),
             SupportQuery::ReadSnapshot { reads: calls, .. }
-            | SupportQuery::TakeTurn { reads: calls, .. }
+            | SupportQuery::Reserve { reads: calls, .. }
             | SupportQuery::MayWrite(calls) => (None, &calls[..]),
             SupportQuery::End(_) => (None, &[][..]),
         };
@@ -139,7 +138,7 @@ mod tests {
                 &[62, 1, 9, 2, 1, 5, 6, 1, b'k', 1],
             ),
             (
-                SupportQuery::TakeTurn { renews: Some(id), reads: calls(), hold_ms: 7 },
+                SupportQuery::Reserve { renews: Some(id), reads: calls(), hold_ms: 7 },
                 &[62, 2, 1, 9, 2, 1, 5, 6, 1, b'k', 7],
             ),
             (SupportQuery::MayWrite(calls()), &[62, 3, 1, 5, 6, 1, b'k']),
@@ -150,9 +149,10 @@ mod tests {
             assert!(Envelope::decode(&query.encode()).is_err());
             assert_eq!(SupportQuery::decode(bytes), Some(query));
         }
-        let answers = [Answer::No, Answer::Yes, Answer::Turn(id)].map(|answer| answer.encode().to_vec());
+        let answers =
+            [Answer::No, Answer::Yes, Answer::Reservation(id)].map(|answer| answer.encode().to_vec());
         assert_eq!(answers, [vec![62, 0], vec![62, 1], vec![62, 2, 9, 2]]);
-        let note = Note { has_turns: true, snapshot: Some(id) };
+        let note = Note { has_reservations: true, snapshot: Some(id) };
         assert_eq!(note.encode()[..], [1, 1, 9, 2]);
         assert_eq!(Note::decode(&[1, 1, 9, 2, 77]), Some(note));
     }

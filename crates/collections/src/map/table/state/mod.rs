@@ -18,7 +18,7 @@ use std::time::Duration;
 use atomix_resource::fencing::{Fences, Guarded};
 use atomix_resource::parts::Deadlines;
 use atomix_resource::receipts::changed_reply;
-use atomix_resource::turns::{KeyHash, TakesTurns, Turn, Turns};
+use atomix_resource::reservations::{KeyHash, Reservable, Reservation, Reservations};
 use atomix_resource::{
     Answer, Apply, BadConfiguration, Caller, ClusterTime, CommandContext, Content, Context, Deletion, Fact,
     Hooks, Measure, Participants, QueryContext, Reply, Resource, SessionId, SizeChange, Slice, StateSize,
@@ -32,8 +32,8 @@ use self::page::page;
 use self::publishing::Watches;
 use super::footprint;
 use super::op::{
-    Clear, Contains, EndTurn, Get, GetToUpdate, KEY_BYTES, KnowsSet, Len, Range, RemoveRange, Renew, Scope,
-    Set, TableOperations, TakeTurn, TimeLeft, Unwatch, Watch, When, Write, WriteKeeping, Written,
+    Clear, Contains, EndReservation, Get, GetToUpdate, KEY_BYTES, KnowsSet, Len, Range, RemoveRange, Renew,
+    Reserve, Scope, Set, TableOperations, TimeLeft, Unwatch, Watch, When, Write, WriteKeeping, Written,
 };
 use super::span::Span;
 use crate::map::table::op::{Entry, MOST_WATCHES, MapEvent, MapRefusal, Page};
@@ -84,8 +84,12 @@ pub struct Table<K: TableKind = Maps> {
     /// The deadlines of the entries that have a TTL. Invariant: every key in here is also in `entries`.
     expiry: Deadlines<Bytes>,
     /// The reservations of clients that are waiting to update a contended key.
-    #[serde(default, skip_serializing_if = "Turns::is_empty", deserialize_with = "Turns::read_last")]
-    turns: Turns,
+    #[serde(
+        default,
+        skip_serializing_if = "Reservations::is_empty",
+        deserialize_with = "Reservations::read_last"
+    )]
+    reservations: Reservations,
     #[serde(skip)]
     kind: PhantomData<K>,
 }
@@ -112,14 +116,14 @@ impl<K: TableKind> Resource for Table<K> {
     }
 
     fn session_ended(&mut self, cx: &mut Context<'_>, session: SessionId) -> Slice {
-        match self.turns.end_session(cx, session) {
+        match self.reservations.end_session(cx, session) {
             Slice::Done => self.watchers.end_session(session),
             Slice::More => Slice::More,
         }
     }
 
     fn timer_fired(&mut self, cx: &mut Context<'_>, timer: TimerId) {
-        self.turns.timer_fired(cx, timer);
+        self.reservations.timer_fired(cx, timer);
         while let Some(key) = self.expiry.next_due(cx, timer) {
             let before = self.entries.remove(&key);
             publishing::changed(&mut self.watchers, cx, key, before.as_ref(), None);
@@ -128,7 +132,7 @@ impl<K: TableKind> Resource for Table<K> {
 
     fn deletion_asked(&mut self, cx: &mut Context<'_>, _force: bool) -> Deletion {
         cx.publish(self.watchers.all(), &MapEvent::Deleted);
-        self.turns.wake_all(cx);
+        self.reservations.wake_all(cx);
         Deletion::Now
     }
 
@@ -218,9 +222,9 @@ impl<K: TableKind> Guarded for Table<K> {
     }
 }
 
-impl<K: TableKind> TakesTurns for Table<K> {
-    type Take = TakeTurn;
-    type End = EndTurn;
+impl<K: TableKind> Reservable for Table<K> {
+    type Take = Reserve;
+    type End = EndReservation;
 }
 
 fn check(key: &[u8]) -> Result<(), MapRefusal> {
@@ -250,16 +254,16 @@ impl<K: TableKind> Apply<TimeLeft> for Table<K> {
     }
 }
 
-impl<K: TableKind> Apply<TakeTurn> for Table<K> {
-    fn apply(&mut self, cx: &mut CommandContext<'_>, TakeTurn { request }: TakeTurn) -> Turn {
-        self.turns.take(cx, request)
+impl<K: TableKind> Apply<Reserve> for Table<K> {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, Reserve { request }: Reserve) -> Reservation {
+        self.reservations.take(cx, request)
     }
 }
 
-impl<K: TableKind> Apply<EndTurn> for Table<K> {
-    fn apply(&mut self, cx: &mut CommandContext<'_>, EndTurn { turn }: EndTurn) {
-        let caller = Caller { sequence: turn, ..cx.caller() };
-        self.turns.end(cx, caller);
+impl<K: TableKind> Apply<EndReservation> for Table<K> {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, EndReservation { reservation }: EndReservation) {
+        let caller = Caller { sequence: reservation, ..cx.caller() };
+        self.reservations.end(cx, caller);
     }
 }
 
@@ -334,7 +338,7 @@ impl<K: TableKind> Answer<KnowsSet> for Table<K> {
 
 impl<K: TableKind> Answer<GetToUpdate> for Table<K> {
     fn answer(&self, _: &QueryContext, GetToUpdate { key }: GetToUpdate) -> (Option<Entry>, bool) {
-        (self.entries.get(&key), self.turns.is_taken(KeyHash::of(&key)))
+        (self.entries.get(&key), self.reservations.is_taken(KeyHash::of(&key)))
     }
 }
 

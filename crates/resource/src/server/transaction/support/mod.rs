@@ -1,10 +1,10 @@
-//! Read snapshots and reservations (*turns*), which help transactions finish under heavy write traffic (M17).
+//! Read snapshots and reservations, which help transactions finish under heavy write traffic (M17).
 //!
 //! Both exist only in the memory of the server that handles the transaction's reads, and no replicated state
 //! depends on them. A commit still checks all of its reads, so losing either one only costs time.
 
+mod reservations;
 mod snapshots;
-mod turns;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -12,8 +12,8 @@ use atomix_protocol::{ClusterTime, Index, InstanceId};
 use atomix_session::{QueryContext, Sizes};
 use bytes::Bytes;
 
+use self::reservations::Reservations;
 use self::snapshots::Snapshots;
-use self::turns::Turns;
 use crate::server::registry::Registry;
 use crate::wire::transaction::support::{Answer, Id, Note, SupportQuery};
 use crate::wire::transaction::{Reading, encode_decision};
@@ -26,7 +26,7 @@ pub(crate) struct Support(Mutex<Kept>);
 struct Kept {
     last_number: u64,
     snapshots: Snapshots,
-    turns: Turns,
+    reservations: Reservations,
 }
 
 /// A clone of the registry starts with no read snapshots or reservations.
@@ -40,7 +40,7 @@ impl Support {
     /// Locks the mutex, and drops the reservations that expired by `now`.
     fn at(&self, now: ClusterTime) -> MutexGuard<'_, Kept> {
         let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        kept.turns.expire(now);
+        kept.reservations.expire(now);
         kept
     }
 }
@@ -62,13 +62,17 @@ impl Registry {
                     None => Answer::No,
                 }
             }
-            SupportQuery::TakeTurn { renews, reads, hold_ms } => {
+            SupportQuery::Reserve { renews, reads, hold_ms } => {
                 let mut kept = self.support.at(cx.time);
                 let id = renews.unwrap_or_else(|| kept.next_id(cx.index));
-                if kept.turns.take(self, cx, id, reads, *hold_ms) { Answer::Turn(id) } else { Answer::No }
+                if kept.reservations.take(self, cx, id, reads, *hold_ms) {
+                    Answer::Reservation(id)
+                } else {
+                    Answer::No
+                }
             }
             SupportQuery::MayWrite(commands) => {
-                if self.support.at(cx.time).turns.allow(self, cx.session, commands) {
+                if self.support.at(cx.time).reservations.allow(self, cx.session, commands) {
                     Answer::Yes
                 } else {
                     Answer::No
@@ -77,7 +81,7 @@ impl Registry {
             SupportQuery::End(id) => {
                 let mut kept = self.support.at(cx.time);
                 kept.snapshots.end(cx.session, *id);
-                kept.turns.end(cx.session, *id);
+                kept.reservations.end(cx.session, *id);
                 Answer::Yes
             }
         };
@@ -93,9 +97,9 @@ impl Registry {
                 (cx.session, resource, InstanceId(0))..=(cx.session, resource, InstanceId(u64::MAX));
             self.state.opened.range(instances).next().is_some()
         };
-        let has_turns = kept.turns.resources().any(is_open);
+        let has_reservations = kept.reservations.resources().any(is_open);
         let id = takes_snapshot.then(|| kept.next_id(cx.index));
-        Note { has_turns, snapshot: id.filter(|id| kept.snapshots.take(self, cx, *id, reading)) }
+        Note { has_reservations, snapshot: id.filter(|id| kept.snapshots.take(self, cx, *id, reading)) }
     }
 
     /// Drops read snapshots that are too old or use too much memory. Call this before each change, with the

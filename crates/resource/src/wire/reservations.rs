@@ -1,4 +1,4 @@
-//! The request for a [reservation](crate::turns) on a contended key, and its response.
+//! The request for a [reservation](crate::reservations) on a contended key, and its response.
 
 use atomix_protocol::InstanceId;
 use serde::{Deserialize, Serialize};
@@ -24,16 +24,16 @@ impl KeyHash {
 
 /// A request to reserve a contended key for one update attempt. This type is part of the wire format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TurnRequest {
+pub struct ReservationRequest {
     /// The checksum of the key to reserve.
     pub key: KeyHash,
     /// How long the reservation lasts, in milliseconds, unless the caller ends it sooner.
     pub hold_ms: u32,
 }
 
-/// The reply to a [`TurnRequest`]. This type is part of the wire format.
+/// The reply to a [`ReservationRequest`]. This type is part of the wire format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Turn {
+pub enum Reservation {
     /// The caller holds the reservation now.
     Now,
     /// The request is queued. When the reservation starts, the caller receives an event that contains the

@@ -1,35 +1,35 @@
-//! The reference model for reservations (*turns*), which the tests of maps and values share.
+//! The reference model for reservations, which the tests of maps and values share.
 
-use atomix_resource::turns::{KeyHash, Turn, TurnRequest};
+use atomix_resource::reservations::{KeyHash, Reservation, ReservationRequest};
 use atomix_resource::{Sequence, SessionId};
 
 use crate::Step;
 
-/// Duration of a turn.
+/// Duration of a reservation.
 const HOLD_MS: u32 = 3;
 
-/// The requests for the turn at one key. The first one has it.
+/// The requests for the reservation at one key. The first one has it.
 #[derive(Debug, Default)]
-pub struct TurnModel {
+pub struct ReservationModel {
     queue: Vec<(SessionId, Sequence)>,
     held_ms: u32,
 }
 
-impl TurnModel {
-    /// Returns a request for the turn at a key.
-    pub fn request(key: &[u8]) -> TurnRequest {
-        TurnRequest { key: KeyHash::of(key), hold_ms: HOLD_MS }
+impl ReservationModel {
+    /// Returns a request for the reservation at a key.
+    pub fn request(key: &[u8]) -> ReservationRequest {
+        ReservationRequest { key: KeyHash::of(key), hold_ms: HOLD_MS }
     }
 
-    /// Returns whether a request has the turn.
+    /// Returns whether a request has the reservation.
     pub fn is_taken(&self) -> bool {
         !self.queue.is_empty()
     }
 
     /// Adds a request, and returns its reply.
-    pub fn take(&mut self, session: SessionId, request: Sequence) -> Turn {
+    pub fn take(&mut self, session: SessionId, request: Sequence) -> Reservation {
         self.queue.push((session, request));
-        if self.queue.len() == 1 { Turn::Now } else { Turn::Later }
+        if self.queue.len() == 1 { Reservation::Now } else { Reservation::Later }
     }
 
     /// Draws a number around the oldest request of a session, and removes the request with that number, if any.

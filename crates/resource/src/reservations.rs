@@ -6,8 +6,8 @@
 //! first-served queues:
 //!
 //! - Updates from the same client wait for each other inside that client (see [`Updates`]).
-//! - An update whose write failed asks the servers for a reservation, which the API calls a *turn* (see
-//!   [`Turns`]). While a key has reservations, reads by other updates report that, and those updates ask for
+//! - An update whose write failed asks the servers for a reservation (see
+//!   [`Reservations`]). While a key has reservations, reads by other updates report that, and those updates ask for
 //!   a reservation too.
 //!
 //! Without contention, an update still costs only one read and one write.
@@ -17,6 +17,6 @@
 //! servers don't support reservations, the client falls back to waiting for a random, increasing time between
 //! attempts.
 
-pub use crate::client::turns::{TakesTurns, Update, Updates};
-pub use crate::state::turns::Turns;
-pub use crate::wire::turns::{KeyHash, Turn, TurnRequest};
+pub use crate::client::reservations::{Reservable, Update, Updates};
+pub use crate::state::reservations::Reservations;
+pub use crate::wire::reservations::{KeyHash, Reservation, ReservationRequest};

@@ -1,5 +1,4 @@
-//! The replicated queues in which clients reserve contended keys. The code calls an active reservation a
-//! *turn*.
+//! The replicated queues in which clients reserve contended keys.
 
 use std::time::Duration;
 
@@ -10,7 +9,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::state::context::{Caller, CommandContext, Context};
 use crate::state::parts::Deadlines;
-use crate::wire::turns::{KeyHash, Turn, TurnRequest};
+use crate::wire::reservations::{KeyHash, Reservation, ReservationRequest};
 
 /// The maximum number of reservations at one resource. The limit ensures that their events fit in a single
 /// session's outbox.
@@ -25,12 +24,12 @@ const FIRST: Caller = Caller { session: SessionId(0), instance: InstanceId(0), s
 /// The part of a resource's replicated state in which clients queue to update a contended key. A place in a
 /// key's queue is called a *reservation*.
 ///
-/// For each key, the oldest request is the active reservation, which the API calls having the *turn*.
+/// For each key, the oldest request is the active reservation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "SnapshotForm", into = "SnapshotForm")]
-pub struct Turns {
+pub struct Reservations {
     /// All reservations, each with the log index of the command that requested it.
-    requests: OrdMap<Caller, (Index, TurnRequest)>,
+    requests: OrdMap<Caller, (Index, ReservationRequest)>,
     /// The reservations ordered by key and then by arrival. Invariant: derived from `requests`.
     queues: OrdSet<(KeyHash, Index, Caller)>,
     /// The time when each key's active reservation expires. Invariant: contains exactly the keys that are in
@@ -38,28 +37,28 @@ pub struct Turns {
     ends: Deadlines<KeyHash>,
 }
 
-/// The serialized form of [`Turns`], which omits the derived `queues`.
+/// The serialized form of [`Reservations`], which omits the derived `queues`.
 #[derive(Serialize, Deserialize)]
 struct SnapshotForm {
     #[serde(with = "crate::state::ordered")]
-    requests: OrdMap<Caller, (Index, TurnRequest)>,
+    requests: OrdMap<Caller, (Index, ReservationRequest)>,
     ends: Deadlines<KeyHash>,
 }
 
-impl From<SnapshotForm> for Turns {
+impl From<SnapshotForm> for Reservations {
     fn from(SnapshotForm { requests, ends }: SnapshotForm) -> Self {
         let queues = requests.iter().map(|(caller, (index, request))| (request.key, *index, *caller));
-        Turns { queues: queues.collect(), requests, ends }
+        Reservations { queues: queues.collect(), requests, ends }
     }
 }
 
-impl From<Turns> for SnapshotForm {
-    fn from(Turns { requests, ends, .. }: Turns) -> Self {
+impl From<Reservations> for SnapshotForm {
+    fn from(Reservations { requests, ends, .. }: Reservations) -> Self {
         SnapshotForm { requests, ends }
     }
 }
 
-impl Turns {
+impl Reservations {
     /// Returns `true` if there are no reservations. Snapshots then omit this field, which keeps their format
     /// the same as in older versions.
     #[must_use]
@@ -75,7 +74,7 @@ impl Turns {
     /// # Errors
     /// This function never fails. It returns a `Result` because serde requires one.
     pub fn read_last<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Ok(Turns::deserialize(deserializer).unwrap_or_default())
+        Ok(Reservations::deserialize(deserializer).unwrap_or_default())
     }
 
     /// Returns whether any caller has a reservation for `key`.
@@ -86,27 +85,27 @@ impl Turns {
 
     /// Adds the current command to the queue for a key. Returns whether its reservation is active
     /// immediately, has to wait, or was rejected because the resource has too many reservations.
-    pub fn take(&mut self, cx: &mut CommandContext<'_>, request: TurnRequest) -> Turn {
+    pub fn take(&mut self, cx: &mut CommandContext<'_>, request: ReservationRequest) -> Reservation {
         if self.requests.len() >= MAX_REQUESTS {
-            return Turn::Refused;
+            return Reservation::Refused;
         }
         let is_taken = self.is_taken(request.key);
         self.requests.insert(cx.caller(), (cx.index(), request));
         self.queues.insert((request.key, cx.index(), cx.caller()));
         if is_taken {
-            return Turn::Later;
+            return Reservation::Later;
         }
         self.begin(cx, request);
-        Turn::Now
+        Reservation::Now
     }
 
     /// Removes the caller from the queue for a contended key, if it is in one. If the caller was first, wakes
     /// the next waiter.
     pub fn end(&mut self, cx: &mut Context<'_>, caller: Caller) {
-        let Some((index, TurnRequest { key, .. })) = self.requests.remove(&caller) else { return };
-        let had_turn = self.holder(key) == Some(caller);
+        let Some((index, ReservationRequest { key, .. })) = self.requests.remove(&caller) else { return };
+        let had_reservation = self.holder(key) == Some(caller);
         self.queues.remove(&(key, index, caller));
-        if !had_turn {
+        if !had_reservation {
             return;
         }
         match self.holder(key).and_then(|next| Some((next, self.requests.get(&next)?.1))) {
@@ -158,7 +157,7 @@ impl Turns {
         (*found == key).then_some(*caller)
     }
 
-    fn begin(&mut self, cx: &mut Context<'_>, request: TurnRequest) {
+    fn begin(&mut self, cx: &mut Context<'_>, request: ReservationRequest) {
         self.ends.set(cx, request.key, Duration::from_millis(request.hold_ms.min(MAX_HOLD_MS).into()));
     }
 }

@@ -1,4 +1,4 @@
-//! Reservations (*turns*) for transaction closures that keep conflicting.
+//! Reservations for transaction closures that keep conflicting.
 //!
 //! A closure reserves the keys that it reads. Other closures check for reservations before they commit, and
 //! wait if they would write a reserved key.
@@ -13,9 +13,9 @@ use crate::server::registry::Registry;
 use crate::server::registry::machine::Kind;
 use crate::state::footprint::{Keys, KeysWritten};
 use crate::wire::transaction::EncodedOperation;
-use crate::wire::transaction::support::{Id, MAX_TURN};
+use crate::wire::transaction::support::{Id, MAX_RESERVATION};
 
-const MAX_TURNS: usize = 64;
+const MAX_RESERVATIONS: usize = 64;
 /// The maximum number of key pairs to compare for one resource. Beyond that, the keys are assumed to overlap.
 const MAX_COMPARISONS: usize = 10_000;
 
@@ -23,20 +23,20 @@ const MAX_COMPARISONS: usize = 10_000;
 type Footprint = BTreeMap<ResourceId, Vec<Keys>>;
 
 #[derive(Default)]
-pub(super) struct Turns(BTreeMap<(SessionId, Id), Turn>);
+pub(super) struct Reservations(BTreeMap<(SessionId, Id), Reservation>);
 
-struct Turn {
+struct Reservation {
     until: ClusterTime,
     reads: Footprint,
 }
 
-impl Turns {
+impl Reservations {
     pub(super) fn expire(&mut self, now: ClusterTime) {
-        self.0.retain(|_, turn| now < turn.until);
+        self.0.retain(|_, reservation| now < reservation.until);
     }
 
     pub(super) fn resources(&self) -> impl Iterator<Item = ResourceId> {
-        self.0.values().flat_map(|turn| turn.reads.keys().copied())
+        self.0.values().flat_map(|reservation| reservation.reads.keys().copied())
     }
 
     /// Takes or renews a reservation. Returns `false` if it overlaps another one, or if there are too many.
@@ -52,11 +52,11 @@ impl Turns {
         let reads = footprint(registry, cx.session, reads, |kind, EncodedOperation { operation, body }| {
             Some((kind.keys_read)(operation.number, body, None).map_or(Keys::ALL, |read| read.keys))
         });
-        if self.0.len() >= MAX_TURNS || self.overlap(&reads) {
+        if self.0.len() >= MAX_RESERVATIONS || self.overlap(&reads) {
             return false;
         }
-        let until = cx.time.plus(MAX_TURN.min(Duration::from_millis(hold_ms.into())));
-        self.0.insert((cx.session, id), Turn { until, reads });
+        let until = cx.time.plus(MAX_RESERVATION.min(Duration::from_millis(hold_ms.into())));
+        self.0.insert((cx.session, id), Reservation { until, reads });
         true
     }
 
@@ -85,7 +85,7 @@ impl Turns {
     }
 
     fn overlap(&self, wanted: &Footprint) -> bool {
-        let mut shared = self.0.values().flat_map(|turn| &turn.reads);
+        let mut shared = self.0.values().flat_map(|reservation| &reservation.reads);
         shared.any(|(resource, held)| {
             wanted.get(resource).is_some_and(|wanted| {
                 held.len() * wanted.len() > MAX_COMPARISONS

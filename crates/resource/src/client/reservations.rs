@@ -1,7 +1,7 @@
 //! Reduces conflicts between concurrent read-modify-write updates of the same key.
 //!
 //! Within one client, updates of a key wait in a local queue and run one at a time. Across clients, an update
-//! of a contended key asks the servers for a reservation, which the code calls a *turn*.
+//! of a contended key asks the servers for a reservation.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -21,9 +21,9 @@ use crate::client::own_writes::ClosureLog;
 use crate::client::retry::pause_after_conflict;
 use crate::error::ResourceError;
 use crate::state::operation::{Answer, Apply, Operation};
+use crate::state::reservations::MAX_HOLD_MS;
 use crate::state::resource::Resource;
-use crate::state::turns::MAX_HOLD_MS;
-use crate::wire::turns::{KeyHash, Turn, TurnRequest};
+use crate::wire::reservations::{KeyHash, Reservation, ReservationRequest};
 
 /// How long an update may keep other updates waiting, in milliseconds. For a reservation on the servers, the
 /// requested time doubles after each failed write.
@@ -35,10 +35,10 @@ const OUTAGE: Duration = Duration::from_secs(2);
 const MAX_DOUBLINGS: u32 = 7;
 
 /// A resource whose clients can reserve a contended key before they update it. The resource keeps the
-/// reservations in a [`Turns`](crate::turns::Turns) value in its state.
-pub trait TakesTurns: Resource + Apply<Self::Take> + Apply<Self::End> {
+/// reservations in a [`Reservations`](crate::reservations::Reservations) value in its state.
+pub trait Reservable: Resource + Apply<Self::Take> + Apply<Self::End> {
     /// The command that requests a reservation.
-    type Take: Operation<Reply = Turn> + From<TurnRequest>;
+    type Take: Operation<Reply = Reservation> + From<ReservationRequest>;
     /// The command that ends a reservation, or cancels the request for one.
     type End: Operation + From<Sequence>;
 }
@@ -127,7 +127,7 @@ impl Updates {
             ticket,
             attempts: 0,
             attempted_at: now,
-            turn: None,
+            reservation: None,
             closure: Arc::default(),
         };
         if is_first {
@@ -171,7 +171,7 @@ pub struct Update<'a> {
     /// When the latest attempt started.
     attempted_at: LocalTime,
     /// Dropping this ends the reservation, or cancels the request for one.
-    turn: Option<Subscription>,
+    reservation: Option<Subscription>,
     /// The log of what the application's closure read and wrote.
     closure: Arc<ClosureLog>,
 }
@@ -187,7 +187,7 @@ impl Update<'_> {
     /// nothing.
     ///
     /// # Errors
-    /// Fails for the same reasons as [`Update::read_without_turn`].
+    /// Fails for the same reasons as [`Update::read_unreserved`].
     pub async fn read<R, G, P>(
         &mut self,
         handle: &Handle<R>,
@@ -195,7 +195,7 @@ impl Update<'_> {
         probe: &P,
     ) -> Result<G::Reply, ResourceError>
     where
-        R: TakesTurns + Answer<G> + Answer<P>,
+        R: Reservable + Answer<G> + Answer<P>,
         G: Operation,
         P: Operation<Reply = (G::Reply, bool)>,
     {
@@ -206,7 +206,7 @@ impl Update<'_> {
             self.begin_attempt();
             return Ok(held);
         }
-        if self.take_turn(handle.present()).await {
+        if self.take_reservation(handle.present()).await {
             self.begin_attempt();
             return Ok(handle.query(get, Consistency::Linearizable).await?.1);
         }
@@ -224,7 +224,7 @@ impl Update<'_> {
     ///
     /// The call also fails if the cluster can't respond, for example because the session ended. You can
     /// safely retry in that case.
-    pub async fn read_without_turn<R, G>(
+    pub async fn read_unreserved<R, G>(
         &mut self,
         handle: &Handle<R>,
         get: &G,
@@ -272,9 +272,9 @@ impl Update<'_> {
     ///
     /// You should call this method right after you submit the write, so that the next reservation can start
     /// without an extra round trip.
-    pub fn end_turn(&mut self) {
+    pub fn end_reservation(&mut self) {
         self.closure.end_attempt();
-        self.turn = None;
+        self.reservation = None;
     }
 
     fn begin_attempt(&mut self) {
@@ -286,7 +286,7 @@ impl Update<'_> {
     /// without one.
     ///
     /// Errors aren't returned here, because the read or write that follows will report them.
-    async fn take_turn<R: TakesTurns>(&mut self, handle: Handle<R>) -> bool {
+    async fn take_reservation<R: Reservable>(&mut self, handle: Handle<R>) -> bool {
         let sequence = Arc::new(OnceLock::new());
         let (sender, begun) = oneshot::channel();
         let own = sequence.clone();
@@ -300,26 +300,28 @@ impl Update<'_> {
         };
         let _events = handle.session().events(self.key.address(handle.instance()), Box::new(sink));
         let hold_ms = (HOLD_MS << self.attempts.min(MAX_DOUBLINGS)).min(MAX_HOLD_MS);
-        let take =
-            handle.command_numbered(&R::Take::from(TurnRequest { key: self.key, hold_ms }), |number| {
+        let take = handle.command_numbered(
+            &R::Take::from(ReservationRequest { key: self.key, hold_ms }),
+            |number| {
                 sequence.get_or_init(|| number);
-            });
-        self.turn = Some(Subscription::new(move || {
+            },
+        );
+        self.reservation = Some(Subscription::new(move || {
             if let Some(sequence) = sequence.get() {
                 handle.command_detached(&R::End::from(*sequence));
             }
         }));
         match take.await {
-            Ok((_, Turn::Now)) => true,
-            Ok((_, Turn::Later)) => await_turn(&**self.session, begun).await,
-            Ok((_, Turn::Refused)) | Err(_) => false,
+            Ok((_, Reservation::Now)) => true,
+            Ok((_, Reservation::Later)) => await_reservation(&**self.session, begun).await,
+            Ok((_, Reservation::Refused)) | Err(_) => false,
         }
     }
 }
 
 /// Waits for the event that starts a reservation. Returns `false` if the session ends, or if the client stays
 /// disconnected for `OUTAGE`.
-async fn await_turn(session: &dyn Session, mut begun: oneshot::Receiver<()>) -> bool {
+async fn await_reservation(session: &dyn Session, mut begun: oneshot::Receiver<()>) -> bool {
     let mut connected_at = session.now();
     while session.now() < connected_at + OUTAGE {
         let mut pause = session.sleep_until(session.now() + OUTAGE / 4);
@@ -340,7 +342,7 @@ async fn await_turn(session: &dyn Session, mut begun: oneshot::Receiver<()>) -> 
 impl Drop for Update<'_> {
     fn drop(&mut self) {
         // End the reservation first, so that the next update doesn't find the key still reserved.
-        self.end_turn();
+        self.end_reservation();
         let now = self.session.now();
         self.updates.queues().remove(self.key, self.ticket, now);
     }

@@ -1,4 +1,4 @@
-//! Reservations for transaction closures, which the code calls *turns* (M17).
+//! Reservations for transaction closures (M17).
 //!
 //! After repeated conflicts, a closure reserves the keys that it reads. Other closures wait for the
 //! reservation to end before they commit a write to those keys.
@@ -12,15 +12,15 @@ use super::error::Part;
 use super::targets::{Lease, Request};
 use crate::client::retry::pause_after_conflict;
 use crate::wire::transaction::EncodedOperation;
-use crate::wire::transaction::support::{Answer, MAX_TURN, SupportQuery};
+use crate::wire::transaction::support::{Answer, MAX_RESERVATION, SupportQuery};
 
 /// A closure makes this many attempts without a reservation, then this many with one, and so on. The
 /// alternation keeps a closure from blocking others indefinitely if it keeps conflicting with plain writes.
 const ATTEMPTS_PER_PHASE: u32 = 3;
-const MIN_TURN: Duration = Duration::from_millis(500);
+const MIN_RESERVATION: Duration = Duration::from_millis(500);
 /// A reservation lasts for the duration of the last attempt multiplied by this factor. The result is clamped
-/// between `MIN_TURN` and `MAX_TURN`.
-const TURN_FACTOR: u32 = 4;
+/// between `MIN_RESERVATION` and `MAX_RESERVATION`.
+const RESERVATION_FACTOR: u32 = 4;
 /// The maximum length of the first pause when polling for another closure's reservation to end. The actual
 /// pause is random.
 const FIRST_PAUSE: Duration = Duration::from_millis(2);
@@ -29,13 +29,13 @@ const MAX_DOUBLINGS: u32 = 5;
 
 /// One closure's reservation, and the resources that it should cover.
 #[derive(Default)]
-pub(super) struct Turn {
+pub(super) struct Reservation {
     held: Option<Lease>,
     /// The paths of the resources that the closure writes to or has had a conflict on.
     paths: BTreeSet<Arc<str>>,
 }
 
-impl Turn {
+impl Reservation {
     pub(super) fn end(&mut self) {
         self.held = None;
     }
@@ -58,14 +58,17 @@ impl Turn {
             return false;
         }
         let is_needed = |read: &&EncodedOperation| self.paths.contains(&draft.targets.of(read).path);
-        let query = SupportQuery::TakeTurn {
+        let query = SupportQuery::Reserve {
             renews: self.held.as_ref().map(|held| held.id),
             reads: draft.reads.calls().filter(is_needed).cloned().collect(),
-            hold_ms: attempt.saturating_mul(TURN_FACTOR).clamp(MIN_TURN, MAX_TURN).as_millis() as u32,
+            hold_ms: attempt
+                .saturating_mul(RESERVATION_FACTOR)
+                .clamp(MIN_RESERVATION, MAX_RESERVATION)
+                .as_millis() as u32,
         };
         match (ask_until_allowed(draft, query).await, draft.targets.session()) {
-            (Some(Answer::Turn(id)), _) if self.held.as_ref().is_some_and(|held| held.id == id) => {}
-            (Some(Answer::Turn(id)), Some(session)) => self.held = Some(Lease { id, session }),
+            (Some(Answer::Reservation(id)), _) if self.held.as_ref().is_some_and(|held| held.id == id) => {}
+            (Some(Answer::Reservation(id)), Some(session)) => self.held = Some(Lease { id, session }),
             _ => self.end(),
         }
         // Other clients may have written while we waited for the reservation, so the cached replies may be
@@ -75,9 +78,10 @@ impl Turn {
     }
 
     /// Waits until the draft's writes no longer overlap another closure's reservation, for at most
-    /// `MAX_TURN`. A closure that has its own reservation never waits.
+    /// `MAX_RESERVATION`. A closure that has its own reservation never waits.
     pub(super) async fn wait_for_reservations(&self, draft: &mut Draft) {
-        let may_disturb = draft.reads.note.is_some_and(|note| note.has_turns) && !draft.effects.is_empty();
+        let may_disturb =
+            draft.reads.note.is_some_and(|note| note.has_reservations) && !draft.effects.is_empty();
         if may_disturb && self.held.is_none() && draft.error.is_none() {
             let commands = draft.effects.iter().map(|effect| effect.call.clone()).collect();
             ask_until_allowed(draft, SupportQuery::MayWrite(commands)).await;
@@ -85,13 +89,13 @@ impl Turn {
     }
 }
 
-/// Repeats `query` while the server responds with [`Answer::No`], for at most `MAX_TURN`.
+/// Repeats `query` while the server responds with [`Answer::No`], for at most `MAX_RESERVATION`.
 ///
 /// Returns `None` on a timeout or an error. The closure then continues anyway, and its next request will
 /// report any persistent error.
 async fn ask_until_allowed(draft: &mut Draft, query: SupportQuery) -> Option<Answer> {
     let clock = draft.targets.clock()?;
-    let give_up = clock.now() + MAX_TURN;
+    let give_up = clock.now() + MAX_RESERVATION;
     let mut questions = 0;
     while clock.now() < give_up {
         let outcome = draft.targets.submit(Request::Support(query.clone()), draft.bytes).await.ok()?;

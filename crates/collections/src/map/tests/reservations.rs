@@ -7,16 +7,16 @@ use std::time::Duration;
 
 use atomix_resource::encoding::encode_key;
 use atomix_resource::management::delete;
-use atomix_resource::turns::{KeyHash, Turn, TurnRequest};
+use atomix_resource::reservations::{KeyHash, Reservation, ReservationRequest};
 use atomix_resource::{Bytes, Consistency, Handle, Registry, Resource, ResourceError, Session, Sharing};
 use atomix_testkit::loopback::{Loopback, ready};
 
 use crate::map::table::Table;
-use crate::map::table::op::{GetToUpdate, TakeTurn};
+use crate::map::table::op::{GetToUpdate, Reserve};
 use crate::register::loopback;
 use crate::{DistributedMap, MapChange, MapError, register};
 
-/// A map whose key 0 has a turn of one second, which its holder never ends.
+/// A map whose key 0 has a reservation of one second, which its holder never ends.
 struct Stuck {
     loopback: Loopback,
     holder: Arc<dyn Session>,
@@ -28,8 +28,8 @@ impl Stuck {
         let loopback = loopback();
         let holder = loopback.session();
         let table = ready(Handle::<Table>::open(&holder, "/map", &(), Sharing::Shared)).unwrap();
-        let request = TurnRequest { key: KeyHash::of(&encode_key(&0u8).unwrap()), hold_ms: 1_000 };
-        assert_eq!(ready(table.command(&TakeTurn { request })).unwrap().1, Turn::Now);
+        let request = ReservationRequest { key: KeyHash::of(&encode_key(&0u8).unwrap()), hold_ms: 1_000 };
+        assert_eq!(ready(table.command(&Reserve { request })).unwrap().1, Reservation::Now);
         Stuck { loopback, holder, table }
     }
 
@@ -52,7 +52,7 @@ fn raise(count: Option<u8>) -> Option<u8> {
 }
 
 #[test]
-fn turns_come_in_order_of_arrival_and_survive_a_snapshot() {
+fn reservations_come_in_order_of_arrival_and_survive_a_snapshot() {
     let stuck = Stuck::new();
     let [a, b, c] = [(); 3].map(|()| stuck.map());
     let mut changes = ready(a.watch_key(&0)).unwrap();
@@ -71,11 +71,14 @@ fn turns_come_in_order_of_arrival_and_survive_a_snapshot() {
     assert!(poll(last.as_mut()).is_pending());
     assert_eq!((ready(first), ready(last)), (Ok(Some(1)), Ok(Some(2))));
     assert!(!stuck.is_taken());
-    assert!(matches!(ready(changes.next()), Ok(MapChange::Added { .. })), "watches get no event of a turn");
+    assert!(
+        matches!(ready(changes.next()), Ok(MapChange::Added { .. })),
+        "watches get no event of a reservation"
+    );
 }
 
 #[test]
-fn a_turn_ends_with_its_session() {
+fn a_reservation_ends_with_its_session() {
     let stuck = Stuck::new();
     let map = stuck.map();
     let mut update = pin!(map.update(&0, raise));
@@ -109,13 +112,13 @@ fn an_update_that_is_not_polled_is_overtaken_by_the_next_one_of_its_client() {
 }
 
 #[test]
-fn turns_in_a_snapshot_never_change() {
+fn reservations_in_a_snapshot_never_change() {
     let state = [
         // No entries, watches, locks or deadlines.
         &b"\x00\x00\x00\x00\x00\x00"[..],
         // One request: session, instance, sequence and index, then key and hold.
         b"\x01\x01\x02\x03\x04\x05\x06",
-        // The end of the turn at its key, and the timer.
+        // The end of the reservation at its key, and the timer.
         b"\x01\x05\x07\x01\x08\x07\x00",
     ];
     let state = Bytes::from(state.concat());
