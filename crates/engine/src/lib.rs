@@ -30,7 +30,7 @@
 //! and the pending outputs. Apart from a few read-only helper functions, `node` doesn't call the parts, and
 //! the parts never call the engine. If one part needs another, the engine passes it in as an argument.
 //!
-//! In identifiers, a connection is called a *link*, and an iteration of the event loop is called a *turn*.
+//! In identifiers, a connection is called a *link*.
 //! Codes such as (D4) refer to the protocol rules in docs/internals/protocol.md.
 
 #![forbid(unsafe_code)]

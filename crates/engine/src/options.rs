@@ -87,7 +87,7 @@ pub struct Options {
     pub scrub: Option<ScrubPace>,
     /// How many bytes of events the leader sends in one event loop iteration. Once it reaches this amount,
     /// the remaining sessions wait for the next iteration.
-    pub event_bytes_per_turn: usize,
+    pub event_bytes_per_iteration: usize,
     /// How long a call into a resource can run before it counts as hung.
     pub resource_timeout: Duration,
     /// The pause between background comparisons of the members' copies while this server leads. `None`
@@ -143,7 +143,7 @@ impl Options {
             releases_compactable: false,
             probe_interval: None,
             scrub: None,
-            event_bytes_per_turn: 2 << 20,
+            event_bytes_per_iteration: 2 << 20,
             resource_timeout: limits::RESOURCE_TIMEOUT,
             compare_interval: None,
             limits: BTreeMap::new(),

@@ -9,7 +9,7 @@ use atomix_session::StateMachine;
 use tokio::sync::{mpsc, oneshot};
 
 /// The maximum number of reads that one event loop iteration takes from the channel.
-const PER_TURN: usize = 256;
+const PER_ITERATION: usize = 256;
 /// The server only looks for reads that their callers abandoned once at least this many reads are waiting.
 const SWEEP_AT_LEAST: usize = 64;
 
@@ -85,7 +85,7 @@ pub(crate) struct LocalReads {
 
 impl LocalReads {
     pub(crate) fn new() -> (Self, MachineReader) {
-        let (sender, requests) = mpsc::channel(PER_TURN);
+        let (sender, requests) = mpsc::channel(PER_ITERATION);
         let reads = LocalReads { requests, waiting: BTreeMap::new(), arrived: 0, sweep_at: SWEEP_AT_LEAST };
         (reads, MachineReader(sender))
     }
@@ -102,7 +102,7 @@ impl LocalReads {
     /// Runs every waiting read whose log index has been applied. If the server has no copy of the state,
     /// drops all waiting reads instead.
     pub(crate) fn serve(&mut self, engine: &Engine) {
-        for _ in 0..PER_TURN {
+        for _ in 0..PER_ITERATION {
             let Ok(request) = self.requests.try_recv() else { break };
             self.add(request);
         }

@@ -3,7 +3,7 @@
 //! A *call* applies one log entry or answers one query. A resource's code can take arbitrarily long, so the
 //! engine lends the replicated state to the call, and the driver runs the call outside the engine.
 
-pub(crate) mod turns;
+pub(crate) mod scheduler;
 pub(crate) mod watch;
 
 use std::fmt;

@@ -292,8 +292,8 @@ fn links_of(server: RelayTarget) -> RangeInclusive<(RelayTarget, LinkId)> {
 }
 
 /// Resolves a client's requested destination to a server. If a client asks a reserve member for the leader,
-/// `turn` selects which voter to use instead.
-fn choose(node: &Node, to: &Destination, turn: u64) -> Result<RelayTarget, String> {
+/// `rotation` selects which voter to use instead.
+fn choose(node: &Node, to: &Destination, rotation: u64) -> Result<RelayTarget, String> {
     let Some(raft) = &node.raft else { return Err("it is not an active member of a cluster".into()) };
     let own = raft.configuration().member(raft.server());
     let member_at = |address: &Address| {
@@ -312,7 +312,7 @@ fn choose(node: &Node, to: &Destination, turn: u64) -> Result<RelayTarget, Strin
             let voters = raft.configuration().voters().filter(|voter| address_of(node, *voter).is_ok());
             let voters: Vec<ServerId> = voters.collect();
             // Rotate through the voters, because any one of them may be cut off from the leader.
-            let place = turn.checked_rem(voters.len() as u64).ok_or("it can't reach any voter")?;
+            let place = rotation.checked_rem(voters.len() as u64).ok_or("it can't reach any voter")?;
             voters[place as usize]
         }
         Destination::Leader => leader(node).ok_or("it doesn't know of a leader")?,

@@ -10,7 +10,7 @@ use atomix_protocol::{Entry, EntryKind, Index, LinkId, LocalTime};
 use atomix_session::table::Effect;
 
 use super::Engine;
-use crate::calls::turns::{CallScheduler, Source};
+use crate::calls::scheduler::{CallScheduler, Source};
 use crate::calls::watch::{self, Caller};
 use crate::calls::{Outcome, Returned, StateMachineCall, Work};
 use crate::disk::storage::KEPT_SHARE;

@@ -5,7 +5,7 @@ use atomix_raft::Role;
 
 use super::Engine;
 use crate::admission::waiting_period;
-use crate::calls::turns::Source;
+use crate::calls::scheduler::Source;
 use crate::connections::{self, identity};
 use crate::leader::Leader;
 use crate::output::{Notice, Output, StopReason};

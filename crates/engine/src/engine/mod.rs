@@ -7,9 +7,9 @@ mod calls;
 mod consensus;
 mod frames;
 mod inspect;
+mod iteration;
 mod postponing;
 mod runs;
-mod turn;
 
 use atomix_protocol::autopilot::Intent;
 use atomix_protocol::{Index, LinkId, LocalTime, Term};
@@ -240,7 +240,7 @@ impl Engine {
             crate::autopilot::arrival::observe(&mut self.node);
             crate::autopilot::interim::observe(&mut self.node);
             self.outage.observe(&mut self.node, &self.forming);
-            self.leader.iter_mut().for_each(Leader::end_turn);
+            self.leader.iter_mut().for_each(Leader::end_iteration);
         }
         self.node.take_outputs()
     }

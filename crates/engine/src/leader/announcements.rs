@@ -13,7 +13,7 @@ use crate::output::Output;
 
 /// The maximum number of announcements in one batch. Each costs a system call, and sending thousands at once
 /// would delay heartbeats.
-const PER_TURN: usize = 256;
+const PER_ITERATION: usize = 256;
 /// The minimum time between two batches of announcements.
 const PAUSE: Duration = Duration::from_millis(1);
 
@@ -47,7 +47,7 @@ impl Leader {
         }
         let Announcements { links, next_at } = &mut self.announcements;
         let frame = Announcement { term: self.term }.encode();
-        for id in core::iter::from_fn(|| links.pop_first()).take(PER_TURN) {
+        for id in core::iter::from_fn(|| links.pop_first()).take(PER_ITERATION) {
             if spares::is_idle(node, id) {
                 node.push(Output::Send(id, frame.clone()));
             }

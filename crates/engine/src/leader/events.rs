@@ -111,7 +111,7 @@ impl Leader {
                 attachment.has_unsent = false;
             }
             self.push_events(node, session, Index::ZERO);
-            if self.event_bytes >= node.options.event_bytes_per_turn {
+            if self.event_bytes >= node.options.event_bytes_per_iteration {
                 break;
             }
         }
@@ -131,7 +131,7 @@ impl Leader {
         !self.unsent.is_empty()
     }
 
-    pub(crate) fn end_turn(&mut self) {
+    pub(crate) fn end_iteration(&mut self) {
         self.event_bytes = 0;
     }
 
@@ -227,7 +227,7 @@ impl Leader {
         }
         // One entry can produce hundreds of megabytes of events across all watchers. Spread them over several
         // event loop iterations so that they don't delay heartbeats.
-        if self.event_bytes < node.options.event_bytes_per_turn {
+        if self.event_bytes < node.options.event_bytes_per_iteration {
             self.push_events(node, session, Index::ZERO);
         } else if let Some(attachment) = self.attachments.get_mut(&session) {
             self.has_unsent_atomic |= atomic;

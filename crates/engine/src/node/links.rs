@@ -13,7 +13,7 @@ use atomix_protocol::{Address, BootNonce, Incarnation, LinkId, LocalTime, Server
 use super::pacing::Pacing;
 use super::traffic::Traffic;
 use crate::admission::origin::Origin;
-use crate::calls::turns::Share;
+use crate::calls::scheduler::Share;
 use crate::connections::naming::Naming;
 use crate::connections::spares::Spares;
 

@@ -177,7 +177,7 @@ fn status(rig: &mut SingleServer, link: LinkId) -> Status {
 fn d5_nothing_is_asked_of_a_failed_disk_again() {
     let (mut rig, link, session) = single_server::leader();
     let asker = rig.greeted_by(client(None));
-    // In the same turn, outputs for the disk from before the failure are withdrawn.
+    // In the same iteration, outputs for the disk from before the failure are withdrawn.
     let body = command(session, 1).encode(atomix_protocol::GroupId::DEFAULT);
     rig.engine.step(rig.now, Input::Frames(link, vec![body]));
     rig.outputs.clear();

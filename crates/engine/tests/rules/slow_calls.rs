@@ -247,8 +247,8 @@ fn w3_a_session_that_is_new_or_was_idle_gets_a_slow_start() {
 }
 
 #[test]
-fn w1_events_for_many_watchers_take_several_turns_and_arrive_in_order() {
-    let mut rig = ClientRig::new(|options| options.event_bytes_per_turn = 100);
+fn w1_events_for_many_watchers_take_several_iterations_and_arrive_in_order() {
+    let mut rig = ClientRig::new(|options| options.event_bytes_per_iteration = 100);
     let watchers = [(); 5].map(|()| rig.watcher());
     let writer = rig.open();
     let [first, second] =

@@ -12,16 +12,16 @@ use crate::driver::Driver;
 pub(super) fn run(mut driver: Driver) {
     let report = driver.report.clone();
     let running = tokio::spawn(async move {
-        let Err(reason) = turns(&mut driver).await;
+        let Err(reason) = iterations(&mut driver).await;
         Box::pin(driver.close(&reason)).await;
         reason
     });
     tokio::spawn(async move { announce_end(&report, &running.await.unwrap_or_else(reason_of)) });
 }
 
-async fn turns(driver: &mut Driver) -> Result<Infallible, ServerError> {
+async fn iterations(driver: &mut Driver) -> Result<Infallible, ServerError> {
     loop {
-        driver.begin_turn()?;
+        driver.begin_iteration()?;
         while let Some(call) = driver.next_call() {
             let returned = call.run();
             // On real threads, a standby thread keeps the event loop running during a slow call. A simulator
@@ -36,7 +36,7 @@ async fn turns(driver: &mut Driver) -> Result<Infallible, ServerError> {
             }
             driver.finish_call(returned);
         }
-        driver.end_turn()?;
+        driver.end_iteration()?;
         driver.wait().await?;
     }
 }

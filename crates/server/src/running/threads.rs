@@ -1,7 +1,7 @@
 //! Runs the event loop on two dedicated threads, so that a slow state machine call can't stall consensus
 //! (W1).
 //!
-//! The *main* thread runs both the loop's iterations (*turns*) and the calls, so an ordinary call needs no
+//! The *main* thread runs both the loop's iterations and the calls, so an ordinary call needs no
 //! thread switch. It unlocks the driver for the duration of each call. The *standby* thread polls
 //! periodically. If it sees the same call twice in a row, it locks the driver and runs the loop until that
 //! call returns. Both threads use the same dedicated tokio runtime.
@@ -139,19 +139,20 @@ impl Shared {
         let _context = runtime.enter();
         let mut guard = self.running.lock();
         *guard = Some(running);
-        let turns = catch_unwind(AssertUnwindSafe(|| self.turns(guard, wake, look)));
-        let Err(reason) = turns.unwrap_or_else(|panic| Err(ServerError::Panicked(panic_message(&*panic))));
+        let iterations = catch_unwind(AssertUnwindSafe(|| self.iterations(guard, wake, look)));
+        let Err(reason) =
+            iterations.unwrap_or_else(|panic| Err(ServerError::Panicked(panic_message(&*panic))));
         end(self.reclaim(), &reason);
     }
 
-    fn turns<'a>(
+    fn iterations<'a>(
         &'a self,
         mut guard: Guard<'a>,
         wake: &Sender<Duration>,
         look: Duration,
     ) -> Result<Infallible, ServerError> {
         loop {
-            running(&mut guard)?.driver.begin_turn()?;
+            running(&mut guard)?.driver.begin_iteration()?;
             while let Some(call) = running(&mut guard)?.driver.next_call() {
                 drop(guard);
                 self.calls.fetch_add(1, SeqCst);
@@ -163,7 +164,7 @@ impl Shared {
                 running(&mut guard)?.driver.finish_call(returned);
             }
             let Running { driver, runtime, .. } = running(&mut guard)?;
-            driver.end_turn()?;
+            driver.end_iteration()?;
             fairness::block_on(runtime, driver.wait())?;
         }
     }
@@ -219,14 +220,14 @@ impl Shared {
         if !driver.engine.is_lent() {
             return true;
         }
-        let turns = async {
+        let iterations = async {
             tokio::select! {
                 biased;
                 () = self.returned.notified() => None,
                 reason = driver.run_during_call() => Some(reason),
             }
         };
-        let ended = catch_unwind(AssertUnwindSafe(|| runtime.block_on(turns)));
+        let ended = catch_unwind(AssertUnwindSafe(|| runtime.block_on(iterations)));
         let ended = ended.unwrap_or_else(|panic| Some(ServerError::Panicked(panic_message(&*panic))));
         let Some(reason) = ended else { return true };
         // Shut down from this thread, because the call on the main thread may never return.

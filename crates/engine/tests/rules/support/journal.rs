@@ -41,7 +41,7 @@ impl Journal {
 fn take_time(request: &[u8]) {
     if let Some(millis) = request.strip_prefix(b"work ") {
         let millis = String::from_utf8_lossy(millis).trim_end().parse().expect("a number");
-        super::turns::work(std::time::Duration::from_millis(millis));
+        super::iterations::work(std::time::Duration::from_millis(millis));
     }
 }
 

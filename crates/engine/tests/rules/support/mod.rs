@@ -6,10 +6,10 @@
 pub(crate) mod access_rules;
 pub(crate) mod client_rig;
 pub(crate) mod disk;
+pub(crate) mod iterations;
 pub(crate) mod journal;
 pub(crate) mod operator;
 pub(crate) mod seeds;
 pub(crate) mod single_server;
-pub(crate) mod turns;
 pub(crate) mod users;
 pub(crate) mod world;

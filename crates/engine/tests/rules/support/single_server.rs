@@ -107,7 +107,7 @@ impl SingleServer {
     }
 
     fn drain(&mut self) {
-        let outputs = super::turns::finish_turn(&mut self.engine, self.now);
+        let outputs = super::iterations::finish_iteration(&mut self.engine, self.now);
         self.outputs.extend(outputs);
     }
 

@@ -21,8 +21,8 @@ use atomix_session::{Outcome, SessionError, StateMachine};
 use bytes::Bytes;
 
 use crate::support::disk::Disk;
+use crate::support::iterations::finish_iteration_until_slow;
 use crate::support::journal::Journal;
-use crate::support::turns::finish_turn_until_slow;
 pub(crate) use crate::support::users::words;
 
 const LATENCY: Duration = Duration::from_micros(500);
@@ -69,7 +69,7 @@ pub(crate) struct Server {
     /// The levels of its program (M3).
     pub(crate) kinds: &'static [(&'static str, u16)],
     starts: u64,
-    /// The engine's next deadline, as of its last turn. Asking all engines before each event is slow.
+    /// The engine's next deadline, as of its last iteration. Asking all engines before each event is slow.
     deadline: Option<LocalTime>,
 }
 
@@ -370,7 +370,7 @@ impl World {
     pub(crate) fn run(&mut self, duration: Duration) {
         let end = self.now + duration;
         while let Some(at) = self.next_time().filter(|at| *at <= end) {
-            self.turn(at);
+            self.iterate(at);
         }
         self.now = end;
     }
@@ -382,7 +382,7 @@ impl World {
             let Some(at) = self.next_time().filter(|_| self.now < limit) else {
                 panic!("no {what} in time:\n{}", self.describe());
             };
-            self.turn(at);
+            self.iterate(at);
         }
     }
 
@@ -401,7 +401,7 @@ impl World {
         servers.chain(clients).chain(event).min()
     }
 
-    fn turn(&mut self, at: LocalTime) {
+    fn iterate(&mut self, at: LocalTime) {
         self.now = self.now.max(at);
         let due = |deadline: Option<LocalTime>| deadline.is_some_and(|at| at <= self.now);
         if due(self.events.keys().next().map(|(at, _)| *at)) {
@@ -535,7 +535,7 @@ impl World {
                 self.carry_out_client(node, output);
             }
         } else if let Server { engine: Some(engine), calls_hang, deadline, .. } = &mut self.servers[node] {
-            let (outputs, slow) = finish_turn_until_slow(engine, self.now, *calls_hang);
+            let (outputs, slow) = finish_iteration_until_slow(engine, self.now, *calls_hang);
             *deadline = engine.next_deadline();
             if let Some((time, returned)) = slow {
                 self.schedule(time, Event::Returned { server: node, start: self.start_of(node), returned });

@@ -86,7 +86,7 @@ impl World {
         }
     }
 
-    /// Schedules the end of the call that a server has begun in its last turn, if it has.
+    /// Schedules the end of the call that a server has begun in its last iteration, if it has.
     pub(crate) fn await_call(&mut self, server: Node) {
         let Some(process) = self.servers[server].process.as_mut() else { return };
         let Some(time) = process.call.as_mut().and_then(|call| call.unscheduled.take()) else { return };

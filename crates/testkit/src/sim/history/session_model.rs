@@ -31,7 +31,7 @@ use crate::sim::workload::operation::is_refusal;
 
 /// Second byte of the query that reads for a transaction, and takes a snapshot.
 const TAKE_SNAPSHOT: u8 = 0;
-/// The last result of a transaction's reads at a server without snapshots and turns.
+/// The last result of a transaction's reads at a server without snapshots and reservations.
 const EMPTY_NOTE: &[u8] = &[1, 2, 0, 0];
 
 /// Names a command.
@@ -419,7 +419,7 @@ impl Model {
             let is_right = state.is_some_and(|state| (state == KindState::On) == is_on);
             return check!(invariant, is_right, "{kind} is {state:?} at {}", outcome.index);
         }
-        // Each server keeps its own snapshots and turns for transactions (M17), and the reference has none. The
+        // Each server keeps its own snapshots and reservations for transactions (M17), and the reference has none. The
         // programs check what they read from a snapshot.
         let query = match &query[..] {
             [TRANSACTION_SUPPORT, TAKE_SNAPSHOT, reading @ ..] => &[&[READING], reading].concat().into(),

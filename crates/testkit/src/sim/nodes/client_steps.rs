@@ -52,12 +52,12 @@ impl World {
         };
         let client = &mut self.clients[number];
         client.session.inbox.push_back(input);
-        if client.paused > 0 { Ok(()) } else { self.turn_client(number, true) }
+        if client.paused > 0 { Ok(()) } else { self.iterate_client(number, true) }
     }
 
     /// Carries out the outputs of the client core and checks them.
     pub(crate) fn drain_client(&mut self, number: usize) -> Check {
-        self.turn_client(number, false)
+        self.iterate_client(number, false)
     }
 
     /// Lets the users of a client act, and carries out what they have submitted.
@@ -73,7 +73,7 @@ impl World {
 
     /// The driver of a real client does the same. `receives` decides whether the core gets the waiting
     /// inputs.
-    fn turn_client(&mut self, number: usize, receives: bool) -> Check {
+    fn iterate_client(&mut self, number: usize, receives: bool) -> Check {
         let Some(core) = self.client_and_context(number).0.core.clone() else { return Ok(()) };
         loop {
             let outputs = core.turn(&mut || self.clients[number].session.inbox.pop_front_if(|_| receives));
@@ -198,6 +198,6 @@ impl World {
         let expired = client.end_reason(&self.model) == Some(EndReason::Expired);
         self.coverage
             .count(Situation::HolderOverslept, u64::from(expired && client.contender.guards().count() > 0));
-        self.turn_client(number, true)
+        self.iterate_client(number, true)
     }
 }

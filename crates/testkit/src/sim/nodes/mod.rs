@@ -8,10 +8,10 @@
 
 pub(crate) mod client;
 pub(crate) mod client_steps;
+pub(crate) mod iterations;
 pub(crate) mod raft_messages;
 pub(crate) mod raft_only;
 pub(crate) mod server;
 pub(crate) mod server_steps;
 pub(crate) mod storage_threads;
-pub(crate) mod turns;
 pub(crate) mod versions;

@@ -20,9 +20,9 @@ use crate::sim::devices::clock::{Clock, Timer};
 use crate::sim::devices::disk::SimDisk;
 use crate::sim::devices::network::Reach;
 use crate::sim::faults::server_state::{DiskDamage, ForeignDirectory, PlannedCrash, ServerFaults};
+use crate::sim::nodes::iterations::SlowCall;
 use crate::sim::nodes::raft_only::RaftOnly;
 use crate::sim::nodes::storage_threads::{DiskContent, Threads};
-use crate::sim::nodes::turns::SlowCall;
 use crate::sim::nodes::versions::Version;
 use crate::sim::run::profile::Profile;
 use crate::sim::run::random::{Component, Random};
@@ -78,7 +78,7 @@ pub(crate) struct Server {
     pub(crate) paused: u32,
     /// Time of the clock and true time when the process was paused, until its next step.
     pub(crate) asleep: Option<(LocalTime, Time)>,
-    /// Set if the last turn began with a call that had returned just before a pause: the last entry that the
+    /// Set if the last iteration began with a call that had returned just before a pause: the last entry that the
     /// server stamped before the pause, and the true time of that.
     pub(crate) stamped_before_pause: Option<(Index, Time)>,
     /// Number of faults that stop the disk.
@@ -246,10 +246,11 @@ impl Server {
         options.probe_interval = Some(4 * settings.election_timeout.1);
         let election = settings.election_timeout.1;
         options.scrub = Some(ScrubPace { bytes: 256 << 10, interval: election / 16, pause: 6 * election });
-        let Additions { marks, upgrade_hold, compare_interval, event_bytes_per_turn, clock_number, .. } =
-            settings.additions;
-        if event_bytes_per_turn > 0 {
-            options.event_bytes_per_turn = event_bytes_per_turn;
+        let Additions {
+            marks, upgrade_hold, compare_interval, event_bytes_per_iteration, clock_number, ..
+        } = settings.additions;
+        if event_bytes_per_iteration > 0 {
+            options.event_bytes_per_iteration = event_bytes_per_iteration;
         }
         options.resource_timeout = Duration::from_micros(settings.resource_timeout());
         options.hold = (upgrade_hold > 0).then(|| Hold::For(Duration::from_micros(upgrade_hold)));

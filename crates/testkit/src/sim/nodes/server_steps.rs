@@ -89,7 +89,7 @@ impl World {
         if at.process.is_none() {
             return Ok(());
         }
-        let (emitted, has_erred) = with_error(error, || at.turn(at.clock.read(self.now)));
+        let (emitted, has_erred) = with_error(error, || at.iterate(at.clock.read(self.now)));
         if has_erred {
             self.on_wrong_command(server);
         }

@@ -99,9 +99,9 @@ pub(crate) struct Additions {
     pub(crate) upgrade_hold: Time,
     /// Pause between two comparisons of all copies. Zero for none.
     pub(crate) compare_interval: Time,
-    /// Bytes of events that a leader sends in one turn. Zero for the default.
+    /// Bytes of events that a leader sends in one iteration. Zero for the default.
     #[serde(default)]
-    pub(crate) event_bytes_per_turn: usize,
+    pub(crate) event_bytes_per_iteration: usize,
     /// The number of idle clients in the [`crowd`]. Has its own random stream.
     #[serde(default)]
     pub(crate) crowd: usize,
@@ -122,7 +122,7 @@ impl Additions {
             marks: true,
             upgrade_hold: if r.chance(0.5) { r.scale(100, 5_000) * MILLISECOND } else { 0 },
             compare_interval: r.scale(200, 3_000) * MILLISECOND,
-            event_bytes_per_turn: r.pick(&[0, 0, 1, 200]).unwrap_or(0),
+            event_bytes_per_iteration: r.pick(&[0, 0, 1, 200]).unwrap_or(0),
             crowd: 0,
             outcome_wait: if r.chance(0.3) { r.range(500, 5_000) * MILLISECOND } else { 0 },
             // With a small skip, the numbers overlap the log indexes, so mixing them up has other effects.

@@ -1,6 +1,6 @@
-//! Chooses which events one event loop iteration (a *turn*) handles.
+//! Chooses which events one event loop iteration handles.
 //!
-//! Results from the disk and frames from other servers come first. Clients get a limited share of each turn,
+//! Results from the disk and frames from other servers come first. Clients get a limited share of each iteration,
 //! so that a flood of requests can't delay consensus.
 
 use std::time::Duration;
@@ -13,9 +13,9 @@ use tokio::sync::mpsc::UnboundedReceiver;
 
 use crate::worker::Done;
 
-/// The maximum number of events in one turn, from all sources together.
+/// The maximum number of events in one iteration, from all sources together.
 const EVENTS: usize = 512;
-/// A turn accepts no more client events once it has handled this many frames from clients.
+/// An iteration accepts no more client events once it has handled this many frames from clients.
 const CLIENT_FRAMES: usize = 2048;
 /// The maximum time that one event loop iteration keeps accepting client events, measured from the first such
 /// event.
@@ -29,29 +29,29 @@ pub(crate) enum Event {
     ShutDown(Input),
 }
 
-/// Tracks how much of its budget the current turn has used.
+/// Tracks how much of its budget the current iteration has used.
 #[derive(Default)]
-pub(crate) struct TurnBudget {
+pub(crate) struct IterationBudget {
     /// The event that woke the loop, until `next` returns it.
     first: Option<Event>,
     events: usize,
     client_frames: usize,
-    /// When this turn took its first client event.
+    /// When this iteration took its first client event.
     clients_since: Option<LocalTime>,
     /// The connection whose frames `next` just returned, unless it took them from `try_next_preferred`. Those
     /// frames may have completed a handshake, so the following call to `next` first checks whether the
     /// connection belongs to a cluster member or a relay.
     candidate: Option<u64>,
-    /// Whether the turn reached a limit, in which case more events may be waiting.
+    /// Whether the iteration reached a limit, in which case more events may be waiting.
     pub(crate) is_full: bool,
 }
 
-impl TurnBudget {
+impl IterationBudget {
     pub(crate) fn new(first: Option<Event>) -> Self {
-        TurnBudget { first, ..TurnBudget::default() }
+        IterationBudget { first, ..IterationBudget::default() }
     }
 
-    /// Returns the turn's next event, or `None` if none is ready or the budget is used up. The engine must
+    /// Returns the iteration's next event, or `None` if none is ready or the budget is used up. The engine must
     /// already have handled the previous event.
     pub(crate) fn next(
         &mut self,

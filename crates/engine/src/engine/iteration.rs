@@ -1,4 +1,4 @@
-//! One iteration of a server's event loop, also called a *turn*.
+//! One iteration of a server's event loop.
 //!
 //! Sessions and leases are only safe if the clock is read at the right moments, so this module decides when
 //! that happens instead of leaving it to each driver.

@@ -16,7 +16,7 @@ pub(crate) fn work(time: Duration) {
 }
 
 /// Runs all calls that are due, in no time, and returns the outputs.
-pub(crate) fn finish_turn(engine: &mut Engine, now: LocalTime) -> Vec<Output> {
+pub(crate) fn finish_iteration(engine: &mut Engine, now: LocalTime) -> Vec<Output> {
     let mut outputs = engine.drain(now);
     while engine.has_work() {
         engine.run_calls(&|| now);
@@ -26,7 +26,7 @@ pub(crate) fn finish_turn(engine: &mut Engine, now: LocalTime) -> Vec<Output> {
 }
 
 /// The same up to a call that takes time, or up to any call if calls `hang`. Returns that one with its time.
-pub(crate) fn finish_turn_until_slow(
+pub(crate) fn finish_iteration_until_slow(
     engine: &mut Engine,
     now: LocalTime,
     hang: bool,

@@ -1,4 +1,4 @@
-//! Runs one iteration (*turn*) of a server's event loop, calling the engine in the same order as the real
+//! Runs one iteration of a server's event loop, calling the engine in the same order as the real
 //! driver.
 
 use std::cell::Cell;
@@ -21,7 +21,7 @@ pub(crate) struct SlowCall {
 
 impl Server {
     /// Handles all inputs, and runs calls until one takes time.
-    pub(crate) fn turn(&mut self, now: LocalTime) -> Vec<ServerOutput> {
+    pub(crate) fn iterate(&mut self, now: LocalTime) -> Vec<ServerOutput> {
         let Some(process) = &mut self.process else { return Vec::new() };
         let (asleep, paused_at) = self.asleep.take().unzip();
         match &mut process.machine {
@@ -33,7 +33,7 @@ impl Server {
                 take_inputs(engine, now, asleep, &mut self.inbox);
                 let time =
                     |is_query| self.faults.calls.as_mut().map_or(0, |(how, draws)| how.time(is_query, draws));
-                let outputs = end_turn(engine, now, &mut process.call, time);
+                let outputs = end_iteration(engine, now, &mut process.call, time);
                 outputs.into_iter().map(ServerOutput::Common).collect()
             }
             Machine::Core(host) => {
@@ -70,7 +70,7 @@ fn take_inputs(engine: &mut Engine, now: LocalTime, asleep: Option<LocalTime>, i
 }
 
 /// `time` draws the time of an entry or a query.
-fn end_turn(
+fn end_iteration(
     engine: &mut Engine,
     now: LocalTime,
     slow: &mut Option<SlowCall>,

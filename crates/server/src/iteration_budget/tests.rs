@@ -74,9 +74,9 @@ async fn a8_every_link_but_a_members_stays_within_the_share_of_clients() {
         // The task of the link reads the frame.
         tokio::task::yield_now().await;
 
-        // The first event of the turn is as large as the share, and that frame waits behind it.
+        // The first event of the iteration is as large as the share, and that frame waits behind it.
         let flood = LinkEvent::Frames(link.0, vec![ping.clone(); CLIENT_FRAMES]);
-        let mut budget = TurnBudget::new(Some(Event::Link(flood)));
+        let mut budget = IterationBudget::new(Some(Event::Link(flood)));
         let taken = std::iter::from_fn(|| budget.next(&System, &engine, &mut links, &mut done)).count();
         let expected = if usage == LinkUse::Member { (2, false) } else { (1, true) };
         assert_eq!(
