@@ -52,7 +52,7 @@ pub struct DigestReport {
     /// to request the leader's state.
     pub wrong: bool,
     /// The digests that were computed since the previous report.
-    pub traces: Vec<Digest>,
+    pub digests: Vec<Digest>,
 }
 
 /// A log entry that stops a resource.

@@ -36,7 +36,7 @@ pub enum Frame {
     /// server sends this to its peers soon after the handshake.
     Kinds(Vec<(String, u16)>),
     /// A follower's digests, which the leader compares with its own.
-    Traces(DigestReport),
+    Digests(DigestReport),
     /// Tells the receiver that its state differs from that of most servers, and will be replaced by a
     /// snapshot. No supported version sends this frame.
     Replace,
@@ -100,7 +100,7 @@ impl Frame {
             Frame::Pong(token) => out.frame(PONG, group, token, &[]),
             Frame::Bootstrap(message) => out.frame(BOOTSTRAP, group, message, &[]),
             Frame::Kinds(kinds) => out.frame(KINDS, group, kinds, &[]),
-            Frame::Traces(report) => out.frame(DIGEST_REPORT, group, report, &[]),
+            Frame::Digests(report) => out.frame(DIGEST_REPORT, group, report, &[]),
             Frame::Replace => out.frame(REPLACE, group, &(), &[]),
             Frame::Token(token) => out.frame(TOKEN, group, token, &[]),
             Frame::Peer(message) => encode_peer(out, group, message),
@@ -135,7 +135,7 @@ impl Frame {
             PONG => raw.only(Frame::Pong),
             BOOTSTRAP => raw.only(Frame::Bootstrap),
             KINDS => raw.only(Frame::Kinds),
-            DIGEST_REPORT => raw.only(Frame::Traces),
+            DIGEST_REPORT => raw.only(Frame::Digests),
             REPLACE => raw.only(|()| Frame::Replace),
             TOKEN => raw.only(Frame::Token),
             PRE_VOTE..=CONFIGURE => decode_peer(raw).map(Frame::Peer),

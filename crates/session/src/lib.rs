@@ -33,7 +33,7 @@ pub use client::recovery::{
 pub use client::session::{EventSink, Session, SessionEnd, SessionState, Subscription, Task};
 pub use client::shared::{Clock, CoreSession, Due, SharedCore};
 pub use server::access::{Access, Action, Scope, Usage};
-pub use server::digests::Traced;
+pub use server::digests::Digests;
 pub use server::interventions::Intervention;
 pub use server::levels::{CLIENTS, EVENT_ROOM, KindLevel, LEADERSHIPS, Levels, TRANSACTIONS};
 pub use server::participants::{FAILING, Participants, Participation, ResourceParticipants, Since};

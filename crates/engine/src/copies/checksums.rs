@@ -50,7 +50,11 @@ impl Checksums {
         let Some((leader, request)) = self.waiting.take_if(is_due) else { return };
         let report = report(node, &request, since);
         let is_possible = request.index == node.table.applied().0 && self.running.is_none();
-        match node.machine.traced().filter(|_| is_possible).and_then(|traced| traced.checksums(request.first))
+        match node
+            .machine
+            .digests()
+            .filter(|_| is_possible)
+            .and_then(|digests| digests.checksums(request.first))
         {
             Some(work) => {
                 self.running = Some((leader, report, node.now));

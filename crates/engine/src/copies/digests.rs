@@ -47,9 +47,9 @@ impl OwnDigests {
         if node.table.levels().of(DIGESTS) == 0 {
             return;
         }
-        let (Some(raft), Some(traced)) = (&node.raft, node.machine.traced()) else { return };
-        let (made, more) = traced.take_traces(raft.cluster_time(node.now));
-        if traced.is_wrong() && !self.has_missed_panic {
+        let (Some(raft), Some(digests)) = (&node.raft, node.machine.digests()) else { return };
+        let (made, more) = digests.take_digests(raft.cluster_time(node.now));
+        if digests.is_wrong() && !self.has_missed_panic {
             self.has_missed_panic = true;
             node.notice(Notice::MissedPanic);
         }
@@ -95,7 +95,7 @@ impl OwnDigests {
         }
         if let Some(link) = link {
             let report = self.report(node.options.program, through, (term, link));
-            node.send(link, &Frame::Traces(report));
+            node.send(link, &Frame::Digests(report));
         }
     }
 
@@ -106,8 +106,8 @@ impl OwnDigests {
             self.sent_to = Some(to);
             self.unsent.clone_from(&self.own);
         }
-        let traces = core::mem::take(&mut self.unsent).into_iter().collect();
-        DigestReport { program, since: self.since, through, traces, ..DigestReport::default() }
+        let digests = core::mem::take(&mut self.unsent).into_iter().collect();
+        DigestReport { program, since: self.since, through, digests, ..DigestReport::default() }
     }
 }
 
@@ -117,9 +117,9 @@ fn link_to(node: &Node, server: ServerId) -> Option<LinkId> {
 }
 
 /// Drops the oldest digests until at most `KEPT` remain.
-pub(crate) fn bound(traces: &mut DigestMap) {
-    while traces.len() > KEPT {
-        traces.pop_first();
+pub(crate) fn bound(digests: &mut DigestMap) {
+    while digests.len() > KEPT {
+        digests.pop_first();
     }
 }
 
@@ -136,7 +136,7 @@ mod tests {
         digests.note(vec![(DigestKey { index: Index(5), resource: ResourceId(2), part: Part::State }, 1)]);
         let mut told = |term, link| {
             let to = (Term(term), LinkId(link));
-            digests.report(7, Index(5), to).traces.len()
+            digests.report(7, Index(5), to).digests.len()
         };
         assert_eq!([told(1, 1), told(1, 1), told(2, 1), told(2, 2), told(2, 2)], [1, 0, 1, 1, 0]);
     }

@@ -105,7 +105,7 @@ impl Engine {
             }
             (&LinkStage::Peer(peer), Frame::Kinds(kinds)) => doubters::hear(node, peer.server, &kinds),
             (LinkStage::Forming(_), Frame::Kinds(kinds)) if accepted => fitness::on_kinds(node, id, kinds),
-            (LinkStage::Peer(peer), Frame::Traces(report)) if accepted => {
+            (LinkStage::Peer(peer), Frame::Digests(report)) if accepted => {
                 if let Some(leader) = &mut self.leader {
                     leader.on_digest_report(id, peer.server, report);
                     self.digests.next.get_or_insert(node.now + DIGEST_INTERVAL);

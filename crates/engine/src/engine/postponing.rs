@@ -106,7 +106,7 @@ pub(super) fn waits_for_state(node: &Node, id: LinkId, bytes: &Bytes) -> bool {
         stage => matches!(stage, Some(LinkStage::Client(_))),
     };
     match Frame::decode(bytes) {
-        Ok(Frame::Request(ClientRequest::Backup(_)) | Frame::Traces(_)) => true,
+        Ok(Frame::Request(ClientRequest::Backup(_)) | Frame::Digests(_)) => true,
         Ok(Frame::Request(ClientRequest::Manage(_))) => node.lacks_rules(),
         // Only `Join` needs the state. The `Kinds` frame that a joining server sends first is handled
         // immediately, so the two stay in order.

@@ -42,7 +42,7 @@ struct FollowerDigests {
     link: LinkId,
     program: u64,
     since: Index,
-    traces: DigestMap,
+    digests: DigestMap,
     /// The hashes that haven't been compared with the leader's yet.
     new: BTreeSet<DigestKey>,
     /// The hashes that differ from the leader's, and that the leader hasn't acted on yet.
@@ -101,14 +101,14 @@ impl DivergenceDetector {
     /// Discards the follower's earlier hashes if it now has a different executable or restored its state from
     /// another snapshot. Also discards them if it reconnected, because it then resends them all.
     pub(crate) fn hear(&mut self, from: ServerId, link: LinkId, report: DigestReport) {
-        let DigestReport { program, since, traces, .. } = report;
+        let DigestReport { program, since, digests, .. } = report;
         let follower = self.others.entry(from).or_default();
         if (follower.link, follower.program, follower.since) != (link, program, since) {
             *follower = FollowerDigests { link, program, since, ..FollowerDigests::default() };
         }
-        follower.new.extend(traces.iter().map(|(key, _)| *key));
-        follower.traces.extend(traces);
-        bound(&mut follower.traces);
+        follower.new.extend(digests.iter().map(|(key, _)| *key));
+        follower.digests.extend(digests);
+        bound(&mut follower.digests);
     }
 
     /// Compares the followers' new hashes with the leader's, and returns the divergences that are new or that
@@ -125,8 +125,8 @@ impl DivergenceDetector {
         let mut differing = BTreeMap::<ResourceId, BTreeSet<DigestKey>>::new();
         for follower in self.others.values_mut().filter(|follower| follower.program == view.program) {
             follower.compare(view.hashes, view.applied);
-            let FollowerDigests { traces, differ, .. } = follower;
-            differ.retain(|key| view.hashes.contains_key(key) && traces.contains_key(key) && matters(key));
+            let FollowerDigests { digests, differ, .. } = follower;
+            differ.retain(|key| view.hashes.contains_key(key) && digests.contains_key(key) && matters(key));
             for key in differ.iter() {
                 differing.entry(key.resource).or_default().insert(*key);
             }
@@ -168,10 +168,10 @@ impl DivergenceDetector {
     fn split(&self, view: &LeaderView<'_>, key: &DigestKey) -> Split {
         let followers = self.others.iter().filter(|(_, follower)| follower.program == view.program);
         let all = followers
-            .map(|(server, follower)| (*server, &follower.traces))
+            .map(|(server, follower)| (*server, &follower.digests))
             .chain([(view.server, view.hashes)]);
         let hashes =
-            BTreeMap::from_iter(all.filter_map(|(server, traces)| Some((server, *traces.get(key)?))));
+            BTreeMap::from_iter(all.filter_map(|(server, digests)| Some((server, *digests.get(key)?))));
         Split::of(&hashes, view.server, &|side| view.is_majority(side, 0))
     }
 
@@ -208,10 +208,10 @@ impl DivergenceDetector {
     pub(crate) fn is_inherited(&self, hashes: &DigestMap, key: &DigestKey) -> bool {
         let is_state = |earlier: &DigestKey| earlier.resource == key.resource && earlier.part == Part::State;
         let differs = |follower: &&FollowerDigests| {
-            follower.traces.get(key).is_some_and(|hash| hashes.get(key) != Some(hash))
+            follower.digests.get(key).is_some_and(|hash| hashes.get(key) != Some(hash))
         };
         self.others.values().filter(differs).any(|follower| {
-            let mut earlier = follower.traces.range(..key);
+            let mut earlier = follower.digests.range(..key);
             !earlier.any(|(earlier, hash)| is_state(earlier) && hashes.get(earlier) == Some(hash))
         })
     }
@@ -224,8 +224,8 @@ impl DivergenceDetector {
 
 impl FollowerDigests {
     fn compare(&mut self, own: &DigestMap, applied: Index) {
-        let FollowerDigests { traces, new, differ, .. } = self;
-        new.retain(|key| match (own.get(key), traces.get(key)) {
+        let FollowerDigests { digests, new, differ, .. } = self;
+        new.retain(|key| match (own.get(key), digests.get(key)) {
             (Some(ours), Some(theirs)) => {
                 if ours != theirs {
                     differ.insert(*key);
@@ -255,8 +255,8 @@ mod tests {
     }
 
     fn report(through: u64, hash: u32) -> DigestReport {
-        let traces = vec![(key(5), 1), (key(6), hash)];
-        DigestReport { program: PROGRAM, through: Index(through), traces, ..DigestReport::default() }
+        let digests = vec![(key(5), 1), (key(6), hash)];
+        DigestReport { program: PROGRAM, through: Index(through), digests, ..DigestReport::default() }
     }
 
     /// Servers 2 and 3 send these hashes, if any.
@@ -305,7 +305,7 @@ mod tests {
     #[test]
     fn m6_a_voter_that_is_silent_or_runs_another_program_is_on_no_side() {
         for third in
-            [DigestReport { traces: vec![], ..report(6, 9) }, DigestReport { program: 8, ..report(6, 9) }]
+            [DigestReport { digests: vec![], ..report(6, 9) }, DigestReport { program: 8, ..report(6, 9) }]
         {
             let mut detector = hear([Some(8), None]);
             detector.hear(VOTERS[2], LinkId(3), third);
@@ -337,8 +337,8 @@ mod tests {
         let effects = |index| DigestKey { part: Part::Effects, ..key(index) };
         let own = [(key(5), 1), (effects(6), 1), (effects(7), 1), (effects(8), 1)].into();
         let mut detector = DivergenceDetector::default();
-        let mut hear = |traces| {
-            detector.hear(VOTERS[1], LinkId(2), DigestReport { program: 8, traces, ..report(8, 0) });
+        let mut hear = |digests| {
+            detector.hear(VOTERS[1], LinkId(2), DigestReport { program: 8, digests, ..report(8, 0) });
             detector.compare_releases(&own, PROGRAM, Index(8))
         };
         assert_eq!(hear(vec![(key(5), 9), (effects(6), 1)]), [], "a state may have a new field");
@@ -350,7 +350,7 @@ mod tests {
     fn m10_copies_that_were_equal_have_not_inherited_their_difference() {
         let mut detector = hear([Some(8), Some(9)]);
         assert!(!detector.is_inherited(&own(), &key(6)));
-        let restarted = DigestReport { since: Index(5), traces: vec![(key(6), 9)], ..report(6, 0) };
+        let restarted = DigestReport { since: Index(5), digests: vec![(key(6), 9)], ..report(6, 0) };
         detector.hear(VOTERS[2], LinkId(4), restarted);
         assert!(detector.is_inherited(&own(), &key(6)));
     }

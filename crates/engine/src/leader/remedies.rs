@@ -46,7 +46,7 @@ impl Leader {
         let applied = node.table.number_of(applied);
         for (follower, key) in self.divergence.compare_releases(&digests.own, node.options.program, applied) {
             let path =
-                node.machine.traced().and_then(|traced| traced.path_of(key.resource)).unwrap_or_default();
+                node.machine.digests().and_then(|digests| digests.path_of(key.resource)).unwrap_or_default();
             node.notice(Notice::ReleasesDiffer { path, index: key.index, follower });
         }
     }
@@ -58,12 +58,12 @@ impl Leader {
             // Without a hash of its own executable, this server can't tell which followers run the same one.
             return Vec::new();
         }
-        let (Some(raft), Some(traced)) = (&node.raft, node.machine.traced()) else { return Vec::new() };
+        let (Some(raft), Some(digests)) = (&node.raft, node.machine.digests()) else { return Vec::new() };
         let voters: Vec<ServerId> = raft.configuration().voters().collect();
         let applied = node.table.number_of(raft.applied_index());
         let view =
             LeaderView { server: raft.server(), program, applied, hashes: &digests.own, voters: &voters };
-        self.divergence.judge(node.now, &view, &|key| traced.has_run_since(key.resource, key.index))
+        self.divergence.judge(node.now, &view, &|key| digests.has_run_since(key.resource, key.index))
     }
 
     /// Reports a divergence, and proposes to stop the resource if necessary. No server's copy is overwritten.
@@ -83,7 +83,8 @@ impl Leader {
             node.stats.stopped_for_differences += 1;
         }
         if stopped || is_new {
-            let path = node.machine.traced().and_then(|traced| traced.path_of(resource)).unwrap_or_default();
+            let path =
+                node.machine.digests().and_then(|digests| digests.path_of(resource)).unwrap_or_default();
             node.differences.record(node.now, &path, &split);
             node.notice(Notice::Differs { path, index, split, stopped, is_upgrade });
         }
@@ -94,14 +95,15 @@ impl Leader {
         if !may_log_stops(node) {
             return Ok(());
         }
-        let stops = node.machine.traced().map(|traced| traced.unlogged_stops()).unwrap_or_default();
+        let stops = node.machine.digests().map(|digests| digests.unlogged_stops()).unwrap_or_default();
         for stop in stops {
             let resource = stop.resource;
             let since = stop.since;
             if self.housekeeping.stops.contains(&(resource, since)) {
                 continue;
             }
-            let path = node.machine.traced().and_then(|traced| traced.path_of(resource)).unwrap_or_default();
+            let path =
+                node.machine.digests().and_then(|digests| digests.path_of(resource)).unwrap_or_default();
             let reason = stop.reason.clone();
             self.propose_in_term(node, &SessionEntry::Stop(Stop { decided_in: self.term, ..stop }))?;
             self.housekeeping.stops.insert((resource, since));

@@ -373,7 +373,7 @@ impl Snapshots {
 
 /// Returns the log index of the last entry that made a resource panic, or zero if there is none.
 fn last_panic(node: &mut Node) -> Index {
-    let number = node.machine.traced().map(|traced| traced.last_panic()).unwrap_or_default();
+    let number = node.machine.digests().map(|digests| digests.last_panic()).unwrap_or_default();
     node.table.index_of(number)
 }
 

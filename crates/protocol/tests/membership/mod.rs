@@ -101,12 +101,12 @@ pub(crate) fn frames(configuration: &Configuration) -> Vec<(&'static str, Frame)
         through: Index(22),
         waits: true,
         wrong: false,
-        traces: vec![(key(Part::Effects), 7), (key(Part::State), 300)],
+        digests: vec![(key(Part::Effects), 7), (key(Part::State), 300)],
     };
     let mut frames = vec![
         ("kinds", Frame::Kinds(vec![("map".into(), 40), ("lock".into(), 7)])),
         ("configure", Frame::Peer(PeerMessage::Configure(configure))),
-        ("traces", Frame::Traces(report)),
+        ("digests", Frame::Digests(report)),
         ("replace", Frame::Replace),
     ];
     for kind in [MemberKind::Voter, MemberKind::Learner, MemberKind::Reserve, MemberKind::Leaving] {

@@ -11,13 +11,13 @@ use crate::server::state_machine::Context;
 ///
 /// Custom resources run application code, so a bug can make their copies differ between servers. In the names
 /// of this trait and its methods, a *trace* is a [`Digest`].
-pub trait Traced {
+pub trait Digests {
     /// Removes and returns the digests that were computed since the previous call.
     ///
     /// The state machine may also use this call to free memory that it keeps for resources that are idle at
     /// `time`. The second value is `true` if enough of that memory remains that the server should call this
     /// method again, even if no new log entry arrives.
-    fn take_traces(&mut self, time: ClusterTime) -> (Vec<Digest>, bool);
+    fn take_digests(&mut self, time: ClusterTime) -> (Vec<Digest>, bool);
 
     /// Returns the path of a resource, or `None` if the resource doesn't exist.
     fn path_of(&self, resource: ResourceId) -> Option<String>;

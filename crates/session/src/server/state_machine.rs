@@ -18,7 +18,7 @@ use rand::rngs::Xoshiro256PlusPlus;
 use thiserror::Error;
 
 use crate::server::access::Access;
-use crate::server::digests::Traced;
+use crate::server::digests::Digests;
 use crate::server::interventions::Intervention;
 use crate::server::levels::{EVENT_ROOM, KindLevel, Levels};
 use crate::server::participants::ResourceParticipants;
@@ -243,7 +243,7 @@ pub trait StateMachine: Send {
 
     /// Returns the part of the state machine that servers compare in order to detect divergence. The default
     /// implementation returns `None`, which means that there is nothing to compare.
-    fn traced(&mut self) -> Option<&mut dyn Traced> {
+    fn digests(&mut self) -> Option<&mut dyn Digests> {
         None
     }
 

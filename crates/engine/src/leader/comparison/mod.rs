@@ -143,7 +143,7 @@ impl Leader {
         let is_majority = |servers: &[ServerId]| raft.is_majority(|server| servers.contains(&server));
         let next = pass.verdict.add_round(&reports, own, &is_majority);
         for (resource, split) in pass.verdict.take_findings() {
-            let path = node.machine.traced().and_then(|traced| traced.path_of(resource));
+            let path = node.machine.digests().and_then(|digests| digests.path_of(resource));
             let path = path.unwrap_or_else(|| format!("resource {}, which the leader lacks", resource.0));
             if node.differences.record(node.now, &path, &split) {
                 node.notice(Notice::CopyDiffers { path, split });

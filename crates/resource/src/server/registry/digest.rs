@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use atomix_protocol::comparison::Page;
 use atomix_protocol::digest::{DIGESTS, Digest, DigestKey, Part, Stop};
 use atomix_protocol::{ClusterTime, Index, ResourceId, Term};
-use atomix_session::{Context as EntryContext, Traced};
+use atomix_session::{Context as EntryContext, Digests};
 use imbl::{OrdMap, OrdSet};
 
 use super::machine::Machine;
@@ -38,7 +38,7 @@ pub(crate) struct Digester {
     large: OrdSet<ResourceId>,
     /// The log index at which each resource was last resumed.
     resumed: OrdMap<ResourceId, Index>,
-    /// See [`Traced::is_wrong`].
+    /// See [`Digests::is_wrong`].
     is_wrong: bool,
 }
 
@@ -105,8 +105,8 @@ impl Digester {
     }
 }
 
-impl Traced for Registry {
-    fn take_traces(&mut self, time: ClusterTime) -> (Vec<Digest>, bool) {
+impl Digests for Registry {
+    fn take_digests(&mut self, time: ClusterTime) -> (Vec<Digest>, bool) {
         let State { digester, resources, journals, .. } = &mut self.state;
         // The server calls this method even when no log entries arrive, so use it to drop idle journals.
         let has_journals = journals.drop_idle(time);
@@ -245,7 +245,7 @@ mod tests {
         let mut registry = Registry::new();
         hashed(&mut registry.state.digester, 100_000, 1..3);
         assert!(registry.state.digester.size(ResourceId(1)) > 0);
-        let (_, has_more) = registry.take_traces(ClusterTime::ZERO);
+        let (_, has_more) = registry.take_digests(ClusterTime::ZERO);
         assert_eq!((has_more, registry.state.digester.size(ResourceId(1))), (false, 0));
     }
 

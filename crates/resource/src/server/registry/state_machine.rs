@@ -13,8 +13,8 @@ use atomix_protocol::overview::ListParticipants;
 use atomix_protocol::question::List;
 use atomix_protocol::{ClusterTime, Index, InstanceId, SessionId, codec};
 use atomix_session::{
-    Access, Context as EntryContext, KindLevel, QueryContext as EntryQueryContext, ResourceParticipants,
-    RestoreError, Sizes, Slice, SnapshotSource, StandIn, StateMachine, TimerId, Traced,
+    Access, Context as EntryContext, Digests, KindLevel, QueryContext as EntryQueryContext,
+    ResourceParticipants, RestoreError, Sizes, Slice, SnapshotSource, StandIn, StateMachine, TimerId,
 };
 use bytes::Bytes;
 
@@ -304,7 +304,7 @@ impl StateMachine for Registry {
         Some(self)
     }
 
-    fn traced(&mut self) -> Option<&mut dyn Traced> {
+    fn digests(&mut self) -> Option<&mut dyn Digests> {
         Some(self)
     }
 

@@ -117,10 +117,10 @@ impl Table {
                 }
             }
             SessionEntry::Stop(stop) => {
-                if let Some(traced) = machine.traced()
+                if let Some(digests) = machine.digests()
                     && stop.decided_in == term
                 {
-                    traced.stop(&self.context(None, Sequence::ZERO), &stop);
+                    digests.stop(&self.context(None, Sequence::ZERO), &stop);
                 }
             }
         }

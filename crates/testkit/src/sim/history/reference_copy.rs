@@ -17,7 +17,7 @@ use atomix_protocol::session::SessionEntry;
 use atomix_protocol::{Entry, Index, InstanceId, ResourceId, SessionId, codec};
 use atomix_resource::Registry;
 use atomix_session::table::{Effect, Limits, Table};
-use atomix_session::{Levels, QueryContext, StateMachine, Traced};
+use atomix_session::{Digests, Levels, QueryContext, StateMachine};
 use bytes::Bytes;
 
 use crate::sim::devices::network::Node;
@@ -97,7 +97,7 @@ impl Reference {
         }
         let (_, time) = self.table.applied();
         // The reference copy has no other server to compare with.
-        let _ = self.registry.take_traces(time);
+        let _ = self.registry.take_digests(time);
         self.past.insert(index, (self.table.clone(), self.registry.clone()));
         done
     }
