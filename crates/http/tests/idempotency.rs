@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use atomix::resource::receipts::{Finding, Keyable, KeyedRequest};
+use atomix::resource::idempotency::{Finding, Keyable, KeyedRequest};
 use atomix::{DistributedMap, DistributedValue, Fencing, Right, new_token};
 use futures_util::future::join_all;
 use serde_json::{Value, json};
@@ -67,7 +67,7 @@ async fn a_repeat_at_another_gateway_gets_the_first_answer() {
     assert_eq!(twice(&fenced, "fenced-entry", "PUT", entry, 4).await.1["code"], "fenced");
     assert_eq!(twice(&fenced, "fenced-number", "POST", ADD, 4).await.1["code"], "fenced");
 
-    // The receipt outlasts its resource.
+    // The record outlasts its resource.
     let keyed = both[1].with(KEY, "deleted");
     assert_eq!(keyed.post(ADD, 1).await.ok(), 7);
     world.atomix.delete("/n").await.unwrap();
@@ -125,9 +125,9 @@ async fn a_fenced_write_is_replayed_after_its_lock_has_moved_on() {
     assert_eq!(fenced.with(KEY, "new").post(ADD, 1).await.problem(), (409, "fenced"));
 }
 
-/// Otherwise a few large writes would use up the room for receipts.
+/// Otherwise a few large writes would use up the room for records.
 #[tokio::test]
-async fn a_receipt_keeps_no_replaced_value() {
+async fn a_record_keeps_no_replaced_value() {
     let World { atomix, cluster: _cluster, .. } = World::new(1).await;
     let map: DistributedMap<u8, u8> = atomix.get("/m").await.unwrap();
     let value: DistributedValue<u8> = atomix.get("/v").await.unwrap();

@@ -127,9 +127,9 @@ features! {
     /// Servers store a list of the most recent Raft leaderships.
     Leaderships: "(leaderships)", V0_1_1, Sessions;
     /// Commands can have an idempotency key.
-    Receipts: "(receipts)", V0_1_2, Registry;
+    IdempotencyKeys: "(receipts)", V0_1_2, Registry;
     /// Each client gets a share of the space for idempotency records.
-    ReceiptShares: "(0.1.3 receipt shares)", V0_1_3, Registry;
+    IdempotencyShares: "(0.1.3 receipt shares)", V0_1_3, Registry;
     /// Task queues slow down failing workers, and keep explicitly configured settings. A transaction that
     /// completes a task can reuse that task's deduplication key and its share of the queue's capacity.
     TaskQueues: "(0.1.3 task queues)", V0_1_3, Registry;

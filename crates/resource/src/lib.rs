@@ -160,11 +160,11 @@ pub mod encoding;
 mod error;
 pub mod fencing;
 pub mod grant;
+#[doc(hidden)]
+pub mod idempotency;
 mod legacy;
 pub mod permissions;
 pub mod prelude;
-#[doc(hidden)]
-pub mod receipts;
 #[doc(hidden)]
 pub mod reservations;
 pub mod revocation;

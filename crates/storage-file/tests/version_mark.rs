@@ -39,7 +39,7 @@ fn install_snapshot(storage: &mut dyn Storage) -> Result<(), StorageError> {
 
 fn unmarked() -> Image {
     let snapshot = Step::Publish(id(term(1), index(2)));
-    let steps = [identify(), append(entries(1, 1..=2, 20)), raise(Feature::Receipts, 3), snapshot];
+    let steps = [identify(), append(entries(1, 1..=2, 20)), raise(Feature::IdempotencyKeys, 3), snapshot];
     let image = after(Image::default(), &steps).image();
     assert!(!is_refused(&image), "a rollback needs this directory");
     image

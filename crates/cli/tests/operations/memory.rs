@@ -3,7 +3,7 @@
 use std::fmt::Display;
 use std::time::Duration;
 
-use atomix::resource::receipts::{Keyable, KeyedRequest};
+use atomix::resource::idempotency::{Keyable, KeyedRequest};
 use atomix::{Atomix, QueueSettings, Transaction};
 use atomix_cli::cluster::{Cluster, free_addresses};
 

@@ -14,7 +14,7 @@ use std::time::Duration;
 use atomix::doctor::Doctor;
 use atomix::guests::{Guest, OnDemand, Pool, PoolError};
 use atomix::overview::Introduction;
-use atomix::resource::receipts::{Keyable, KeyedRequest};
+use atomix::resource::idempotency::{Keyable, KeyedRequest};
 use atomix::{AtomixBuilder, Error, Transport, cluster_status_over};
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;

@@ -11,7 +11,7 @@
 
 use std::sync::Arc;
 
-use atomix::resource::receipts::{Finding, KEPT_FOR, KeyedRequest, MOST_BYTES, NOTE_BYTES};
+use atomix::resource::idempotency::{Finding, KEPT_FOR, KeyedRequest, MOST_BYTES, NOTE_BYTES};
 use axum::body::{Body, to_bytes};
 use axum::extract::{FromRequestParts, Request, State};
 use axum::http::header::{CONTENT_TYPE, IF_MATCH, IF_NONE_MATCH};

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use atomix_resource::encoding::{EncodingError, decode_value};
-use atomix_resource::receipts::{Keyable, KeyedRequest};
+use atomix_resource::idempotency::{Keyable, KeyedRequest};
 use atomix_resource::stream::StreamEnd;
 use atomix_resource::{
     Bytes, Consistency, Effect, Handle, HasEffect, ResourceError, ResourceHandle, Resubscribing, Session,

@@ -14,8 +14,8 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 
 use super::instance::OpenInstance;
+use crate::client::idempotency::Attempt;
 use crate::client::own_writes::OwnWrite;
-use crate::client::receipts::Attempt;
 use crate::encoding::EncodingError;
 use crate::error::ResourceError;
 use crate::wire::fencing as wire;

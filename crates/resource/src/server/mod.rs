@@ -5,7 +5,7 @@
 
 pub(crate) mod delegation;
 pub(crate) mod fencing;
-pub(crate) mod receipts;
+pub(crate) mod idempotency;
 pub(crate) mod registry;
 pub(crate) mod revocation;
 pub(crate) mod transaction;

@@ -63,7 +63,7 @@ pub struct Hooks<R: Resource> {
     /// gateways need only part of the response.
     ///
     /// The result is replicated, so you must never change it after a release.
-    pub reply_for_receipt: fn(u16, &[u8]) -> Option<Bytes>,
+    pub reply_for_record: fn(u16, &[u8]) -> Option<Bytes>,
     /// Returns whether the command that was just applied was the first write to the resource. The hook
     /// receives the command's operation number.
     ///
@@ -128,7 +128,7 @@ impl<R: Resource> Hooks<R> {
                 KeysWritten::Unknown
             }
         },
-        reply_for_receipt: |_, _| None,
+        reply_for_record: |_, _| None,
         has_written: None,
         judge_token: |_, _| None,
         request_of_token: |_, _| None,

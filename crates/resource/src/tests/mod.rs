@@ -2,9 +2,9 @@
 
 mod decoding;
 mod handles;
+mod idempotency;
 mod opening;
 mod permissions;
-mod receipts;
 mod rights;
 mod session_end;
 mod snapshots;

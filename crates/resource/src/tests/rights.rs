@@ -10,8 +10,8 @@ use super::*;
 use crate::Right::{Manage, Own, Read, Write};
 use crate::permissions::{PATH, Permissions, Rule};
 use crate::wire::delegation::{self, Ask, Command, Key, Name, Origin, Poll, Terms};
+use crate::wire::idempotency::Keyed;
 use crate::wire::permissions::Add;
-use crate::wire::receipts::Keyed;
 use crate::wire::transaction::support::SupportQuery;
 use crate::wire::transaction::{Commit, Condition, Effect, EncodedOperation, Expectation, Reading};
 

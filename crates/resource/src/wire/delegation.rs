@@ -9,8 +9,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::state::operation::Operation;
+use crate::wire::idempotency::{Hash, hash};
 use crate::wire::path::is_valid_path;
-use crate::wire::receipts::{Hash, hash};
 
 /// The sequence number that a resource sees whenever a delegated session requests a lock, permit or other
 /// grant. It is the same for every such request.

@@ -5,10 +5,10 @@
 pub(crate) mod delegation;
 pub(crate) mod fencing;
 pub(crate) mod grant;
+pub(crate) mod idempotency;
 pub(crate) mod marks;
 pub(crate) mod path;
 pub mod permissions;
-pub(crate) mod receipts;
 pub(crate) mod request;
 pub(crate) mod reservations;
 pub(crate) mod revocation;

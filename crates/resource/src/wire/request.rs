@@ -92,7 +92,7 @@ impl Request {
                 Some(Feature::Unwritten) => Request::AnnounceRemovals(open),
                 Some(Feature::Revocations) => Request::Order(open),
                 Some(Feature::Transactions) => Request::Commit(open),
-                Some(Feature::Receipts) => Request::Keyed(open),
+                Some(Feature::IdempotencyKeys) => Request::Keyed(open),
                 _ => Request::Open { is_marked: marks::is_marked_opening(bytes, &open), open },
             },
             Ok(Envelope::Delete(delete)) => Request::Delete(delete),

@@ -24,9 +24,9 @@ fn raise(feature: Feature, index: u64) -> Entry {
 #[test]
 fn m13_only_the_entry_or_a_snapshot_with_the_mark_raises_the_version() {
     for (feature, head, expected) in [
-        (Feature::Receipts, b"\x08sessions\x02\x00", 1),
+        (Feature::IdempotencyKeys, b"\x08sessions\x02\x00", 1),
         (Feature::Mark, b"\x08sessions\x02\x00", 2),
-        (Feature::Receipts, mark::SNAPSHOT_HEAD, 2),
+        (Feature::IdempotencyKeys, mark::SNAPSHOT_HEAD, 2),
     ] {
         let device = Device::default();
         let (mut storage, ..) = start(&device);

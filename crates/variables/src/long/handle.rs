@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use atomix_resource::fencing::Fencing;
-use atomix_resource::receipts::{Keyable, KeyedRequest};
+use atomix_resource::idempotency::{Keyable, KeyedRequest};
 use atomix_resource::{
     CallError, Consistency, Handle, ResourceError, ResourceHandle, Session, Sharing, ValueWatch, WatchEvent,
     open,

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use atomix_resource::fencing::{Fences, Guarded};
 use atomix_resource::footprint::{Keys, KeysRead, KeysWritten, Precondition};
+use atomix_resource::idempotency::changed_reply;
 use atomix_resource::parts::{Deadlines, Watchers};
-use atomix_resource::receipts::changed_reply;
 use atomix_resource::reservations::{Reservable, Turn, Turns};
 use atomix_resource::{
     Answer, Apply, BadConfiguration, Bytes, Caller, CommandContext, Context, Deletion, Hooks, Measure,
@@ -43,7 +43,7 @@ impl Resource for Value {
         size_change: Self::size_change,
         keys_read: Self::keys_read,
         keys_written: Self::keys_written,
-        reply_for_receipt: Self::reply_for_receipt,
+        reply_for_record: Self::reply_for_record,
         has_written: Some(Self::has_written),
         ..Hooks::NONE
     };
@@ -125,7 +125,7 @@ impl Value {
         KeysWritten::of_key(Bytes::new(), value.is_some(), condition)
     }
 
-    fn reply_for_receipt(command: u16, reply: &[u8]) -> Option<Bytes> {
+    fn reply_for_record(command: u16, reply: &[u8]) -> Option<Bytes> {
         let without_value = |written: Written| Written {
             before: written.before.map(|held| Held { value: Bytes::new(), ..held }),
             ..written

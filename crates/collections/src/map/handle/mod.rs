@@ -39,7 +39,7 @@ use std::sync::Arc;
 
 pub use atomix_resource::Versioned;
 use atomix_resource::fencing::FencingToken;
-use atomix_resource::receipts::{Keyable, KeyedRequest};
+use atomix_resource::idempotency::{Keyable, KeyedRequest};
 use atomix_resource::reservations::Updates;
 use atomix_resource::{
     Consistency, Effect, Handle, Lifetime, PerSession, ResourceError, Session, Sharing, limits, open,

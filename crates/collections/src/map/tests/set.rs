@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use atomix_coordination::DistributedLock;
 use atomix_resource::fencing::Fencing as _;
-use atomix_resource::receipts::{Finding, Keyable, KeyedRequest};
+use atomix_resource::idempotency::{Finding, Keyable, KeyedRequest};
 use atomix_resource::{Registry, Ttl};
 use atomix_testkit::loopback::{Loopback, ready};
 

@@ -21,7 +21,7 @@ use std::time::Duration;
 use atomix_resource::encoding::{Any, EncodingError, decode_value};
 use atomix_resource::fencing::Fencing;
 use atomix_resource::grant::{Denied, Refusal, Requests, Wait};
-use atomix_resource::receipts::{Keyable, KeyedRequest};
+use atomix_resource::idempotency::{Keyable, KeyedRequest};
 use atomix_resource::{
     Consistency, Effect, Handle, LocalTime, ResourceError, ResourceHandle, Session, Sharing, Transaction,
     open,

@@ -3,7 +3,7 @@
 mod schema;
 
 use atomix::resource::encoding::Any;
-use atomix::resource::receipts::{Finding, KeyedRequest};
+use atomix::resource::idempotency::{Finding, KeyedRequest};
 use atomix::{Transaction, TransactionError};
 use axum::Extension;
 use axum::response::{IntoResponse, Response};

@@ -28,7 +28,7 @@ use super::call::Call;
 use super::instance::{CheckFuture, InstanceRef, OpenInstance};
 use super::opening::{KIND_SUPPORT_TIMEOUT, Opening};
 use crate::client::fencing::{Fencing, is_foreign};
-use crate::client::receipts::{Keyable, KeyedRequest};
+use crate::client::idempotency::{Keyable, KeyedRequest};
 use crate::encoding::Encoder;
 use crate::error::ResourceError;
 use crate::state::fencing::{Fenceable, Fenced};

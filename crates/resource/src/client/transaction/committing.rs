@@ -11,7 +11,7 @@ use super::targets::Request;
 use crate::client::call::own_reply;
 use crate::client::fencing::{FOREIGN_GUARD, is_foreign};
 use crate::client::handle::delivered;
-use crate::client::receipts::Attempt;
+use crate::client::idempotency::Attempt;
 use crate::error::ResourceError;
 use crate::wire::transaction::{
     Cause, Commit, Condition, Effect, EncodedOperation, Expectation, Failure, Reading, entry_in,

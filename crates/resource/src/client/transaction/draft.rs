@@ -83,7 +83,7 @@ pub(super) struct Draft {
     /// Keyed by path, because several handles can refer to the same resource.
     pub(super) changes: BTreeMap<Arc<str>, Changes>,
     /// The request that provides the idempotency key for the commit.
-    pub(super) keyed: Option<crate::client::receipts::KeyedRequest>,
+    pub(super) keyed: Option<crate::client::idempotency::KeyedRequest>,
     /// The number of the most recently added part.
     pub(super) parts: usize,
     /// The approximate size of the encoded commit in bytes.

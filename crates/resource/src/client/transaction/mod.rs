@@ -44,10 +44,10 @@ impl Transaction {
         Self::default()
     }
 
-    /// Attaches an idempotency key to the commit, as [`Keyable`](crate::receipts::Keyable) does for a single
+    /// Attaches an idempotency key to the commit, as [`Keyable`](crate::idempotency::Keyable) does for a single
     /// command.
     #[doc(hidden)]
-    pub fn set_key(&self, request: &crate::client::receipts::KeyedRequest) {
+    pub fn set_key(&self, request: &crate::client::idempotency::KeyedRequest) {
         self.draft.lock().keyed = Some(request.clone());
     }
 

@@ -9,9 +9,9 @@ use atomix_session::{CallKind, Completion, NotDone, RecoveringSession, Session, 
 use bytes::Bytes;
 
 use crate::client::handle::refusal;
+use crate::client::idempotency::Attempt;
 use crate::client::instance::{InstanceRef, OpenInstance};
 use crate::client::own_writes::ResourceInSession;
-use crate::client::receipts::Attempt;
 use crate::error::ResourceError;
 use crate::state::footprint::KeysWritten;
 use crate::state::hooks::KeysReadBy;

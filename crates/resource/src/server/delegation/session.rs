@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::state::delegation::Absence;
 use crate::wire::delegation::{Call, Name, Origin, wake_address};
-use crate::wire::receipts::{Hash, hash};
+use crate::wire::idempotency::{Hash, hash};
 
 /// The maximum time for which a request is kept when no gateway is polling for it, whether it is still queued
 /// or was already granted. If a gateway crashes, other clients may be blocked for this long.

@@ -8,7 +8,7 @@ use super::machine::Kind;
 use super::state::Slot;
 use crate::encoding::first_difference;
 use crate::wire::fencing as wire;
-use crate::wire::receipts::Keyed;
+use crate::wire::idempotency::Keyed;
 use crate::wire::request::Request;
 
 impl Kind {

@@ -132,14 +132,14 @@ impl Registry {
         Some((resource, growth, change))
     }
 
-    /// Predicts the net effect of an encoded [`Commit`] on the size of the state. `receipt` is the size of
+    /// Predicts the net effect of an encoded [`Commit`] on the size of the state. `record` is the size of
     /// the transaction's idempotency record, or zero if it adds none.
     pub(crate) fn growth_by_transaction(
         &self,
         measure: Measure,
         session: SessionId,
         encoded: &[u8],
-        receipt: usize,
+        record: usize,
     ) -> Growth {
         let Some(mut commit) = Commit::decode(encoded) else { return Growth::Stores };
         let actors = self.redirect_completions(session, &mut commit);
@@ -150,7 +150,7 @@ impl Registry {
             _ => 3,
         };
         let mut greatest = None;
-        let mut balance = Balance { added: receipt, ..Balance::default() };
+        let mut balance = Balance { added: record, ..Balance::default() };
         for (position, effect) in commit.effects.iter().enumerate() {
             let session = actors.of(position);
             let predicted = self.predict(measure, session, effect.call.operation, effect.call.body.clone());

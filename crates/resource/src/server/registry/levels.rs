@@ -11,7 +11,7 @@ use bytes::Bytes;
 use super::Registry;
 use super::machine::Kind;
 use crate::wire::fencing::innermost;
-use crate::wire::receipts::Keyed;
+use crate::wire::idempotency::Keyed;
 use crate::wire::request::{Query, Request};
 use crate::wire::transaction::{Commit, EncodedOperation};
 

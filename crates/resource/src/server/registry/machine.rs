@@ -294,7 +294,7 @@ pub(crate) struct Kind {
     pub(crate) completed_request: fn(u16, &Bytes) -> Option<Sequence>,
     pub(crate) keys_read: KeysReadBy,
     pub(crate) keys_written: fn(u16, &Bytes) -> KeysWritten,
-    pub(crate) reply_for_receipt: fn(u16, &[u8]) -> Option<Bytes>,
+    pub(crate) reply_for_record: fn(u16, &[u8]) -> Option<Bytes>,
     pub(crate) create: fn(&Bytes) -> Result<AnyMachine, BadConfiguration>,
     pub(crate) restore: fn(u16, &Bytes) -> Result<AnyMachine, RestoreError>,
     /// Like `restore`, but decodes the state while reading it from a stream of the given length. Returns
@@ -382,7 +382,7 @@ impl Kind {
             completed_request: R::HOOKS.completed_request,
             keys_read: R::HOOKS.keys_read,
             keys_written: R::HOOKS.keys_written,
-            reply_for_receipt: R::HOOKS.reply_for_receipt,
+            reply_for_record: R::HOOKS.reply_for_record,
             create,
             restore,
             restore_in_pieces: restore_in_pieces::<R>,

@@ -43,8 +43,8 @@ const TOKENS: &str = "tokens";
 const UNWRITTEN: &str = "unwritten";
 const DELETED_KINDS: &str = "deleted kinds";
 const REVOCATIONS: &str = "revocations";
-const RECEIPTS: &str = "receipts";
-const RECEIPT_OWNERS: &str = "receipt owners";
+const IDEMPOTENCY_RECORDS: &str = "receipts";
+const RECORD_OWNERS: &str = "receipt owners";
 const DELEGATIONS: &str = "delegations";
 /// The version of every part except `resource`, which uses the version of the resource's state.
 const VERSION: u16 = 1;
@@ -100,11 +100,11 @@ impl SnapshotSource for State {
         if self.revocations != Revocations::default() {
             write_one(REVOCATIONS, &self.revocations, out)?;
         }
-        if !self.receipts.is_empty() {
-            write_one(RECEIPTS, &self.receipts, out)?;
+        if !self.idempotency.is_empty() {
+            write_one(IDEMPOTENCY_RECORDS, &self.idempotency, out)?;
         }
-        if let Some(owners) = self.receipts.owners() {
-            write_one(RECEIPT_OWNERS, &owners, out)?;
+        if let Some(owners) = self.idempotency.owners() {
+            write_one(RECORD_OWNERS, &owners, out)?;
         }
         if !self.delegations.is_empty() {
             write_one(DELEGATIONS, &self.delegations, out)?;
@@ -145,13 +145,13 @@ impl State {
         if parts.peek()? == Some(REVOCATIONS) {
             state.revocations = read_one(REVOCATIONS, parts)?;
         }
-        if parts.peek()? == Some(RECEIPTS) {
-            state.receipts = read_one(RECEIPTS, parts)?;
+        if parts.peek()? == Some(IDEMPOTENCY_RECORDS) {
+            state.idempotency = read_one(IDEMPOTENCY_RECORDS, parts)?;
         }
-        if parts.peek()? == Some(RECEIPT_OWNERS) {
-            let owned = state.receipts.with_owners(read_one(RECEIPT_OWNERS, parts)?);
-            state.receipts =
-                owned.ok_or_else(|| RestoreError("every receipt must have exactly one owner".into()))?;
+        if parts.peek()? == Some(RECORD_OWNERS) {
+            let owned = state.idempotency.with_owners(read_one(RECORD_OWNERS, parts)?);
+            state.idempotency =
+                owned.ok_or_else(|| RestoreError("every record must have exactly one owner".into()))?;
         }
         if parts.peek()? == Some(DELEGATIONS) {
             state.delegations = read_one(DELEGATIONS, parts)?;

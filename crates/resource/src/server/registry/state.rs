@@ -19,7 +19,7 @@ use super::stand_in::LastCall;
 use super::stopped::StopRecord;
 use crate::server::delegation::table::Delegations;
 use crate::server::fencing::Tokens;
-use crate::server::receipts::table::Receipts;
+use crate::server::idempotency::table::IdempotencyRecords;
 use crate::server::revocation::Revocations;
 use crate::server::unwritten::Unwritten;
 use crate::state::context::Caller;
@@ -88,7 +88,7 @@ pub(crate) struct State {
     /// The revocations in progress and the expelled sessions.
     pub(crate) revocations: Revocations,
     /// The idempotency records.
-    pub(crate) receipts: Receipts,
+    pub(crate) idempotency: IdempotencyRecords,
     /// The sessions that gateways have delegated to the cluster.
     pub(crate) delegations: Delegations,
     /// The revision and level that the cluster has enabled for each custom resource type.

@@ -84,7 +84,7 @@ impl StateMachine for Registry {
         let Some(session) = cx.session() else {
             return Reply::refused(OperationStatus::UnknownInstance).into_bytes();
         };
-        self.state.receipts.expire(cx.time());
+        self.state.idempotency.expire(cx.time());
         self.follow_change(cx.time(), command.len());
         let reply = match Request::decode(command) {
             Request::Operation { operation, body, is_marked } => {
@@ -109,7 +109,7 @@ impl StateMachine for Registry {
             Request::Commit(open) if self.is_on(cx, Feature::Transactions) && is_valid_path(&open.path) => {
                 self.apply_transaction(cx, session, &open.configuration)
             }
-            Request::Keyed(open) if self.is_on(cx, Feature::Receipts) && is_valid_path(&open.path) => {
+            Request::Keyed(open) if self.is_on(cx, Feature::IdempotencyKeys) && is_valid_path(&open.path) => {
                 self.apply_keyed(cx, session, &open)
             }
             Request::Delegation(command) if self.offers_delegation(cx, &command) => {

@@ -295,7 +295,7 @@ impl Registry {
             unwritten: _,
             deleted_kinds,
             revocations: _,
-            receipts: _,
+            idempotency: _,
             delegations,
             totals: _,
             releases: _,

@@ -15,7 +15,7 @@ use atomix_protocol::skip::Skip;
 use atomix_protocol::tags::{READING, TRANSACTION_SUPPORT};
 use atomix_protocol::{ClientId, Entry, EntryKind, Index, InstanceId, ResourceId, Sequence, SessionId, Term};
 use atomix_resource::Operation;
-use atomix_resource::receipts;
+use atomix_resource::idempotency;
 use atomix_session::StateMachine as _;
 use atomix_session::table::Limits;
 use atomix_session::{Intervention, Outcome, TRANSACTIONS};
@@ -371,7 +371,7 @@ impl Model {
             self.note(Situation::TransactionApplied, reply.get(1) == Some(&0));
             self.note(Situation::TransactionRefused, reply.get(1) == Some(&1));
         }
-        if matches!(Envelope::decode(body), Ok(Envelope::Open(open)) if open.kind == receipts::LEVEL) {
+        if matches!(Envelope::decode(body), Ok(Envelope::Open(open)) if open.kind == idempotency::LEVEL) {
             // The reply is a tag and a verdict.
             self.note(Situation::WriteReplayed, reply.get(1) == Some(&2));
         }

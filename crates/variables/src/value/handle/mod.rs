@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use atomix_resource::encoding::{EncodingError, Original, decode_value, encode_readable_value};
 use atomix_resource::fencing::{Fenceable, Fenced, Fencing, FencingToken};
-use atomix_resource::receipts::{Keyable, KeyedRequest};
+use atomix_resource::idempotency::{Keyable, KeyedRequest};
 use atomix_resource::reservations::Updates;
 use atomix_resource::{
     Apply, Bytes, Consistency, Effect, Handle, Index, Lifetime, ResourceError, ResourceHandle, Session,

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use atomix::collections::queue::TaskOptions;
-use atomix::resource::receipts::{Keyable, KeyedRequest};
+use atomix::resource::idempotency::{Keyable, KeyedRequest};
 use atomix::{Atomix, QueueSettings, Transaction};
 use futures_util::future::try_join_all;
 use harness::task::Result;
@@ -29,7 +29,7 @@ pub(super) enum Data {
     /// Pairs of numbers in a multimap, with a time to live
     Multimap,
     /// Small entries of a map, each written with an idempotency key
-    Receipts,
+    IdempotencyRecords,
     /// Numbers in a queue
     Queue,
     /// Tasks with a key, a group, a delay and headers
@@ -68,9 +68,9 @@ impl Data {
                 let pairs = atomix.multimap::<u32, u32>("/pairs").await?;
                 try_join_all(batch(32).map(|number| pairs.put_for(&number, &0, DAY))).await?;
             }
-            Data::Receipts => {
+            Data::IdempotencyRecords => {
                 let map = atomix.map::<u32, String>("/map").await?;
-                // Without a value, the limit of receipts would refuse before the quota does.
+                // Without a value, the limit of records would refuse before the quota does.
                 let value = "x".repeat(100);
                 let keyed = |key: u32| map.keyed(&KeyedRequest::new(&[&key.to_be_bytes()], &[]));
                 try_join_all(batch(32).map(|key| keyed(key).put(&key, &value))).await?;

@@ -16,8 +16,8 @@ use std::mem;
 use std::time::Duration;
 
 use atomix_resource::fencing::{Fences, Guarded};
+use atomix_resource::idempotency::changed_reply;
 use atomix_resource::parts::Deadlines;
-use atomix_resource::receipts::changed_reply;
 use atomix_resource::reservations::{KeyHash, Reservable, Reservation, Reservations};
 use atomix_resource::{
     Answer, Apply, BadConfiguration, Caller, ClusterTime, CommandContext, Content, Context, Deletion, Fact,
@@ -102,7 +102,7 @@ impl<K: TableKind> Resource for Table<K> {
         size_change: Self::size_change,
         keys_read: footprint::keys_read,
         keys_written: footprint::keys_written,
-        reply_for_receipt: Self::reply_for_receipt,
+        reply_for_record: Self::reply_for_record,
         has_written: Some(Self::has_written),
         read_in_pieces: Hooks::IN_PIECES,
         ..Hooks::NONE
@@ -202,7 +202,7 @@ impl<K: TableKind> Table<K> {
         Some(SizeChange { key, before, after })
     }
 
-    fn reply_for_receipt(command: u16, reply: &[u8]) -> Option<Bytes> {
+    fn reply_for_record(command: u16, reply: &[u8]) -> Option<Bytes> {
         let without_value = |written: Written| Written {
             before: written.before.map(|entry| Entry { value: Bytes::new(), ..entry }),
             ..written

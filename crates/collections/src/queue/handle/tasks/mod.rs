@@ -21,7 +21,7 @@ use std::fmt;
 use std::sync::{Arc, OnceLock};
 
 use atomix_resource::grant::Requests;
-use atomix_resource::receipts::{Keyable, KeyedRequest};
+use atomix_resource::idempotency::{Keyable, KeyedRequest};
 use atomix_resource::{Handle, ResourceError, ResourceHandle, Session, Sharing, Transaction, open};
 use serde::Serialize;
 use serde::de::DeserializeOwned;

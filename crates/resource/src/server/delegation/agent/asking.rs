@@ -14,7 +14,7 @@ use super::{Agent, CHANGE, REQUESTING};
 use crate::server::delegation::session::{Asked, Holding, PollId, Promised, Stage};
 use crate::state::delegation::{Held, Standing};
 use crate::wire::delegation::{Answer, Ask, Call, Name, Poll, Shortage, parameters_and_key};
-use crate::wire::receipts::Hash;
+use crate::wire::idempotency::Hash;
 
 /// The maximum total size of the grants in the response to a renewal, in bytes.
 const RENEWAL_BYTES: u64 = limits::REPLY_BYTES as u64 * 3 / 4;

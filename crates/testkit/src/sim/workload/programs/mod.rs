@@ -13,12 +13,12 @@ mod deletion;
 mod election;
 mod fencing;
 mod group;
+mod idempotency;
 mod lock;
 mod map;
 mod own_data;
 mod permits;
 mod queue;
-mod receipts;
 mod revocation;
 mod shards;
 mod tasks;
@@ -145,7 +145,7 @@ pub(crate) struct SharedResults {
     /// For each round of the barrier, whether a client was the last party.
     rounds: BTreeMap<Index, bool>,
     bus: bus_calls::Network,
-    keys: receipts::Keys,
+    keys: idempotency::Keys,
     /// The sessions that an operator may end.
     sessions: BTreeSet<SessionId>,
     /// Whether operators revoke no more grants, and end no more sessions.

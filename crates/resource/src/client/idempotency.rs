@@ -9,7 +9,7 @@ use atomix_session::{Completion, NotDone, Outcome, Session, SessionError};
 use bytes::Bytes;
 
 use crate::error::ResourceError;
-use crate::wire::receipts::{Hash, KEPT_FOR, Keyed, LEVEL, MOST_BYTES, NOTE_BYTES, Verdict, hash};
+use crate::wire::idempotency::{Hash, KEPT_FOR, Keyed, LEVEL, MOST_BYTES, NOTE_BYTES, Verdict, hash};
 
 /// A handle whose write can carry an idempotency key.
 pub trait Keyable {

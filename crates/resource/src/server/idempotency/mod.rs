@@ -1,6 +1,6 @@
 //! Applies a command that has an idempotency key, or responds to its retry from the stored record (M11).
 //!
-//! The code calls an idempotency record a *receipt*. A receipt can include a *note*, which is data that the
+//! A record can include a *note*, which is data that the
 //! gateway wants back on a retry. A request can also store just a note without a command, which keeps any
 //! later command with that key from being applied.
 
@@ -16,13 +16,13 @@ use atomix_protocol::{InstanceId, SessionId, codec};
 use atomix_session::{Context as EntryContext, Growth, StateMachine};
 use bytes::Bytes;
 
-use self::table::{Owner, RECEIPT_MEMORY, Receipt};
+use self::table::{IdempotencyRecord, Owner, RECORD_MEMORY};
 use crate::server::registry::Registry;
 use crate::server::registry::machine::Kind;
 use crate::state::operation::Reply;
 use crate::state::size::Measure;
 use crate::wire::fencing::{innermost, refusal_in};
-use crate::wire::receipts::{Hash, Keyed, LEVEL, Verdict, hash};
+use crate::wire::idempotency::{Hash, Keyed, LEVEL, Verdict, hash};
 use crate::wire::request::Request;
 use crate::wire::transaction::{EncodedOperation, decode_decision};
 
@@ -58,7 +58,7 @@ impl Subject {
     /// Converts a response into the form that the idempotency record stores. Returns `None` if no record
     /// should be stored.
     ///
-    /// A command gets a receipt if its resource ran it or its fencing token was rejected. A failed
+    /// A command gets a record if its resource ran it or its fencing token was rejected. A failed
     /// transaction gets none, because the client may retry it with different conditions.
     fn kept(&self, reply: &[u8]) -> Option<Bytes> {
         let Some((kind, number)) = &self.operation else {
@@ -67,24 +67,24 @@ impl Subject {
         let done = [OperationStatus::Ok as u8];
         match reply.strip_prefix(&done) {
             Some(own) => {
-                let shorter = (kind.reply_for_receipt)(*number, own);
+                let shorter = (kind.reply_for_record)(*number, own);
                 Some([&done[..], shorter.as_deref().unwrap_or(own)].concat().into())
             }
             None => refusal_in(reply).map(|_| Bytes::copy_from_slice(reply)),
         }
     }
 
-    /// Responds to a request whose key already has a receipt.
-    fn replay(&self, keyed: &Keyed, receipt: &Receipt) -> Bytes {
-        let is_of_note = |path: &Arc<str>| Subject::of_note(path).hash() == receipt.subject;
-        match (&receipt.reply, &keyed.command) {
-            _ if receipt.fingerprint != keyed.fingerprint => Verdict::Reused.encode(&[]),
+    /// Responds to a request whose key already has a record.
+    fn replay(&self, keyed: &Keyed, record: &IdempotencyRecord) -> Bytes {
+        let is_of_note = |path: &Arc<str>| Subject::of_note(path).hash() == record.subject;
+        match (&record.reply, &keyed.command) {
+            _ if record.fingerprint != keyed.fingerprint => Verdict::Reused.encode(&[]),
             (None, _) if self.written.iter().any(is_of_note) => {
-                Verdict::Noted(receipt.note.clone()).encode(&[])
+                Verdict::Noted(record.note.clone()).encode(&[])
             }
             (Some(_), None) => Verdict::Applied.encode(&[]),
-            (Some(reply), Some(_)) if self.hash() == receipt.subject => {
-                Verdict::Replayed(receipt.index, receipt.note.clone()).encode(reply)
+            (Some(reply), Some(_)) if self.hash() == record.subject => {
+                Verdict::Replayed(record.index, record.note.clone()).encode(reply)
             }
             _ => Verdict::Reused.encode(&[]),
         }
@@ -111,11 +111,11 @@ impl Registry {
         if !subject.has_write {
             return malformed();
         }
-        if let Some(receipt) = self.state.receipts.get(&keyed.key) {
-            return subject.replay(&keyed, receipt);
+        if let Some(record) = self.state.idempotency.get(&keyed.key) {
+            return subject.replay(&keyed, record);
         }
         let owner = self.owner_of(cx, session);
-        if self.state.receipts.is_full_for(owner) {
+        if self.state.idempotency.is_full_for(owner) {
             return Verdict::Full.encode(&[]);
         }
         let Keyed { key, fingerprint, note, command } = keyed;
@@ -126,15 +126,15 @@ impl Registry {
         }
         let (index, time) = (cx.index(), cx.time());
         let subject = subject.hash();
-        let receipt = Receipt { key, fingerprint, subject, index, time, note, reply: kept };
-        self.state.receipts.add(Arc::new(receipt), owner);
+        let record = IdempotencyRecord { key, fingerprint, subject, index, time, note, reply: kept };
+        self.state.idempotency.add(Arc::new(record), owner);
         Verdict::Recorded.encode(&reply.unwrap_or_default())
     }
 
     /// Returns the owner that a new idempotency record is charged to, which is derived from the client's
     /// name. All servers agree on that name, because it is in the log entry that opened the session.
     fn owner_of(&self, cx: &EntryContext<'_>, session: SessionId) -> Owner {
-        let client = cx.client_of(session).filter(|_| self.is_on(cx, Feature::ReceiptShares));
+        let client = cx.client_of(session).filter(|_| self.is_on(cx, Feature::IdempotencyShares));
         let Some(name) = client.and_then(|client| client.name) else { return 0 };
         hash([name])
             .into_iter()
@@ -148,21 +148,21 @@ impl Registry {
             .is_some_and(|keyed| keyed.command.is_none_or(|inner| self.admits(session, &inner)))
     }
 
-    /// Predicts how an encoded [`Keyed`] could affect the size of the state. Receipts count toward the memory
+    /// Predicts how an encoded [`Keyed`] could affect the size of the state. Idempotency records count toward the memory
     /// quota, but not toward the byte quota.
     pub(crate) fn growth_by_keyed(&self, measure: Measure, session: SessionId, keyed: &[u8]) -> Growth {
         let Some(keyed) = Keyed::decode(keyed) else { return Growth::Stores };
-        let is_repeat = self.state.receipts.get(&keyed.key).is_some();
-        let adds_receipt = measure == Measure::Memory && !is_repeat;
+        let is_repeat = self.state.idempotency.get(&keyed.key).is_some();
+        let adds_record = measure == Measure::Memory && !is_repeat;
         let is_short = keyed.note.len() <= SHORT_NOTE;
         let growth = match keyed.command.as_ref().map(|command| (command, Request::decode(command))) {
             // Assume the worst for an unknown instance, because its open request may not be applied yet.
             Some((_, Request::Operation { operation, body, .. })) => {
                 self.growth_by_operation(measure, session, operation, body).unwrap_or(Growth::Stores)
             }
-            Some((_, Request::Commit(open))) if adds_receipt => {
-                let receipt = RECEIPT_MEMORY + keyed.note.len();
-                match self.growth_by_transaction(measure, session, &open.configuration, receipt) {
+            Some((_, Request::Commit(open))) if adds_record => {
+                let record = RECORD_MEMORY + keyed.note.len();
+                match self.growth_by_transaction(measure, session, &open.configuration, record) {
                     // The transaction frees enough space to make up for its idempotency record too.
                     growth @ (Growth::Replaces | Growth::Exchanges) => return growth,
                     growth => growth,
@@ -179,7 +179,7 @@ impl Registry {
             // The original request may have filled the quota, but its retry must still get the stored
             // response.
             Growth::Stores | Growth::Replaces | Growth::Exchanges if is_repeat => Growth::Passing,
-            Growth::Replaces | Growth::Exchanges | Growth::Passing if adds_receipt => Growth::Stores,
+            Growth::Replaces | Growth::Exchanges | Growth::Passing if adds_record => Growth::Stores,
             Growth::Frees | Growth::Reads if !is_short => Growth::Passing,
             growth => growth,
         }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use atomix_resource::receipts::{Finding, KEPT_FOR, Keyable, KeyedRequest};
+use atomix_resource::idempotency::{Finding, KEPT_FOR, Keyable, KeyedRequest};
 use atomix_resource::{Bytes, Transaction};
 use atomix_variables::DistributedLong;
 
@@ -27,7 +27,7 @@ pub(super) struct Keys {
 }
 
 impl Keys {
-    /// A restore undoes receipts together with their writes.
+    /// A restore undoes records together with their writes.
     pub(super) fn restored(&mut self) {
         self.answers.clear();
     }
@@ -74,7 +74,7 @@ impl User {
     }
 
     fn check_answer(&self, key: u64, answer: Option<i64>) -> Pass {
-        // On slow disks, a run can outlast its receipts. The margin is for clocks that run fast.
+        // On slow disks, a run can outlast its records. The margin is for clocks that run fast.
         if Duration::from_micros(self.results.lock().now) > KEPT_FOR / 2 {
             return Ok(());
         }

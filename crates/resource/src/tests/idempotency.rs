@@ -3,10 +3,10 @@
 use atomix_session::{Access, Action};
 
 use super::*;
-use crate::client::receipts::{Finding, Keyable, KeyedRequest};
+use crate::client::idempotency::{Finding, Keyable, KeyedRequest};
 use crate::state::permissions::{PATH, Permissions};
+use crate::wire::idempotency::{KEPT_FOR, Keyed, LEVEL, MOST_BYTES, NOTE_BYTES, Verdict, hash};
 use crate::wire::permissions::{Add, Rule};
-use crate::wire::receipts::{KEPT_FOR, Keyed, LEVEL, MOST_BYTES, NOTE_BYTES, Verdict, hash};
 
 fn request(key: &str) -> KeyedRequest {
     KeyedRequest::new(&[key.as_bytes()], &[b"request"])
@@ -111,7 +111,7 @@ fn m11_a_closed_key_takes_no_write() {
 }
 
 #[test]
-fn m11_only_a_transaction_that_is_done_leaves_a_receipt() {
+fn m11_only_a_transaction_that_is_done_leaves_a_record() {
     let session = Loopback::new(registry()).session();
     let desk = open_desk(&session, "/a");
     let commit = |request: &KeyedRequest, expected: &Desk| {
@@ -134,7 +134,7 @@ fn m11_only_a_transaction_that_is_done_leaves_a_receipt() {
 }
 
 #[test]
-fn m11_receipts_expire_in_steps_and_not_early() {
+fn m11_records_expire_in_steps_and_not_early() {
     let mut bare = bare();
     let without = bare.snapshot();
     let first = bare.index.next();
@@ -195,7 +195,7 @@ fn m11_a_key_needs_the_rights_of_its_command() {
 }
 
 #[test]
-fn m11_a_reader_leaves_no_receipt() {
+fn m11_a_reader_leaves_no_record() {
     let mut bare = bare();
     let without = bare.snapshot();
     let commit = wire::transaction::Commit { conditions: Vec::new(), effects: Vec::new() };
@@ -244,8 +244,8 @@ fn m11_golden_bytes() {
     }
     let snapshot = bare.snapshot();
     let subject = hash([b"\x02/a\x04desk\x01\x01"]);
-    let receipts = [&[1][..], &[1; 16], &[2; 16], &subject, b"\x66\x66\x01n\x01\x02\x00\x01"].concat();
+    let records = [&[1][..], &[1; 16], &[2; 16], &subject, b"\x66\x66\x01n\x01\x02\x00\x01"].concat();
     let has = |snapshot: &Bytes, part: &[u8]| snapshot.windows(part.len()).any(|window| window == part);
-    assert!(has(&snapshot, &receipts) && has(&snapshot, b"receipts") && !has(&without, b"receipts"));
+    assert!(has(&snapshot, &records) && has(&snapshot, b"receipts") && !has(&without, b"receipts"));
     assert_eq!(bare.restored(snapshot.clone()).unwrap().snapshot(), snapshot);
 }

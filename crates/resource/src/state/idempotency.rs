@@ -1,4 +1,4 @@
-//! Helps a resource type change the response that is stored in an [idempotency record](crate::receipts).
+//! Helps a resource type change the response that is stored in an [idempotency record](crate::idempotency).
 
 use bytes::Bytes;
 use serde::Serialize;
@@ -11,7 +11,7 @@ use crate::wire::fencing::FenceRefusal;
 /// the command `O` or its fenced form.
 ///
 /// Returns `None` if `command` is the number of another operation, or if the response can't be decoded. Use
-/// this function to implement [`Hooks::reply_for_receipt`](crate::Hooks::reply_for_receipt).
+/// this function to implement [`Hooks::reply_for_record`](crate::Hooks::reply_for_record).
 pub fn changed_reply<O: Fenceable>(
     command: u16,
     reply: &[u8],

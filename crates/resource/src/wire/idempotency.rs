@@ -1,5 +1,4 @@
-//! The wire format of commands that have an idempotency key (M11). The code calls an idempotency record a
-//! *receipt*.
+//! The wire format of commands that have an idempotency key (M11).
 //!
 //! A [`Keyed`] command is sent as a request to open a resource, with the feature name [`LEVEL`] as the
 //! resource type and the command as the configuration. The leader therefore rejects it until all servers
@@ -29,7 +28,7 @@ pub const MOST_BYTES: usize = 128 << 20;
 
 /// The name of the feature that supports idempotency keys. A command that has such a key is sent with this
 /// name in place of a resource type.
-pub const LEVEL: &str = Feature::Receipts.name();
+pub const LEVEL: &str = Feature::IdempotencyKeys.name();
 /// The maximum size of the note that a gateway can store in an idempotency record, in bytes.
 pub const NOTE_BYTES: usize = 256 << 10;
 

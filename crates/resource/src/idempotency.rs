@@ -2,12 +2,12 @@
 //!
 //! A session already ensures that each of its commands is applied only once. That isn't enough for a gateway,
 //! because its caller may retry a request through another gateway, which has a different session. The servers
-//! therefore keep an idempotency record (a *receipt*) for each key, with the log index and the response of
+//! therefore keep an idempotency record for each key, with the log index and the response of
 //! the original write. A retry gets that index and response, and changes nothing.
 //!
 //! This module is intended for gateways rather than applications. A [`KeyedRequest`] covers a single command,
 //! whereas many handle methods send several.
 
-pub use crate::client::receipts::{Finding, Keyable, KeyedRequest};
-pub use crate::state::receipts::changed_reply;
-pub use crate::wire::receipts::{KEPT_FOR, LEVEL, MOST_BYTES, NOTE_BYTES};
+pub use crate::client::idempotency::{Finding, Keyable, KeyedRequest};
+pub use crate::state::idempotency::changed_reply;
+pub use crate::wire::idempotency::{KEPT_FOR, LEVEL, MOST_BYTES, NOTE_BYTES};
