@@ -6,9 +6,8 @@
 //! first-served queues:
 //!
 //! - Updates from the same client wait for each other inside that client (see [`Updates`]).
-//! - An update whose write failed asks the servers for a reservation (see
-//!   [`Reservations`]). While a key has reservations, reads by other updates report that, and those updates ask for
-//!   a reservation too.
+//! - An update whose write failed asks the servers for a reservation (see [`Reservations`]). While a key has
+//!   reservations, reads by other updates report that, and those updates ask for a reservation too.
 //!
 //! Without contention, an update still costs only one read and one write.
 //!

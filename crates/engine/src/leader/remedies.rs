@@ -58,12 +58,12 @@ impl Leader {
             // Without a hash of its own executable, this server can't tell which followers run the same one.
             return Vec::new();
         }
-        let (Some(raft), Some(digests)) = (&node.raft, node.machine.digests()) else { return Vec::new() };
+        let (Some(raft), Some(machine)) = (&node.raft, node.machine.digests()) else { return Vec::new() };
         let voters: Vec<ServerId> = raft.configuration().voters().collect();
         let applied = node.table.number_of(raft.applied_index());
         let view =
             LeaderView { server: raft.server(), program, applied, hashes: &digests.own, voters: &voters };
-        self.divergence.judge(node.now, &view, &|key| digests.has_run_since(key.resource, key.index))
+        self.divergence.judge(node.now, &view, &|key| machine.has_run_since(key.resource, key.index))
     }
 
     /// Reports a divergence, and proposes to stop the resource if necessary. No server's copy is overwritten.

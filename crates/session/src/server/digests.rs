@@ -9,8 +9,7 @@ use crate::server::state_machine::Context;
 
 /// The part of a state machine that lets servers detect divergence in custom resources.
 ///
-/// Custom resources run application code, so a bug can make their copies differ between servers. In the names
-/// of this trait and its methods, a *trace* is a [`Digest`].
+/// Custom resources run application code, so a bug can make their copies differ between servers.
 pub trait Digests {
     /// Removes and returns the digests that were computed since the previous call.
     ///

@@ -3,7 +3,7 @@
 //! These types are part of the wire format. A released operation must never change, and a new operation takes
 //! the next unused number.
 
-use atomix_resource::reservations::{ReservationRequest, Turn};
+use atomix_resource::reservations::{Reservation, ReservationRequest};
 use atomix_resource::{Bytes, Index, Sequence, Ttl, operations};
 use serde::{Deserialize, Serialize};
 
@@ -28,10 +28,10 @@ operations! {
         /// would only see the time of the most recent log entry.
         9: TimeLeft() -> Ttl [for_readers],
         /// Requests a reservation, which is a place in the line of clients that want to update the value.
-        10: Reserve(request: ReservationRequest) -> Turn [without_data],
+        10: Reserve(request: ReservationRequest) -> Reservation [without_data],
         /// Releases a reservation that was requested with [`Reserve`]. Both commands must be sent through
         /// the same resource instance.
-        11: EndReservation(turn: Sequence) -> () [frees],
+        11: EndReservation(reservation: Sequence) -> () [frees],
     }
     queries {
         /// Returns the current value and its version, if a value is set.

@@ -9,7 +9,7 @@ use atomix_resource::fencing::{Fences, Guarded};
 use atomix_resource::footprint::{Keys, KeysRead, KeysWritten, Precondition};
 use atomix_resource::idempotency::changed_reply;
 use atomix_resource::parts::{Deadlines, Watchers};
-use atomix_resource::reservations::{Reservable, Turn, Turns};
+use atomix_resource::reservations::{Reservable, Reservation, Reservations};
 use atomix_resource::{
     Answer, Apply, BadConfiguration, Bytes, Caller, CommandContext, Context, Deletion, Hooks, Measure,
     Participants, QueryContext, Resource, SessionId, SizeChange, Slice, StateSize, TimerId, Ttl, decode_as,
@@ -31,8 +31,12 @@ pub struct Value {
     watchers: Watchers<()>,
     /// The highest fencing token seen so far from each lock that guards the value.
     fences: Fences,
-    #[serde(default, skip_serializing_if = "Turns::is_empty", deserialize_with = "Turns::read_last")]
-    turns: Turns,
+    #[serde(
+        default,
+        skip_serializing_if = "Reservations::is_empty",
+        deserialize_with = "Reservations::read_last"
+    )]
+    reservations: Reservations,
 }
 
 impl Resource for Value {
@@ -56,14 +60,14 @@ impl Resource for Value {
     }
 
     fn session_ended(&mut self, cx: &mut Context<'_>, session: SessionId) -> Slice {
-        match self.turns.end_session(cx, session) {
+        match self.reservations.end_session(cx, session) {
             Slice::Done => self.watchers.end_session(session),
             Slice::More => Slice::More,
         }
     }
 
     fn timer_fired(&mut self, cx: &mut Context<'_>, timer: TimerId) {
-        self.turns.timer_fired(cx, timer);
+        self.reservations.timer_fired(cx, timer);
         while self.expiry.next_due(cx, timer).is_some() {
             self.replace(cx, None);
         }
@@ -71,7 +75,7 @@ impl Resource for Value {
 
     fn deletion_asked(&mut self, cx: &mut Context<'_>, _force: bool) -> Deletion {
         cx.publish(self.watchers.all(), &ValueEvent::Deleted);
-        self.turns.wake_all(cx);
+        self.reservations.wake_all(cx);
         Deletion::Now
     }
 
@@ -239,15 +243,15 @@ impl Apply<TimeLeft> for Value {
 }
 
 impl Apply<Reserve> for Value {
-    fn apply(&mut self, cx: &mut CommandContext<'_>, Reserve { request }: Reserve) -> Turn {
-        self.turns.take(cx, request)
+    fn apply(&mut self, cx: &mut CommandContext<'_>, Reserve { request }: Reserve) -> Reservation {
+        self.reservations.take(cx, request)
     }
 }
 
 impl Apply<EndReservation> for Value {
-    fn apply(&mut self, cx: &mut CommandContext<'_>, EndReservation { turn }: EndReservation) {
-        let caller = Caller { sequence: turn, ..cx.caller() };
-        self.turns.end(cx, caller);
+    fn apply(&mut self, cx: &mut CommandContext<'_>, EndReservation { reservation }: EndReservation) {
+        let caller = Caller { sequence: reservation, ..cx.caller() };
+        self.reservations.end(cx, caller);
     }
 }
 
@@ -272,6 +276,6 @@ impl Answer<Get> for Value {
 
 impl Answer<GetToUpdate> for Value {
     fn answer(&self, _: &QueryContext, _: GetToUpdate) -> (Option<Held>, bool) {
-        (self.held.clone(), !self.turns.is_empty())
+        (self.held.clone(), !self.reservations.is_empty())
     }
 }

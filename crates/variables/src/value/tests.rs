@@ -24,7 +24,7 @@ struct Model {
     /// Whether the current step has an event for watchers.
     has_event: bool,
     greatest_token: Index,
-    turns: ReservationModel,
+    reservations: ReservationModel,
 }
 
 fn encoded(value: Option<u8>) -> Option<Bytes> {
@@ -95,8 +95,8 @@ impl Model {
         let new = step.pick(&[None, Some(0), Some(1), Some(2)]);
         let keep_ms = step.pick(&[None, Some(1), Some(2), Some(3)]);
         match step.name {
-            // An update of the handle would wait for the turn.
-            "Set" | "SetKeeping" if !self.turns.is_taken() => self.call(value, step, new, keep_ms),
+            // An update of the handle would wait for the reservation.
+            "Set" | "SetKeeping" if !self.reservations.is_taken() => self.call(value, step, new, keep_ms),
             "Set" | "SetKeeping" | "Fenced<Set>" | "Fenced<SetKeeping>" => {
                 self.write(client, step, new, keep_ms)
             }
@@ -113,10 +113,12 @@ impl Model {
             "Watch" => assert_eq!(client.watch(Watch {}), encoded(self.value)),
             "Unwatch" => client.run(Unwatch { watch: client.draw_watch(step) }),
             "Reserve" => {
-                let turn = client.run(Reserve { request: ReservationModel::request(&[]) });
-                assert_eq!(turn, self.turns.take(client.session(), client.sequence()));
+                let reservation = client.run(Reserve { request: ReservationModel::request(&[]) });
+                assert_eq!(reservation, self.reservations.take(client.session(), client.sequence()));
             }
-            "EndReservation" => client.run(EndReservation { turn: self.turns.end(client.session(), step) }),
+            "EndReservation" => {
+                client.run(EndReservation { reservation: self.reservations.end(client.session(), step) })
+            }
             "Get" | "GetToUpdate" | "TimeLeft" => self.compare(value, client),
             _ => step.unknown(),
         }
@@ -124,7 +126,7 @@ impl Model {
 
     fn compare(&self, value: &DistributedValue<u8>, client: &Client<Value>) {
         assert_eq!(ready(value.get()), Ok(self.value));
-        assert_eq!(client.ask(GetToUpdate {}), (client.ask(Get {}), self.turns.is_taken()));
+        assert_eq!(client.ask(GetToUpdate {}), (client.ask(Get {}), self.reservations.is_taken()));
         let left = self.left.map_or(Ttl::Unlimited, |left| Ttl::Remaining(Duration::from_millis(left)));
         assert_eq!(ready(value.ttl()), Ok(self.value.map_or(Ttl::Absent, |_| left)));
     }
@@ -147,7 +149,7 @@ fn a_value_does_what_its_model_does() {
             match step.name {
                 "Pass" => {
                     loopback.advance(Duration::from_millis(1));
-                    model.turns.pass();
+                    model.reservations.pass();
                     model.left = model.left.map(|left| left - 1);
                     if model.left == Some(0) {
                         model.set(None, None, false);
@@ -155,7 +157,7 @@ fn a_value_does_what_its_model_does() {
                 }
                 "EndSession" => {
                     loopback.close(client.session());
-                    model.turns.end_session(client.session());
+                    model.reservations.end_session(client.session());
                     *client = Client::open(&loopback, &());
                 }
                 _ => model.take(&value, client, step),
@@ -239,7 +241,7 @@ fn released_operations_never_change() {
         keeping,
         Renew { keep_ms: Some(300) },
         TimeLeft {},
-        EndReservation { turn: Sequence(7) },
+        EndReservation { reservation: Sequence(7) },
         GetToUpdate {},
     );
     assert_eq!(postcard::to_allocvec(&asked).unwrap(), b"\x01\x01v\x00\x01\x01\x01\xac\x02\x07");

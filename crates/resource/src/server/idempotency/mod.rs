@@ -1,8 +1,7 @@
 //! Applies a command that has an idempotency key, or responds to its retry from the stored record (M11).
 //!
-//! A record can include a *note*, which is data that the
-//! gateway wants back on a retry. A request can also store just a note without a command, which keeps any
-//! later command with that key from being applied.
+//! A record can include a *note*, which is data that the gateway wants back on a retry. A request can also
+//! store just a note without a command, which keeps any later command with that key from being applied.
 
 pub(crate) mod table;
 

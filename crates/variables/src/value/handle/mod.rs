@@ -446,7 +446,7 @@ impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
             let Some(value) = write else { return Ok(result) };
             let when = held.as_ref().map_or(When::Absent, |held| When::Version(held.version));
             let write = self.write_with(value, when, lifetime);
-            update.end_iteration();
+            update.end_reservation();
             if write.await?.1.is_done {
                 return Ok(result);
             }
