@@ -14,6 +14,7 @@ use atomix_session::{Access, Action};
 use crate::admission::origin::{Origin, SERVER, TransportIdentity};
 use crate::members::retired;
 use crate::node::Node;
+use crate::node::lending::HasState;
 use crate::node::links::LinkStage;
 use crate::output::{Notice, Output};
 use crate::reports::audit;
@@ -145,12 +146,13 @@ fn report(node: &mut Node, id: LinkId, denial: Denial, missing: Option<MissingRi
 /// key is enough, because its client may have been given a name since then.
 pub(crate) fn authorize_owner(
     node: &mut Node,
+    state: HasState,
     id: LinkId,
     client: ClientId,
     has_key: bool,
 ) -> Result<(), Denial> {
     let name = node.links.link(id).and_then(|link| link.origin.name());
-    let is_own = match node.table.principal(client) {
+    let is_own = match node.table.get(state).principal(client) {
         None => true,
         // An owner that is empty, or is `@` followed by a host, means that an anonymous client opened the
         // session.
@@ -160,7 +162,7 @@ pub(crate) fn authorize_owner(
     // Using or replacing another client's session requires the `manage` permission.
     authorize(node, id, if is_own { Action::Connect } else { Action::Manage })?;
     if !is_own {
-        let owner = node.table.principal(client).unwrap_or_default();
+        let owner = node.table.get(state).principal(client).unwrap_or_default();
         audit::report(node, id, "session-take", format!("a session of {owner}"), "allowed".into());
     }
     Ok(())

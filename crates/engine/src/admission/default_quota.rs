@@ -11,6 +11,7 @@ use atomix_protocol::feature::{Feature, Record};
 
 use crate::admission::quotas::Quota;
 use crate::node::Node;
+use crate::node::lending::HasState;
 use crate::options::Options;
 
 const ENABLED: &str = "default";
@@ -37,7 +38,7 @@ pub(crate) fn announced_in(name: &str) -> Option<u64> {
 
 /// Returns the record that enables the default quota, if this leader should log it now. `since` is the index
 /// at which its term began.
-pub(crate) fn due_record(node: &Node, since: Index) -> Option<(String, u16)> {
+pub(crate) fn due_record(node: &Node, state: HasState, since: Index) -> Option<(String, u16)> {
     if node.levels.has_default_quota {
         return None;
     }
@@ -45,7 +46,7 @@ pub(crate) fn due_record(node: &Node, since: Index) -> Option<(String, u16)> {
     let lowest = node.levels.others.values().filter_map(|other| other.default_quota).fold(own, u64::min);
     let is_upgraded = node.levels.agreed(Feature::DefaultQuota.name()) > 0;
     // A resource that doesn't count its own size seems empty after a restart, until it has been measured.
-    let is_measured = node.measured >= since || node.machine.sizes()?.unmeasured_bytes().is_none();
-    (is_upgraded && is_measured && Quota::Memory.projected(node) < lowest)
+    let is_measured = node.measured >= since || node.machine.get(state).sizes()?.unmeasured_bytes().is_none();
+    (is_upgraded && is_measured && Quota::Memory.projected(node, state) < lowest)
         .then(|| (Record::Quota.name(ENABLED), 1))
 }

@@ -14,6 +14,7 @@ use crate::admission::origin::{Origin, TransportIdentity};
 use crate::connections::spares;
 use crate::node::Node;
 use crate::node::accounts::{Amounts, Rate};
+use crate::node::lending::HasState;
 
 /// The number of connections that are reserved for servers, so that a flood of clients can't cut the servers
 /// off from each other.
@@ -160,13 +161,18 @@ fn check_rate(node: &mut Node, id: LinkId, rate: Rate, bytes: usize) -> Result<(
 }
 
 /// Checks whether a client may open a session, and returns the owner to record in the log entry.
-pub(crate) fn check_session(node: &mut Node, id: LinkId, client: ClientId) -> Result<String, Limit> {
+pub(crate) fn check_session(
+    node: &mut Node,
+    state: HasState,
+    id: LinkId,
+    client: ClientId,
+) -> Result<String, Limit> {
     let account = node.account_of(id);
     let max = limit_of(node, id, Limit::Sessions);
     // Replacing a session of the same account doesn't increase the account's number of sessions.
-    let adds = node.table.principal(client) != Some(&*account);
+    let adds = node.table.get(state).principal(client) != Some(&*account);
     let more = node.accounts.used(&account).sessions + u64::from(adds);
-    within(node, id, Limit::Sessions, node.table.count_of(&account) as u64 + more)?;
+    within(node, id, Limit::Sessions, node.table.get(state).count_of(&account) as u64 + more)?;
     check_rate(node, id, Rate::Overhead, 2 * ENTRY_BYTES)?;
     Ok(if max.is_none() && account.starts_with('@') { String::new() } else { account.to_string() })
 }
@@ -177,6 +183,7 @@ pub(crate) fn check_session(node: &mut Node, id: LinkId, client: ClientId) -> Re
 /// Returns the amounts to charge to the client's account until the command is applied, if any.
 pub(crate) fn check_command(
     node: &mut Node,
+    state: HasState,
     id: LinkId,
     session: SessionId,
     body: Option<&Bytes>,
@@ -188,13 +195,14 @@ pub(crate) fn check_command(
     // Releases have a separate rate limit, so that a client's heavy writes can't delay its release of a lock.
     let is_delegated = body.first() == Some(&atomix_protocol::tags::DELEGATION);
     if body.len() <= if is_delegated { DELEGATED_RELEASE_BYTES } else { RELEASE_BYTES }
-        && node.machine.access().is_some_and(|access| access.is_for_readers(session, body))
+        && node.machine.get(state).access().is_some_and(|access| access.is_for_readers(session, body))
     {
         return check_rate(node, id, Rate::Overhead, bytes).map(|()| None);
     }
     let mut amounts = Amounts::bytes(bytes);
     let name = access::name_at(node, id);
-    if let Some(usage) = node.machine.access().and_then(|access| access.usage(name, session, body)) {
+    if let Some(usage) = node.machine.get(state).access().and_then(|access| access.usage(name, session, body))
+    {
         // Also count the requests to open a resource that are logged but not applied yet.
         let logged = node.accounts.used(&node.account_of(id));
         if let Some(handles) = usage.handles {

@@ -15,6 +15,7 @@ use bytes::Bytes;
 
 use crate::admission::{access, default_quota, sizes};
 use crate::node::Node;
+use crate::node::lending::HasState;
 
 /// An upper bound on the memory that a command can add per byte of its size. For example, a task in a batch
 /// can be a few bytes long but take hundreds of bytes in memory.
@@ -67,28 +68,28 @@ impl Quota {
     }
 
     /// Returns the projected usage, which includes the commands that aren't applied or measured yet.
-    pub(super) fn projected(self, node: &Node) -> u64 {
+    pub(super) fn projected(self, node: &Node, state: HasState) -> u64 {
         match self {
-            Quota::Bytes => sizes::projected_bytes(node),
+            Quota::Bytes => sizes::projected_bytes(node, state),
             Quota::Memory => {
-                let unmeasured = sizes::unmeasured_bytes(node) * MEMORY_PER_UNMEASURED_BYTE;
+                let unmeasured = sizes::unmeasured_bytes(node, state) * MEMORY_PER_UNMEASURED_BYTE;
                 self.used(node) + unmeasured + node.accounts.pending_memory.sum
             }
         }
     }
 
-    fn may_be_reached(self, node: &Node) -> bool {
-        self.maximum(node).is_some_and(|max| self.projected(node) >= max)
+    fn may_be_reached(self, node: &Node, state: HasState) -> bool {
+        self.maximum(node).is_some_and(|max| self.projected(node, state) >= max)
     }
 
     /// Returns how a command may affect the usage of this quota.
-    pub(crate) fn growth(self, node: &Node, session: SessionId, command: &Bytes) -> Growth {
+    pub(crate) fn growth(self, node: &Node, state: HasState, session: SessionId, command: &Bytes) -> Growth {
         // An operation refers to its resource by an instance ID, which is the number of the entry that opened
         // the resource. If that entry isn't applied yet, the resource is unknown, so assume that the command
         // stores data.
-        let applied = node.table.applied_number();
+        let applied = node.table.get(state).applied_number();
         let is_ahead = matches!(Envelope::decode(command), Ok(Envelope::Operation(operation, _)) if operation.instance.0 > applied.0);
-        match (node.machine.sizes().filter(|_| !is_ahead), self) {
+        match (node.machine.get(state).sizes().filter(|_| !is_ahead), self) {
             (Some(sizes), Quota::Bytes) => sizes.growth(session, command),
             (Some(sizes), Quota::Memory) => sizes.memory_growth(session, command),
             (None, _) => Growth::Stores,
@@ -155,8 +156,8 @@ fn max_memory(command: &Bytes) -> u64 {
 
 /// Returns whether the state has reached a quota, or may reach one through commands that aren't applied or
 /// measured yet.
-pub(crate) fn may_be_reached(node: &Node) -> bool {
-    Quota::ALL.iter().any(|quota| quota.may_be_reached(node))
+pub(crate) fn may_be_reached(node: &Node, state: HasState) -> bool {
+    Quota::ALL.iter().any(|quota| quota.may_be_reached(node, state))
 }
 
 /// Checks a command against the quotas before it is logged.
@@ -165,6 +166,7 @@ pub(crate) fn may_be_reached(node: &Node) -> bool {
 /// one. This keeps the state from exceeding a quota by more than one command.
 pub(crate) fn check(
     node: &mut Node,
+    state: HasState,
     id: LinkId,
     session: SessionId,
     command: &Bytes,
@@ -173,15 +175,15 @@ pub(crate) fn check(
         return Ok(());
     }
     let Some(last) = node.raft.as_ref().map(|raft| raft.last().index) else { return Ok(()) };
-    let (applied, _) = node.table.applied();
+    let (applied, _) = node.table.get(state).applied();
     node.accounts.pending_memory.retain_between(applied, last);
     let mut exchanges = false;
     let mut replaces = false;
     for quota in Quota::ALL {
-        if !quota.may_be_reached(node) {
+        if !quota.may_be_reached(node, state) {
             continue;
         }
-        match quota.growth(node, session, command) {
+        match quota.growth(node, state, session, command) {
             Growth::Stores => return Err(quota.refusal(node, id)),
             Growth::Exchanges => exchanges = true,
             Growth::Replaces => replaces = true,
@@ -198,19 +200,19 @@ pub(crate) fn check(
     if exchanges {
         node.accounts.last_exchange = last.next();
     }
-    reserve_memory(node, last.next(), session, command);
+    reserve_memory(node, state, last.next(), session, command);
     Ok(())
 }
 
 /// Reserves the memory that the command at `index` may add when it is applied.
-fn reserve_memory(node: &mut Node, index: Index, session: SessionId, command: &Bytes) {
+fn reserve_memory(node: &mut Node, state: HasState, index: Index, session: SessionId, command: &Bytes) {
     let Some(max) = Quota::Memory.maximum(node) else { return };
     let memory = max_memory(command);
     let room = max.saturating_sub(Quota::Memory.used(node));
     // Far below the quota, it isn't worth decoding the command to see whether it adds data. Closer to the
     // quota, reserving memory for overwrites would needlessly delay the commands that do add data.
     let is_far_below_quota = node.accounts.pending_memory.sum + memory < room / 2;
-    if is_far_below_quota || Quota::Memory.growth(node, session, command) == Growth::Stores {
+    if is_far_below_quota || Quota::Memory.growth(node, state, session, command) == Growth::Stores {
         node.accounts.pending_memory.add(index, memory);
     }
 }

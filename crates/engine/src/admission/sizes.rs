@@ -12,6 +12,7 @@ use crate::admission::default_quota;
 use crate::admission::quotas::{self, Quota};
 use crate::disk;
 use crate::node::Node;
+use crate::node::lending::HasState;
 use crate::output::Output;
 
 /// The minimum pause between two measurements. An urgent measurement waits only a tenth of this.
@@ -40,41 +41,41 @@ pub(crate) struct Measuring {
 }
 
 impl Measuring {
-    pub(crate) fn next_deadline(&self, node: &Node) -> Option<LocalTime> {
+    pub(crate) fn next_deadline(&self, node: &Node, state: HasState) -> Option<LocalTime> {
         // Don't measure while the log is being replayed, because the replay reads its entries on the same
         // thread and would be delayed.
         if self.since.is_some() || node.raft.as_ref().is_none_or(Raft::is_replaying) {
             return None;
         }
-        node.machine.sizes()?.unmeasured_bytes()?;
+        node.machine.get(state).sizes()?.unmeasured_bytes()?;
         let Some((end, took)) = self.last else { return Some(node.now) };
-        Some(if is_urgent(node) {
+        Some(if is_urgent(node, state) {
             end + (PAUSE / 10).max(took * URGENT_PAUSE_FACTOR)
         } else {
             end + PAUSE.max(took * PAUSE_FACTOR)
         })
     }
 
-    pub(crate) fn on_time(&mut self, node: &mut Node) {
-        if self.next_deadline(node).is_none_or(|due| node.now < due) {
+    pub(crate) fn on_time(&mut self, node: &mut Node, state: HasState) {
+        if self.next_deadline(node, state).is_none_or(|due| node.now < due) {
             return;
         }
-        let is_complete = self.complete_at <= node.now || is_urgent(node);
+        let is_complete = self.complete_at <= node.now || is_urgent(node, state);
         if is_complete {
             self.complete_at = node.now + COMPLETE_PAUSE;
         }
-        if let Some(sizes) = node.machine.sizes_mut() {
+        if let Some(sizes) = node.machine.get_mut(state).sizes_mut() {
             let measurement = sizes.begin_measuring(is_complete);
             self.since = Some(node.now);
-            self.index = node.table.applied().0;
+            self.index = node.table.get(state).applied().0;
             node.push(Output::Measure(measurement));
         }
     }
 
-    pub(crate) fn on_measured(&mut self, node: &mut Node, measured: &[Measured]) {
+    pub(crate) fn on_measured(&mut self, node: &mut Node, state: HasState, measured: &[Measured]) {
         self.last = self.since.take().map(|since| (node.now, node.now.since(since)));
         node.measured = self.index;
-        if let Some(sizes) = node.machine.sizes_mut() {
+        if let Some(sizes) = node.machine.get_mut(state).sizes_mut() {
             sizes.end_measuring(measured);
         }
     }
@@ -82,8 +83,8 @@ impl Measuring {
 
 /// Returns whether commands are being rejected or delayed for lack of space, which a new measurement might
 /// resolve.
-fn is_urgent(node: &Node) -> bool {
-    disk::refuses_for_full_disk(node) || quotas::may_be_reached(node)
+fn is_urgent(node: &Node, state: HasState) -> bool {
+    disk::refuses_for_full_disk(node) || quotas::may_be_reached(node, state)
 }
 
 /// Returns the size of the applied state, or zero if the state machine doesn't report sizes.
@@ -92,13 +93,13 @@ pub(crate) fn state_bytes(node: &Node) -> u64 {
 }
 
 /// Returns how large the state would be if every unapplied or unmeasured command added its own size.
-pub(crate) fn projected_bytes(node: &Node) -> u64 {
-    state_bytes(node) + unmeasured_bytes(node) + node.raft.as_ref().map_or(0, Raft::unapplied_bytes)
+pub(crate) fn projected_bytes(node: &Node, state: HasState) -> u64 {
+    state_bytes(node) + unmeasured_bytes(node, state) + node.raft.as_ref().map_or(0, Raft::unapplied_bytes)
 }
 
 /// Returns the total size of the applied commands whose effect hasn't been measured yet.
-pub(crate) fn unmeasured_bytes(node: &Node) -> u64 {
-    node.machine.sizes().and_then(Sizes::unmeasured_bytes).unwrap_or(0)
+pub(crate) fn unmeasured_bytes(node: &Node, state: HasState) -> u64 {
+    node.machine.get(state).sizes().and_then(Sizes::unmeasured_bytes).unwrap_or(0)
 }
 
 /// Returns the gauges for the size of the state and for disk space, omitting any that are unknown.

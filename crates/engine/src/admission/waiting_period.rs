@@ -22,6 +22,7 @@ use crate::disk::storage::Recovered;
 use crate::forming::restored;
 use crate::node::Node;
 use crate::node::holds::{BEGUN, ENDED};
+use crate::node::lending::HasState;
 use crate::options::Options;
 use crate::output::{Notice, Output};
 
@@ -149,15 +150,16 @@ pub(crate) fn begin_if_owed(node: &mut Node) -> Result<(), Refused> {
 }
 
 /// Returns the record that ends the current period, once the applied log has reached its end.
-pub(crate) fn due_record(node: &Node) -> Option<(String, u16)> {
-    let wait = node.levels.wait.filter(|wait| wait.end(&node.options) <= node.table.applied().1)?;
+pub(crate) fn due_record(node: &Node, state: HasState) -> Option<(String, u16)> {
+    let wait =
+        node.levels.wait.filter(|wait| wait.end(&node.options) <= node.table.get(state).applied().1)?;
     Some((wait.name(), ENDED))
 }
 
 /// Returns the cluster time at which the leader must next log the time for the current period.
-pub(crate) fn next_step(node: &Node) -> Option<ClusterTime> {
+pub(crate) fn next_step(node: &Node, state: HasState) -> Option<ClusterTime> {
     let wait = node.levels.wait?;
-    let (_, applied) = node.table.applied();
+    let (_, applied) = node.table.get(state).applied();
     let end = Some(wait.end(&node.options)).filter(|end| *end > applied)?;
     Some(end.min(ClusterTime(applied.0.saturating_add(wait.millis.div_ceil(STEPS)))))
 }
@@ -192,12 +194,10 @@ fn has_committed_after_no_op(node: &Node) -> bool {
     let is_of_term = |index| raft.entry_term(index) == Some(raft.term());
     // A snapshot may have replaced the previous entry.
     let is_applied = || {
-        !node.is_lent()
-            && node.table.applied().0 == commit
-            && node
-                .table
-                .leadership()
-                .is_some_and(|leadership| leadership.since < node.table.applied_number())
+        node.has_state().map(|state| node.table.get(state)).is_some_and(|table| {
+            table.applied().0 == commit
+                && table.leadership().is_some_and(|leadership| leadership.since < table.applied_number())
+        })
     };
     commit > Index::ZERO && is_of_term(commit) && (is_of_term(commit.previous()) || is_applied())
 }

@@ -26,6 +26,7 @@ use atomix_session::Action;
 use self::relay::Relays;
 use crate::admission::access;
 use crate::node::Node;
+use crate::node::lending::HasState;
 use crate::node::links::LinkStage;
 
 /// The pending decisions about connections.
@@ -55,10 +56,10 @@ impl Connections {
     }
 
     /// Returns `true` once each time the connections need to be checked against the ACL rules.
-    pub(crate) fn take_new_rules(&mut self, node: &Node) -> bool {
-        let Some(rules) = node.machine.access() else { return false };
+    pub(crate) fn take_new_rules(&mut self, node: &Node, state: HasState) -> bool {
+        let Some(rules) = node.machine.get(state).access() else { return false };
         let version = rules.version();
-        let (applied, _) = node.table.applied();
+        let (applied, _) = node.table.get(state).applied();
         if version == self.compared {
             return self.again_at.take_if(|at| *at <= applied).is_some();
         }
@@ -75,8 +76,8 @@ impl Connections {
 /// no longer read a resource that its session has open. The session receives no more events, can't attach
 /// again, and eventually expires. Ending it sooner would release its locks while the client may still rely on
 /// them.
-pub(crate) fn check_clients(node: &mut Node, awaits_change: impl Fn(LinkId) -> bool) {
-    let rules = node.machine.access();
+pub(crate) fn check_clients(node: &mut Node, state: HasState, awaits_change: impl Fn(LinkId) -> bool) {
+    let rules = node.machine.get(state).access();
     let mut clients = Vec::new();
     for (id, link) in node.links.iter_mut() {
         // Clear the client name that a token stood for if the token was revoked.

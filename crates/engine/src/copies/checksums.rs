@@ -10,6 +10,7 @@ use atomix_protocol::comparison::{ChecksumReport, ChecksumRequest, Page};
 use atomix_protocol::{Index, LocalTime, ServerId};
 
 use crate::node::Node;
+use crate::node::lending::HasState;
 use crate::output::Output;
 
 /// The checksum requests that this server is working on.
@@ -31,6 +32,7 @@ impl Checksums {
     pub(crate) fn on_request(
         &mut self,
         node: &mut Node,
+        state: HasState,
         from: ServerId,
         request: ChecksumRequest,
         since: Index,
@@ -40,18 +42,20 @@ impl Checksums {
             return self.answer(node, from, report(node, &request, since), Duration::ZERO);
         }
         self.waiting = Some((from, request));
-        self.on_applied(node, since);
+        self.on_applied(node, state, since);
     }
 
     /// Starts computing the checksums if the requested entry was just applied. If the state is already past
     /// that entry, or another computation is running, responds with a report that has no checksums.
-    pub(crate) fn on_applied(&mut self, node: &mut Node, since: Index) {
-        let is_due = |(_, request): &mut (_, ChecksumRequest)| request.index <= node.table.applied().0;
+    pub(crate) fn on_applied(&mut self, node: &mut Node, state: HasState, since: Index) {
+        let is_due =
+            |(_, request): &mut (_, ChecksumRequest)| request.index <= node.table.get(state).applied().0;
         let Some((leader, request)) = self.waiting.take_if(is_due) else { return };
         let report = report(node, &request, since);
-        let is_possible = request.index == node.table.applied().0 && self.running.is_none();
+        let is_possible = request.index == node.table.get(state).applied().0 && self.running.is_none();
         match node
             .machine
+            .get_mut(state)
             .digests()
             .filter(|_| is_possible)
             .and_then(|digests| digests.checksums(request.first))

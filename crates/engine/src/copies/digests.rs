@@ -10,6 +10,7 @@ use atomix_protocol::digest::{DIGESTS, Digest, DigestKey, DigestReport};
 use atomix_protocol::{Index, LinkId, LocalTime, ServerId, Term};
 
 use crate::node::Node;
+use crate::node::lending::HasState;
 use crate::output::Notice;
 
 /// The maximum number of digests to keep for one server. The oldest are dropped first.
@@ -43,11 +44,11 @@ impl OwnDigests {
     }
 
     /// Collects the digests that the state machine computed since the last collection.
-    pub(crate) fn collect(&mut self, node: &mut Node) {
-        if node.table.levels().of(DIGESTS) == 0 {
+    pub(crate) fn collect(&mut self, node: &mut Node, state: HasState) {
+        if node.table.get(state).levels().of(DIGESTS) == 0 {
             return;
         }
-        let (Some(raft), Some(digests)) = (&node.raft, node.machine.digests()) else { return };
+        let (Some(raft), Some(digests)) = (&node.raft, node.machine.get_mut(state).digests()) else { return };
         let (made, more) = digests.take_digests(raft.cluster_time(node.now));
         if digests.is_wrong() && !self.has_missed_panic {
             self.has_missed_panic = true;
@@ -67,11 +68,11 @@ impl OwnDigests {
     }
 
     /// Returns whether it is time to send or compare digests. If so, also collects the latest ones.
-    pub(crate) fn take_due(&mut self, node: &mut Node) -> bool {
+    pub(crate) fn take_due(&mut self, node: &mut Node, state: HasState) -> bool {
         if self.next.take_if(|at| *at <= node.now).is_none() {
             return false;
         }
-        self.collect(node);
+        self.collect(node, state);
         true
     }
 
@@ -83,13 +84,13 @@ impl OwnDigests {
     }
 
     /// Sends the unsent digests to the leader.
-    pub(crate) fn send_report(&mut self, node: &mut Node) {
+    pub(crate) fn send_report(&mut self, node: &mut Node, state: HasState) {
         let Some(raft) = &node.raft else { return };
         let term = raft.term();
         let through = raft.applied_index();
         let link = raft.leader().and_then(|leader| link_to(node, leader));
         // If there is no usable connection to the leader, try again later.
-        let is_needed = node.table.levels().of(DIGESTS) > 0;
+        let is_needed = node.table.get(state).levels().of(DIGESTS) > 0;
         if link.is_none() && is_needed {
             self.next = Some(node.now + DIGEST_INTERVAL);
         }

@@ -15,6 +15,7 @@ use crate::calls::watch::{self, Caller};
 use crate::calls::{Outcome, Returned, StateMachineCall, Work};
 use crate::disk::storage::KEPT_SHARE;
 use crate::leader::Leader;
+use crate::node::lending::HasState;
 use crate::output::{Notice, Output};
 use crate::reads::answering::Query;
 use crate::snapshots::restore::RetiredState;
@@ -78,16 +79,17 @@ impl Engine {
         if self.leader.as_ref().is_some_and(Leader::delays_calls) {
             return None;
         }
-        while !self.node.stopped && !self.node.is_lent() && self.calls.slice < SLICE {
+        let state = self.node.has_state()?;
+        while !self.node.stopped && self.calls.slice < SLICE {
             self.reads
                 .take_ready(|link| self.calls.scheduler.enter(&mut self.node.links, Source::Link(link)));
             let work = match self.calls.scheduler.next(&mut self.node.links)? {
-                Source::Log => self.next_entry(),
-                Source::Link(link) => self.next_query(link, clock),
+                Source::Log => self.next_entry(state),
+                Source::Link(link) => self.next_query(state, link, clock),
             };
             if let Some(work) = work {
                 self.node.call_watch.begin(self.calls.since);
-                return Some(StateMachineCall { state: self.node.lend(), work });
+                return Some(StateMachineCall { state: self.node.lend(state), work });
             }
         }
         None
@@ -95,7 +97,7 @@ impl Engine {
 
     /// Takes the replicated state back from a finished call, and handles the call's result.
     pub fn finish_call(&mut self, clock: &dyn Fn() -> LocalTime, Returned { state, outcome }: Returned) {
-        self.node.take_back(state);
+        let state = self.node.take_back(state);
         let took = self.count_time(clock());
         let running = self.calls.running.take().expect("only a call that was lent can return");
         watch::on_return(&mut self.node, took, || running.caller(None));
@@ -104,7 +106,7 @@ impl Engine {
         }
         match (running, outcome) {
             (Running::Entry(entry, _), Outcome::Applied(effects)) => {
-                self.on_applied(entry.id.index, effects, took, clock)
+                self.on_applied(state, entry.id.index, effects, took, clock)
             }
             (Running::Query(_), Outcome::Answered(body)) if let Some(query) = self.calls.query.take() => {
                 let body = ReplyTooLarge::limit(body, self.node.options.reply_bytes);
@@ -112,7 +114,7 @@ impl Engine {
             }
             _ => {}
         }
-        self.resume();
+        self.resume(state);
     }
 
     /// Runs calls on the current thread until [`Engine::next_call`] returns `None`.
@@ -148,27 +150,28 @@ impl Engine {
         took
     }
 
-    fn next_entry(&mut self) -> Option<Work> {
+    fn next_entry(&mut self, state: HasState) -> Option<Work> {
         let Some(entry) = self.calls.backlog.pop_front() else {
             self.calls.scheduler.end_quantum(&mut self.node.links);
             self.report_applied();
             return None;
         };
-        if self.node.stop_if_unsupported(&entry) {
+        if self.node.stop_if_unsupported(state, &entry) {
             return None;
         }
-        self.calls.running = Some(Running::Entry(entry.clone(), self.node.table.number_of(entry.id.index)));
+        self.calls.running =
+            Some(Running::Entry(entry.clone(), self.node.table.get(state).number_of(entry.id.index)));
         Some(Work::Apply(entry, core::mem::take(&mut self.calls.effects)))
     }
 
-    fn next_query(&mut self, link: LinkId, clock: &dyn Fn() -> LocalTime) -> Option<Work> {
+    fn next_query(&mut self, state: HasState, link: LinkId, clock: &dyn Fn() -> LocalTime) -> Option<Work> {
         // A query must be checked against the ACL rules of the state that it reads.
         self.report_applied();
         let Some(read) = self.reads.next_ready(&self.node, link) else {
             self.calls.scheduler.end_quantum(&mut self.node.links);
             return None;
         };
-        let Some(query) = self.reads.begin(&mut self.node, self.leader.as_mut(), read) else {
+        let Some(query) = self.reads.begin(&mut self.node, state, self.leader.as_mut(), read) else {
             // The engine may have responded to the query itself, and that time is charged too.
             self.count_time(clock());
             return None;
@@ -184,20 +187,21 @@ impl Engine {
     /// responses and events to clients.
     fn on_applied(
         &mut self,
+        state: HasState,
         index: Index,
         mut effects: Vec<Effect>,
         mut took: Duration,
         clock: &dyn Fn() -> LocalTime,
     ) {
         // Commands never raise a feature version, so the check is needed only for other entries.
-        if !matches!(effects.last(), Some(Effect::Reply { .. })) && self.node.stop_if_outdated() {
+        if !matches!(effects.last(), Some(Effect::Reply { .. })) && self.node.stop_if_outdated(state) {
             return;
         }
-        if let Some(garbage) = self.node.machine.after_entry(took) {
+        if let Some(garbage) = self.node.machine.get_mut(state).after_entry(took) {
             self.node.push(Output::Retire(RetiredState(garbage)));
         }
-        if !self.node.table.interventions().is_empty() {
-            crate::reports::interventions::report(&mut self.node, index);
+        if !self.node.table.get(state).interventions().is_empty() {
+            crate::reports::interventions::report(&mut self.node, state, index);
         }
         let writer = match effects.last() {
             Some(Effect::Reply { session, kept: false, .. }) => Some(*session),
@@ -213,7 +217,7 @@ impl Engine {
             effects.rotate_right(1);
         }
         for effect in effects.drain(..) {
-            self.on_effect(effect);
+            self.on_effect(state, effect);
         }
         self.calls.effects = effects;
         // Building the frames for many watchers can take longer than the call itself, so that time counts
@@ -224,22 +228,22 @@ impl Engine {
         if let Some((leader, writer)) = self.leader.as_mut().zip(writer) {
             leader.note_cost(writer, index, took);
         }
-        self.checksums.on_applied(&mut self.node, self.digests.since);
+        self.checksums.on_applied(&mut self.node, state, self.digests.since);
         self.calls.unreported = Some(index);
     }
 
-    fn on_effect(&mut self, effect: Effect) {
+    fn on_effect(&mut self, state: HasState, effect: Effect) {
         match effect {
             Effect::Reply { kept: false, .. } => self.node.stats.commands_applied += 1,
             Effect::Ended { session, reason: EndReason::Expired, new: true } => {
                 self.node.stats.sessions_expired += 1;
-                let client = self.node.table.client(session).unwrap_or_default();
+                let client = self.node.table.get(state).client(session).unwrap_or_default();
                 self.node.notice(Notice::Expired(session, Box::new(client)));
             }
             _ => {}
         }
         if let Some(leader) = &mut self.leader {
-            leader.on_effect(&mut self.node, effect);
+            leader.on_effect(&mut self.node, state, effect);
             self.follow_up();
         }
     }
@@ -249,9 +253,9 @@ impl Engine {
     /// This is done once for a batch of entries, but it must happen before the engine uses the state for
     /// anything else.
     pub(super) fn report_applied(&mut self) {
-        if self.node.is_lent() {
+        let Some(state) = self.node.has_state() else {
             return;
-        }
+        };
         let Some(last) = self.calls.unreported.take() else { return };
         if let Some(raft) = &mut self.node.raft {
             raft.applied(last);
@@ -261,7 +265,7 @@ impl Engine {
             leader.applied(&mut self.node, last);
         }
         self.follow_rules();
-        self.digests.collect(&mut self.node);
+        self.digests.collect(&mut self.node, state);
         self.follow_state();
     }
 

@@ -67,10 +67,10 @@ impl Engine {
 
     /// Resumes the attachments, reads and snapshots that were waiting for entries to be applied.
     pub(super) fn follow_state(&mut self) {
-        if self.node.is_lent() {
+        let Some(state) = self.node.has_state() else {
             return;
-        }
-        while let Some((id, attach)) = self.reads.next_attachment(&mut self.node) {
+        };
+        while let Some((id, attach)) = self.reads.next_attachment(&mut self.node, state) {
             self.attach(id, attach);
             self.follow_up();
         }
@@ -131,7 +131,9 @@ impl Engine {
     /// session timeouts of clients that may now only read a resource whose writers can wait for them (A2,
     /// A5).
     pub(super) fn follow_rules(&mut self) {
-        if !self.node.is_lent() && self.connections.take_new_rules(&self.node) {
+        if let Some(state) = self.node.has_state()
+            && self.connections.take_new_rules(&self.node, state)
+        {
             self.check_clients();
             if let Some(leader) = &mut self.leader {
                 leader.lower_timeouts(&mut self.node);
@@ -141,11 +143,11 @@ impl Engine {
     }
 
     pub(super) fn check_clients(&mut self) {
-        if self.node.is_lent() {
+        let Some(state) = self.node.has_state() else {
             self.postponed.checks_clients = true;
             return;
-        }
-        connections::check_clients(&mut self.node, |id| self.members.waiting_on(id) > 0);
+        };
+        connections::check_clients(&mut self.node, state, |id| self.members.waiting_on(id) > 0);
         self.follow_up();
     }
 
@@ -165,10 +167,11 @@ impl Engine {
         }
         // A new leader needs all digests, including those that were sent to an earlier leader.
         self.digests.tell_again(self.node.now);
-        if role == Role::Leader && self.node.is_lent() {
-            self.elected = Some(term);
-        } else if role == Role::Leader {
-            self.leader = Some(Leader::elected(&mut self.node, term));
+        if role == Role::Leader {
+            match self.node.has_state() {
+                Some(state) => self.leader = Some(Leader::elected(&mut self.node, state, term)),
+                None => self.elected = Some(term),
+            }
         }
     }
 

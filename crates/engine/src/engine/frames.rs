@@ -61,14 +61,14 @@ impl Engine {
             self.connections.relays.on_frame(node, id, stage, bytes);
         } else {
             match Frame::decode(bytes) {
-                Ok(frame) => self.on_released_frame(id, frame),
+                Ok(frame) => self.on_released_frame(id, frame, bytes),
                 Err(_) if self.on_later_frame(id, bytes) => {}
                 Err(error) => self.node.reject(id, format!("a frame that can't be read: {error}")),
             }
         }
     }
 
-    fn on_released_frame(&mut self, id: LinkId, frame: Frame) {
+    fn on_released_frame(&mut self, id: LinkId, frame: Frame, bytes: &Bytes) {
         let node = &mut self.node;
         if node.links.peer(id).is_some() && identity::shows_anothers_id(node, id) {
             return identity::refuse_id(node, id);
@@ -125,7 +125,8 @@ impl Engine {
                 LinkStage::Forming(_) | LinkStage::Peer(_),
                 Frame::Bootstrap(BootstrapMessage::Join(joining)),
             ) if accepted => {
-                self.members.on_join(node, id, joining);
+                let Some(state) = node.has_state() else { return self.postpone_frame(id, bytes) };
+                self.members.on_join(node, state, id, joining);
             }
             (LinkStage::Forming(_), Frame::Bootstrap(message)) => {
                 self.forming.on_bootstrap(node, id, message)
@@ -154,7 +155,12 @@ impl Engine {
         } else if is_client && let Some(action) = UpgradeAction::decode(bytes) {
             self.as_administrator(id, |leader, node| leader.on_upgrade_request(node, id, action));
         } else if is_client && let Some(past) = skip::decode(bytes) {
-            self.as_administrator(id, |leader, node| leader.on_skip_request(node, id, past));
+            match node.has_state() {
+                Some(state) => {
+                    self.as_administrator(id, |leader, node| leader.on_skip_request(node, state, id, past))
+                }
+                None => self.postpone_frame(id, bytes),
+            }
         } else if is_client && atomix_protocol::spares::is_mark(bytes) {
             spares::on_mark(node, self.leader.as_mut(), id);
         } else if is_client && backup_report::is_frame(bytes) {
@@ -170,7 +176,10 @@ impl Engine {
         } else if let Some(from) = peer
             && let Some(request) = ChecksumRequest::decode(bytes)
         {
-            self.checksums.on_request(node, from, request, self.digests.since);
+            match node.has_state() {
+                Some(state) => self.checksums.on_request(node, state, from, request, self.digests.since),
+                None => self.postpone_frame(id, bytes),
+            }
         } else if let Some(from) = peer
             && let Some(report) = ChecksumReport::decode(bytes)
         {
@@ -249,10 +258,12 @@ impl Engine {
                 leader.acknowledge(node, session, event, None)
             }
             // Closing the session now would cut off the queries that are still waiting.
-            (ClientRequest::Close, Some(_)) if node.is_lent() || self.reads.delays_close(node, id) => {
-                node.park(id, ClientRequest::Close)
-            }
-            (ClientRequest::Close, Some((leader, session))) => leader.close_session(node, id, session),
+            (ClientRequest::Close, Some((leader, session))) => match node.has_state() {
+                Some(state) if !self.reads.delays_close(node, id) => {
+                    leader.close_session(node, state, id, session)
+                }
+                _ => node.park(id, ClientRequest::Close),
+            },
             // Only the leader tracks when it last heard from a session, and only the leader logs
             // acknowledgments.
             (ClientRequest::KeepAlive(_) | ClientRequest::Acknowledge { .. }, None) => {}
@@ -262,7 +273,12 @@ impl Engine {
                 node.refuse_and_close(id, NO_SESSION);
             }
             (ClientRequest::Open(open), _) => match &mut self.leader {
-                Some(leader) if node.is_established() && !node.is_lent() => leader.open(node, id, open),
+                Some(leader)
+                    if node.is_established()
+                        && let Some(state) = node.has_state() =>
+                {
+                    leader.open(node, state, id, open)
+                }
                 _ => park_or_redirect(node, id, ClientRequest::Open(open)),
             },
             (ClientRequest::Attach(attach), _) if attach.read_only => {
@@ -275,9 +291,13 @@ impl Engine {
                 }
             }
             (ClientRequest::Manage(manage), _) => self.members.on_manage(node, id, manage),
-            (ClientRequest::Backup(request), _) => {
-                self.snapshots.on_backup(node, self.leader.as_mut(), id, request)
-            }
+            (ClientRequest::Backup(request), _) => match node.has_state() {
+                Some(state) => self.snapshots.on_backup(node, state, self.leader.as_mut(), id, request),
+                None => {
+                    let frame = node.encode(id, &Frame::Request(ClientRequest::Backup(request)));
+                    self.postpone_frame(id, &frame)
+                }
+            },
             (ClientRequest::Status, _) => {
                 let mut status = Box::new(self.status(self.node.now));
                 self.node.omit_foreign_addresses(id, &mut status);
@@ -297,10 +317,8 @@ impl Engine {
         let closing =
             node.links.client(id).filter(|client| matches!(client.parked, Some(ClientRequest::Close)));
         if let Some((leader, session)) = self.leader.as_mut().zip(closing.and_then(|client| client.session)) {
-            if node.is_lent() {
-                return self.postponed.push(Input::Closed(id));
-            }
-            leader.close_session(node, id, session);
+            let Some(state) = node.has_state() else { return self.postponed.push(Input::Closed(id)) };
+            leader.close_session(node, state, id, session);
         }
         node.on_closed(id);
     }
@@ -311,11 +329,14 @@ impl Engine {
             self.postponed.note_attempt(&attach);
         }
         match &mut self.leader {
-            Some(leader) if node.is_established() && !node.is_lent() => {
-                if sessions::is_ahead(node, id) {
+            Some(leader)
+                if node.is_established()
+                    && let Some(state) = node.has_state() =>
+            {
+                if sessions::is_ahead(node, state, id) {
                     self.reads.confirm_before_attaching(node, id, attach);
                 } else {
-                    leader.attach(node, id, &attach);
+                    leader.attach(node, state, id, &attach);
                 }
             }
             _ => park_or_redirect(node, id, ClientRequest::Attach(attach)),

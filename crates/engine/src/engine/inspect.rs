@@ -35,10 +35,8 @@ impl Engine {
     /// the state is lent to a call, or if the state machine doesn't report sizes.
     #[must_use]
     pub fn sizes(&self) -> Option<(&dyn atomix_session::Sizes, atomix_protocol::ClusterTime)> {
-        if self.node.is_lent() {
-            return None;
-        }
-        Some((self.node.machine.sizes()?, self.node.table.applied().1))
+        let state = self.node.has_state()?;
+        Some((self.node.machine.get(state).sizes()?, self.node.table.get(state).applied().1))
     }
 
     /// Sets the driver's own counters, which [`Engine::named_counters`] includes in its result.
@@ -77,7 +75,7 @@ impl Engine {
     /// Returns the session table, for checkers. Panics while the state [is lent](Engine::is_lent).
     #[must_use]
     pub fn table(&self) -> &Table {
-        &self.node.table
+        self.node.table.get(self.node.has_state().expect("no call is running"))
     }
 
     /// Returns which events clients have acknowledged to this leader, for checkers. Returns `None` if this
@@ -90,7 +88,7 @@ impl Engine {
     /// Returns the state machine, for checkers and tests. Panics while the state is lent.
     #[must_use]
     pub fn machine(&self) -> &dyn StateMachine {
-        &*self.node.machine
+        self.node.machine.get(self.node.has_state().expect("no call is running"))
     }
 
     /// Returns whether a connection's handshake identified the other end as a cluster member.

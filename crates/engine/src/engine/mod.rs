@@ -14,7 +14,6 @@ mod runs;
 use atomix_protocol::autopilot::Intent;
 use atomix_protocol::{Index, LinkId, LocalTime, Term};
 use atomix_session::RestoreError;
-use atomix_session::table::Table;
 
 use self::calls::Calls;
 use self::postponing::Postponed;
@@ -32,6 +31,7 @@ use crate::input::Input;
 use crate::leader::Leader;
 use crate::members::Members;
 use crate::node::Node;
+use crate::node::lending::HasState;
 use crate::node::lending::Outline;
 use crate::options::Options;
 use crate::output::Output;
@@ -66,7 +66,7 @@ pub struct Engine {
 }
 
 impl Engine {
-    /// Creates a server from the data that was recovered from its disk. `state` is the state that was loaded
+    /// Creates a server from the data that was recovered from its disk. `loaded` is the state that was loaded
     /// from the recovered snapshot.
     ///
     /// # Errors
@@ -75,17 +75,18 @@ impl Engine {
     pub fn new(
         options: Options,
         recovered: Recovered,
-        state: LoadedState,
+        loaded: LoadedState,
         now: LocalTime,
     ) -> Result<Self, RestoreError> {
-        let (sessions, machine) = state.0?;
+        let (sessions, machine) = loaded.0?;
         let mut node = Node::new(options, &recovered, machine, now);
+        let state = node.has_state().expect("no call has started yet");
         if let Some(meta) = &recovered.snapshot {
-            Table::replace(&mut node.table, *sessions);
-            node.levels.follow(node.table.levels()).map_err(RestoreError)?;
+            node.table.get_mut(state).replace(*sessions);
+            node.levels.follow(node.table.get(state).levels()).map_err(RestoreError)?;
             node.stats.restored_index = meta.last.index;
         }
-        let snapshots = Snapshots::new(&mut node, recovered.snapshot.clone());
+        let snapshots = Snapshots::new(&mut node, state, recovered.snapshot.clone());
         let digests = OwnDigests::new(node.stats.restored_index);
         let mut forming = Forming::default();
         forming.start(&mut node, recovered);
@@ -145,9 +146,6 @@ impl Engine {
             }
             return;
         }
-        if self.node.is_lent() && postponing::needs_state(&input) {
-            return self.postponed.push(input);
-        }
         self.dispatch(input);
         self.follow_up();
     }
@@ -156,7 +154,7 @@ impl Engine {
     fn advance(&mut self, now: LocalTime) -> bool {
         if !self.node.stopped {
             self.node.now = self.node.now.max(now);
-            self.postponed.has_turned |= self.node.is_lent();
+            self.postponed.has_iterated |= self.node.is_lent();
             self.report_applied();
         }
         !self.node.stopped
@@ -166,54 +164,35 @@ impl Engine {
         use atomix_raft::Input as Consensus;
         let node = &mut self.node;
         disk_watch::on_input(node, &input);
-        match input {
-            Input::Probed(_) => {}
-            Input::Tick => node.consensus(Consensus::Tick),
-            Input::Dialed(link) => probing::on_dialed(node, link),
-            Input::Accepted(link) => probing::on_accepted(node, link),
-            Input::Identified(link, origin) => limits::on_identified(node, link, origin),
-            Input::Frames(link, frames) => self.on_frames(link, frames),
-            Input::Closed(link) => self.on_closed(link),
-            Input::Written(token) if node.raft.is_some() => disk::on_log_written(node, token),
-            Input::Written(_) => self.forming.on_own_write(node),
-            Input::Fetched { to, from, entries } => node.consensus(Consensus::Fetched { to, from, entries }),
-            Input::SnapshotTaken(meta) => self.snapshots.on_taken(node, meta),
-            Input::SnapshotNotTaken(last) => self.snapshots.on_not_taken(node, last),
-            Input::SnapshotDiskFull(last) => self.snapshots.on_disk_full(node, last),
-            Input::BackupEncoded(encoded) => self.snapshots.on_backup_encoded(node, encoded),
-            Input::Measured(measured) => self.measuring.on_measured(node, &measured),
-            Input::Checksums(page) => self.checksums.on_computed(node, page),
-            Input::Space(space) => node.disk.space = Some(space),
-            Input::Published(last) => self.snapshots.on_published(node, last),
-            Input::ChunkRead { to, last, offset, data } => {
+        match (input, node.has_state()) {
+            (Input::Probed(_), _) => {}
+            (Input::Tick, _) => node.consensus(Consensus::Tick),
+            (Input::Dialed(link), _) => probing::on_dialed(node, link),
+            (Input::Accepted(link), _) => probing::on_accepted(node, link),
+            (Input::Identified(link, origin), _) => limits::on_identified(node, link, origin),
+            (Input::Frames(link, frames), _) => self.on_frames(link, frames),
+            (Input::Closed(link), _) => self.on_closed(link),
+            (Input::Written(token), _) if node.raft.is_some() => disk::on_log_written(node, token),
+            (Input::Written(_), _) => self.forming.on_own_write(node),
+            (Input::Fetched { to, from, entries }, _) => {
+                node.consensus(Consensus::Fetched { to, from, entries })
+            }
+            (Input::Space(space), _) => node.disk.space = Some(space),
+            (Input::ChunkRead { to, last, offset, data }, _) => {
                 node.consensus(Consensus::ChunkRead { to, last, offset, data })
             }
-            Input::BackupRead { link, offset, data } => backups::on_backup_read(node, link, offset, data),
-            Input::ChunkWritten { last, outcome } => {
+            (Input::ChunkWritten { last, outcome }, _) => {
                 node.consensus(Consensus::ChunkWritten { last, outcome })
             }
-            Input::SnapshotLoaded(last, bytes) => {
-                if self.snapshots.on_loaded(node, last, &bytes) {
-                    self.on_state_replaced(last.index);
-                }
-            }
-            Input::Restored(last, restored) => {
-                if self.snapshots.on_restored(node, last, restored) {
-                    self.on_state_replaced(last.index);
-                }
-            }
-            Input::TooLate(read) => self.reads.read_again(node, read),
-            Input::HandOver => self.depart(Intent::Stop),
-            Input::Leave => self.depart(Intent::Leave),
-            Input::Seeds(seeds) => self.forming.on_seeds(node, seeds),
-            Input::Limits(limits) => node.options.limits = limits,
-            Input::NewCredentials => crate::connections::spares::on_new_credentials(node),
-            Input::Scrubbed(bytes) => scrub::on_scrubbed(node, bytes),
-            Input::Corrupt(reading, damage) => self.on_corruption(reading, damage),
-            Input::RepairFinished(is_complete) => repair::on_finished(node, is_complete),
-            Input::DiskFailed(why) => self.on_disk_failed(&why),
-            Input::NotWritten(token, batch) => disk::on_not_written(node, token, batch),
-            Input::Room(room) => {
+            (Input::TooLate(read), _) => self.reads.read_again(node, read),
+            (Input::HandOver, _) => self.depart(Intent::Stop),
+            (Input::Leave, _) => self.depart(Intent::Leave),
+            (Input::Seeds(seeds), _) => self.forming.on_seeds(node, seeds),
+            (Input::Limits(limits), _) => node.options.limits = limits,
+            (Input::NewCredentials, _) => crate::connections::spares::on_new_credentials(node),
+            (Input::DiskFailed(why), _) => self.on_disk_failed(&why),
+            (Input::NotWritten(token, batch), _) => disk::on_not_written(node, token, batch),
+            (Input::Room(room), _) => {
                 disk::on_disk_space(node, room);
                 if !room {
                     // Free up space by compacting the log, and by taking a snapshot if one is due.
@@ -221,6 +200,31 @@ impl Engine {
                     self.snapshots.begin(node, self.leader.as_mut());
                 }
             }
+            // The results of background jobs wait for a running call, which also keeps them in order.
+            (input, None) => self.postponed.push(input),
+            (Input::SnapshotTaken(meta), Some(_)) => self.snapshots.on_taken(node, meta),
+            (Input::SnapshotNotTaken(last), Some(_)) => self.snapshots.on_not_taken(node, last),
+            (Input::SnapshotDiskFull(last), Some(_)) => self.snapshots.on_disk_full(node, last),
+            (Input::BackupEncoded(encoded), Some(_)) => self.snapshots.on_backup_encoded(node, encoded),
+            (Input::Measured(measured), Some(state)) => self.measuring.on_measured(node, state, &measured),
+            (Input::Checksums(page), Some(_)) => self.checksums.on_computed(node, page),
+            (Input::Published(last), Some(state)) => self.snapshots.on_published(node, state, last),
+            (Input::BackupRead { link, offset, data }, Some(_)) => {
+                backups::on_backup_read(node, link, offset, data)
+            }
+            (Input::SnapshotLoaded(last, bytes), Some(state)) => {
+                if self.snapshots.on_loaded(node, state, last, &bytes) {
+                    self.on_state_replaced(state, last.index);
+                }
+            }
+            (Input::Restored(last, restored), Some(state)) => {
+                if self.snapshots.on_restored(node, state, last, restored) {
+                    self.on_state_replaced(state, last.index);
+                }
+            }
+            (Input::Scrubbed(bytes), Some(_)) => scrub::on_scrubbed(node, bytes),
+            (Input::Corrupt(reading, damage), Some(_)) => self.on_corruption(reading, damage),
+            (Input::RepairFinished(is_complete), Some(_)) => repair::on_finished(node, is_complete),
         }
     }
 
@@ -263,20 +267,23 @@ impl Engine {
             self.reads.next_deadline(),
             self.leader.as_ref().and_then(Leader::next_extra_round),
             disk_watch::next_deadline(node),
-            if node.is_lent() { Some(node.call_watch.next_look()) } else { self.next_deadline_of_state() },
+            match node.has_state() {
+                Some(state) => self.next_deadline_of_state(state),
+                None => Some(node.call_watch.next_look()),
+            },
         ];
         deadlines.into_iter().flatten().min()
     }
 
     /// Returns the time when [`Engine::on_time_with_state`] or the leader next has work to do.
-    fn next_deadline_of_state(&self) -> Option<LocalTime> {
+    fn next_deadline_of_state(&self, state: HasState) -> Option<LocalTime> {
         let node = &self.node;
         let deadlines = [
-            self.leader.as_ref().and_then(|leader| leader.next_deadline(node)),
+            self.leader.as_ref().and_then(|leader| leader.next_deadline(node, state)),
             self.digests.next,
             self.leader.as_ref().and(self.checksums.own.as_ref()).map(|_| node.now),
             self.snapshots.next_deadline(node),
-            self.measuring.next_deadline(node),
+            self.measuring.next_deadline(node, state),
             repair::next_deadline(node),
             scrub::next_deadline(node),
         ];
@@ -302,38 +309,37 @@ impl Engine {
         survey::on_time(node);
         probing::dial_due(node);
         disk_watch::on_time(node);
-        if node.is_lent() {
-            self.watch_call();
-        } else {
-            self.on_time_with_state();
+        match node.has_state() {
+            Some(state) => self.on_time_with_state(state),
+            None => self.watch_call(),
         }
         self.forming.end_cluster_check(&mut self.node);
     }
 
-    fn on_time_with_state(&mut self) {
+    fn on_time_with_state(&mut self, state: HasState) {
         let node = &mut self.node;
-        self.measuring.on_time(node);
+        self.measuring.on_time(node, state);
         repair::on_time(node);
-        self.snapshots.on_time(node, self.leader.as_mut());
+        self.snapshots.on_time(node, state, self.leader.as_mut());
         scrub::on_time(node, self.snapshots.newest());
         if let Some(leader) = &mut self.leader {
-            leader.compare_copies(node, &mut self.checksums, self.digests.since);
+            leader.compare_copies(node, state, &mut self.checksums, self.digests.since);
         }
-        if self.digests.take_due(node) {
+        if self.digests.take_due(node, state) {
             match &mut self.leader {
-                Some(leader) => leader.check_divergence(node, &mut self.digests),
-                None => self.digests.send_report(node),
+                Some(leader) => leader.check_divergence(node, state, &mut self.digests),
+                None => self.digests.send_report(node, state),
             }
         }
     }
 
     /// Resets everything that depends on the old state, after a snapshot from the leader replaced that state.
-    fn on_state_replaced(&mut self, index: Index) {
+    fn on_state_replaced(&mut self, state: HasState, index: Index) {
         // The snapshot covers all entries that were committed on this server.
         self.calls.backlog.clear();
         self.node.outline = Outline::default();
         self.digests = OwnDigests::new(index);
-        self.checksums.on_applied(&mut self.node, index);
+        self.checksums.on_applied(&mut self.node, state, index);
         self.reads.serve_all(&mut self.node, self.leader.as_mut());
     }
 

@@ -18,6 +18,7 @@ use super::Engine;
 use crate::input::Input;
 use crate::leader::Leader;
 use crate::node::Node;
+use crate::node::lending::HasState;
 use crate::node::links::LinkStage;
 
 /// The maximum number of postponed frames. Such frames are rare, because they come only from operators,
@@ -42,7 +43,7 @@ pub(super) struct Postponed {
     /// configuration changed.
     pub(super) checks_clients: bool,
     /// Whether the event loop ran during the call. If it didn't, nothing can have been postponed.
-    pub(super) has_turned: bool,
+    pub(super) has_iterated: bool,
 }
 
 impl Postponed {
@@ -56,46 +57,6 @@ impl Postponed {
         if self.attempts.len() < MAX_ATTEMPTS {
             self.attempts.insert((attach.session, attach.key.0));
         }
-    }
-}
-
-/// Returns whether an input needs the replicated state. Frames are checked individually by `waits_for_state`.
-pub(super) fn needs_state(input: &Input) -> bool {
-    match input {
-        Input::Tick
-        | Input::Dialed(_)
-        | Input::Accepted(_)
-        | Input::Identified(..)
-        | Input::Frames(..)
-        | Input::Closed(_)
-        | Input::Written(_)
-        | Input::NotWritten(..)
-        | Input::Probed(_)
-        | Input::Fetched { .. }
-        | Input::ChunkRead { .. }
-        | Input::ChunkWritten { .. }
-        | Input::TooLate(_)
-        | Input::HandOver
-        | Input::Leave
-        | Input::Seeds(_)
-        | Input::Limits(_)
-        | Input::NewCredentials
-        | Input::DiskFailed(_)
-        | Input::Room(_)
-        | Input::Space(_) => false,
-        Input::SnapshotTaken(_)
-        | Input::SnapshotNotTaken(_)
-        | Input::SnapshotDiskFull(_)
-        | Input::BackupEncoded(_)
-        | Input::BackupRead { .. }
-        | Input::Measured(_)
-        | Input::Checksums(_)
-        | Input::Published(_)
-        | Input::SnapshotLoaded(..)
-        | Input::Restored(..)
-        | Input::Scrubbed(_)
-        | Input::Corrupt(..)
-        | Input::RepairFinished(_) => true,
     }
 }
 
@@ -140,18 +101,19 @@ impl Engine {
     }
 
     /// Handles everything that was postponed during the call that just returned.
-    pub(super) fn resume(&mut self) {
-        if !self.postponed.has_turned || self.node.stopped {
+    pub(super) fn resume(&mut self, state: HasState) {
+        if !self.postponed.has_iterated || self.node.stopped {
             return;
         }
         let Postponed { inputs, attempts, checks_clients, .. } = core::mem::take(&mut self.postponed);
         if let Some(term) = self.elected.take() {
-            self.leader = Some(Leader::elected(&mut self.node, term));
+            self.leader = Some(Leader::elected(&mut self.node, state, term));
         }
         if let Some(leader) = &mut self.leader {
-            leader.take_acknowledgements(&mut self.node);
+            leader.take_acknowledgements(&mut self.node, state);
             for (session, key) in attempts {
-                if self.node.table.session(session).is_some_and(|info| info.key == SessionKey(key)) {
+                if self.node.table.get(state).session(session).is_some_and(|info| info.key == SessionKey(key))
+                {
                     leader.record_contact(&self.node, session, None);
                 }
             }

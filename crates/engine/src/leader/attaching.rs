@@ -13,19 +13,20 @@ use crate::admission::{access, limits};
 use crate::disk;
 use crate::node::Node;
 use crate::node::accounts::Amounts;
+use crate::node::lending::HasState;
 
 impl Leader {
     /// Proposes an entry that opens a session. If the request repeats an attempt that is already in the log,
     /// the client gets the result of that attempt instead.
-    pub(crate) fn open(&mut self, node: &mut Node, id: LinkId, open: OpenSession) {
+    pub(crate) fn open(&mut self, node: &mut Node, state: HasState, id: LinkId, open: OpenSession) {
         let client = open.client;
         let attempt = open.attempt;
         let key = open.key;
-        if let Err(denial) = access::authorize_owner(node, id, client, false) {
+        if let Err(denial) = access::authorize_owner(node, state, id, client, false) {
             return access::deny(node, id, denial);
         }
-        if let Some(session) = node.table.opened_by(client, attempt) {
-            return self.finish_opening(node, id, attempt, session, key);
+        if let Some(session) = node.table.get(state).opened_by(client, attempt) {
+            return self.finish_opening(node, state, id, attempt, session, key);
         }
         // This attempt is logged but not applied yet. Send its response to the client's newest connection.
         if let Some(waiting) = self.opening.get_mut(&(client, attempt)) {
@@ -42,7 +43,7 @@ impl Leader {
             node.stats.full_refused += 1;
             return node.refuse_and_close(id, "the servers' disks are full");
         }
-        let principal = match limits::check_session(node, id, client) {
+        let principal = match limits::check_session(node, state, id, client) {
             Ok(principal) => principal,
             Err(limit) => return access::deny(node, id, Denial::Limit(limit)),
         };
@@ -54,7 +55,7 @@ impl Leader {
             Ok(index) => {
                 self.opening.insert((client, attempt), (id, key));
                 self.charge(node, id, index, Amounts { sessions: 1, ..Amounts::default() });
-                self.describe_opening(node, id, index);
+                self.describe_opening(node, state, id, index);
             }
             Err(Refused::NotLeader { .. }) => node.respond(id, node.not_leader()),
             // Retry the request when the leadership transfer is over.
@@ -68,13 +69,14 @@ impl Leader {
     pub(super) fn on_opened(
         &mut self,
         node: &mut Node,
+        state: HasState,
         client: ClientId,
         attempt: u64,
         session: Option<SessionId>,
     ) {
         let Some((id, key)) = self.opening.remove(&(client, attempt)) else { return };
         match session {
-            Some(session) => self.finish_opening(node, id, attempt, session, key),
+            Some(session) => self.finish_opening(node, state, id, attempt, session, key),
             None => node.refuse_and_close(
                 id,
                 "there are too many sessions, or a newer session of this client replaced this one",
@@ -85,6 +87,7 @@ impl Leader {
     fn finish_opening(
         &mut self,
         node: &mut Node,
+        state: HasState,
         id: LinkId,
         attempt: u64,
         session: SessionId,
@@ -94,45 +97,45 @@ impl Leader {
         if node.links.client(id).is_none() {
             return;
         }
-        let Some(info) = node.table.session(session) else { return };
+        let Some(info) = node.table.get(state).session(session) else { return };
         if info.key != key {
             return node.refuse_and_close(id, "that attempt opened a session with another key");
         }
-        if !sessions::may_attach(node, id, session, &info) {
+        if !sessions::may_attach(node, state, id, session, &info) {
             return;
         }
-        self.bind(node, id, session, &info);
+        self.bind(node, state, id, session, &info);
         let timeout_ms = millis(self.grant_timeout(node, id, session, &info));
         node.respond(id, ClientResponse::Opened(Opened { attempt, session, timeout_ms }));
-        self.resume_events(node, session, Index::ZERO);
+        self.resume_events(node, state, session, Index::ZERO);
     }
 
     /// Attaches a connection to an existing session, and resumes the delivery of the session's events.
-    pub(crate) fn attach(&mut self, node: &mut Node, id: LinkId, attach: &Attach) {
+    pub(crate) fn attach(&mut self, node: &mut Node, state: HasState, id: LinkId, attach: &Attach) {
         let session = attach.session;
         // A session's ID is the number of the entry that opened it.
-        if node.table.applied_number() < Index(session.0) {
+        if node.table.get(state).applied_number() < Index(session.0) {
             // A newer leader, which this server hasn't heard of yet, opened the session. Redirect the client
             // rather than wrongly report that its session ended.
             return node.respond(id, ClientResponse::NotLeader { leader: None, term: self.term });
         }
-        if expulsions::tell_late(node, id, attach) {
+        if expulsions::tell_late(node, state, id, attach) {
             return;
         }
-        let Some(info) = sessions::find(node, id, attach) else { return };
-        if readers::dismiss(node, id, session) {
+        let Some(info) = sessions::find(node, state, id, attach) else { return };
+        if readers::dismiss(node, state, id, session) {
             return;
         }
         self.liveness.reconnected(node.now, session);
-        self.bind(node, id, session, &info);
+        self.bind(node, state, id, session, &info);
         let timeout = self.grant_timeout(node, id, session, &info);
         node.respond(id, sessions::attached(session, &SessionInfo { timeout, ..info }));
-        self.resume_events(node, session, attach.last_event);
+        self.resume_events(node, state, session, attach.last_event);
     }
 
     /// Makes `id` the session's connection. Closes the session's previous connection, which the client no
     /// longer uses.
-    fn bind(&mut self, node: &mut Node, id: LinkId, session: SessionId, info: &SessionInfo) {
+    fn bind(&mut self, node: &mut Node, state: HasState, id: LinkId, session: SessionId, info: &SessionInfo) {
         if let Some(client) = node.links.client_mut(id) {
             client.detached = false;
             if let Some(before) = client.session.replace(session) {
@@ -140,7 +143,7 @@ impl Leader {
             }
         }
         self.invitations.sessions.insert(session);
-        sessions::tell_history(node, id);
+        sessions::tell_history(node, state, id);
         self.drop_queue(session);
         self.housekeeping.undescribed.entry(session).or_default();
         let attachment = self.attachments.entry(session).or_default();
@@ -167,10 +170,10 @@ impl Leader {
     }
 
     /// Proposes an entry that closes the session, at its client's request.
-    pub(crate) fn close_session(&mut self, node: &mut Node, id: LinkId, session: SessionId) {
+    pub(crate) fn close_session(&mut self, node: &mut Node, state: HasState, id: LinkId, session: SessionId) {
         // Log the session's queued commands first. They must take effect even if the application didn't wait
         // for their results.
-        self.log_queue(node, session, true);
+        self.log_queue(node, state, session, true);
         let Some(attachment) = self.attachments.get_mut(&session) else { return };
         if attachment.closing {
             return;

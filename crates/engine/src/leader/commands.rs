@@ -18,6 +18,7 @@ use crate::admission::{access, limits};
 use crate::disk;
 use crate::node::Node;
 use crate::node::accounts::Amounts;
+use crate::node::lending::HasState;
 
 impl Leader {
     /// Handles a command or skip from a client, along with the acknowledgments in its header. A *skip* is an
@@ -44,7 +45,13 @@ impl Leader {
     }
 
     /// Proposes a new command, or responds to a retry of an applied command with the stored response.
-    pub(super) fn log_or_answer(&mut self, node: &mut Node, conditions: &Conditions, command: Command) {
+    pub(super) fn log_or_answer(
+        &mut self,
+        node: &mut Node,
+        state: HasState,
+        conditions: &Conditions,
+        command: Command,
+    ) {
         let Command { header, body, payload } = command;
         let session = header.session;
         // If the client is retrying a command that has to be restricted to its permissions (see `confined`),
@@ -57,11 +64,11 @@ impl Leader {
         {
             attachment.confined.insert(header.sequence);
         }
-        match node.table.lookup(session, header.sequence) {
-            Lookup::New => self.log_command(node, conditions, header, body.as_ref(), payload),
+        match node.table.get(state).lookup(session, header.sequence) {
+            Lookup::New => self.log_command(node, state, conditions, header, body.as_ref(), payload),
             Lookup::Kept(reply, body, atomic) => {
-                self.count_retry(node, reply.index);
-                self.answer(node, session, reply, body, atomic);
+                self.count_retry(node, state, reply.index);
+                self.answer(node, state, session, reply, body, atomic);
             }
             Lookup::NoSession(reason) => {
                 node.respond(conditions.link, ClientResponse::Ended { session, reason })
@@ -72,6 +79,7 @@ impl Leader {
     fn log_command(
         &mut self,
         node: &mut Node,
+        state: HasState,
         conditions: &Conditions,
         header: CommandHeader,
         body: Option<&Bytes>,
@@ -111,7 +119,7 @@ impl Leader {
             Some(body) => SessionEntry::Command(header, body).encode(),
             None => payload,
         };
-        let reason = match admit_command(node, conditions, header, body) {
+        let reason = match admit_command(node, state, conditions, header, body) {
             Err(reason) => reason,
             Ok(amounts) => match node.propose(self.payloads.copy(&payload), None) {
                 Ok(index) => {
@@ -142,28 +150,28 @@ impl Leader {
 
     /// Handles one effect of an applied entry, by updating the leader's records and notifying the affected
     /// client.
-    pub(crate) fn on_effect(&mut self, node: &mut Node, effect: Effect) {
+    pub(crate) fn on_effect(&mut self, node: &mut Node, state: HasState, effect: Effect) {
         match effect {
             Effect::Opened { session, client, attempt, timeout, new } => {
                 if new {
                     self.liveness.opened(node.now, session, timeout);
                 }
-                self.on_opened(node, client, attempt, Some(session));
+                self.on_opened(node, state, client, attempt, Some(session));
             }
-            Effect::OpenRefused { client, attempt } => self.on_opened(node, client, attempt, None),
-            Effect::Published { session, atomic } => self.on_events(node, session, atomic),
-            Effect::GivenUp { session } => self.on_given_up(node, session),
+            Effect::OpenRefused { client, attempt } => self.on_opened(node, state, client, attempt, None),
+            Effect::Published { session, atomic } => self.on_events(node, state, session, atomic),
+            Effect::GivenUp { session } => self.on_given_up(node, state, session),
             Effect::Trimmed { .. } => node.stats.acknowledge_entries += 1,
             Effect::Reply { session, header, body, kept, atomic } => {
                 if kept {
-                    self.count_retry(node, header.index);
+                    self.count_retry(node, state, header.index);
                 }
-                self.answer(node, session, header, body, atomic);
+                self.answer(node, state, session, header, body, atomic);
             }
             Effect::Gap { session, expected } => self.on_gap(node, session, expected),
             Effect::Ended { session, reason, new } => {
                 if new {
-                    self.forget_session(node, session);
+                    self.forget_session(node, state, session);
                 }
                 self.on_ended(node, session, reason);
             }
@@ -171,8 +179,8 @@ impl Leader {
     }
 
     /// Updates the statistics for a retry that gets the stored response of the entry with this number.
-    fn count_retry(&self, node: &mut Node, number: Index) {
-        let index = node.table.index_of(number);
+    fn count_retry(&self, node: &mut Node, state: HasState, number: Index) {
+        let index = node.table.get(state).index_of(number);
         let stats = &mut node.stats;
         stats.answered_from_table += 1;
         stats.retries_after_failover += u64::from(index < self.since);
@@ -228,6 +236,7 @@ fn confined(node: &Node, id: LinkId, command: &Bytes) -> Option<Bytes> {
 /// On success, returns the amounts to charge against the client's limits, if any.
 fn admit_command(
     node: &mut Node,
+    state: HasState,
     conditions: &Conditions,
     header: CommandHeader,
     body: Option<&Bytes>,
@@ -241,21 +250,24 @@ fn admit_command(
         {
             return Err(NotLogged::Forbidden);
         }
-        if !node.machine.admits(header.session, body) {
+        if !node.machine.get(state).admits(header.session, body) {
             return Err(NotLogged::Malformed);
         }
-        if let Some(reason) = check_kind_levels(node, header.session, body) {
+        if let Some(reason) = check_kind_levels(node, state, header.session, body) {
             return Err(reason);
         }
-        check_space(node, conditions, header.session, body)?;
+        check_space(node, state, conditions, header.session, body)?;
     }
     // The session table stores at most `window` responses per session, and wouldn't apply a command that
     // needs more.
     if header.sequence.since(header.lowest_unanswered) >= node.options.window {
         return Err(NotLogged::Busy);
     }
-    let limited =
-        if conditions.has_limits { limits::check_command(node, id, header.session, body) } else { Ok(None) };
+    let limited = if conditions.has_limits {
+        limits::check_command(node, state, id, header.session, body)
+    } else {
+        Ok(None)
+    };
     match limited {
         Ok(amounts) if conditions.is_disk_full => check_reserve(node, header, body).map(|()| amounts),
         Ok(amounts) => Ok(amounts),
@@ -276,6 +288,7 @@ fn check_reserve(node: &mut Node, header: CommandHeader, body: Option<&Bytes>) -
 /// allowed even then (D9).
 fn check_space(
     node: &mut Node,
+    state: HasState,
     conditions: &Conditions,
     session: SessionId,
     command: &Bytes,
@@ -283,29 +296,32 @@ fn check_space(
     let is_full = conditions.is_disk_full;
     let is_backlogged = disk::has_too_much_in_flight(node, command.len());
     if !is_full && !is_backlogged {
-        return quotas::check(node, conditions.link, session, command);
+        return quotas::check(node, state, conditions.link, session, command);
     }
-    let growth = Quota::Bytes.growth(node, session, command);
+    let growth = Quota::Bytes.growth(node, state, session, command);
     let passes_when_full = matches!(growth, Growth::Frees | Growth::Reads);
-    if is_full && !passes_when_full && !node.machine.serves_readers(command) {
+    if is_full && !passes_when_full && !node.machine.get(state).serves_readers(command) {
         node.stats.full_refused += 1;
         return Err(NotLogged::Full);
     }
-    quotas::check(node, conditions.link, session, command)?;
+    quotas::check(node, state, conditions.link, session, command)?;
     let has_data = matches!(growth, Growth::Stores | Growth::Exchanges | Growth::Replaces);
     if is_backlogged && has_data { Err(NotLogged::Busy) } else { Ok(()) }
 }
 
 /// Rejects a command that opens a resource whose type isn't enabled. Also rejects an operation that too many
 /// servers don't support, because they would stop when they reach it (see `stops_majority`).
-fn check_kind_levels(node: &Node, session: SessionId, command: &Bytes) -> Option<NotLogged> {
+fn check_kind_levels(node: &Node, state: HasState, session: SessionId, command: &Bytes) -> Option<NotLogged> {
     if node.levels.own.is_empty() {
         return None;
     }
     let has_no_level = command.first() == Some(&tags::OPEN)
-        && matches!(Envelope::decode(command), Ok(Envelope::Open(open)) if node.table.levels().of(&open.kind) == 0);
+        && matches!(Envelope::decode(command), Ok(Envelope::Open(open)) if node.table.get(state).levels().of(&open.kind) == 0);
     let is_fatal = node.levels.is_mixed()
-        && node.levels.used_by(&*node.machine, session, command).any(|used| stops_majority(node, &used));
+        && node
+            .levels
+            .used_by(node.machine.get(state), session, command)
+            .any(|used| stops_majority(node, &used));
     (has_no_level || is_fatal).then_some(NotLogged::Level)
 }
 

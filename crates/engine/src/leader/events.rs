@@ -17,6 +17,7 @@ use bytes::Bytes;
 use super::held::Waiters;
 use super::{Leader, expulsions, hidden_events, readers};
 use crate::node::Node;
+use crate::node::lending::HasState;
 
 impl Leader {
     /// Sends the response to a command or to its retry.
@@ -26,6 +27,7 @@ impl Leader {
     pub(super) fn answer(
         &mut self,
         node: &mut Node,
+        state: HasState,
         session: SessionId,
         header: ReplyHeader,
         body: Bytes,
@@ -33,12 +35,12 @@ impl Leader {
     ) {
         if atomic
             && self.link_of(session).is_some()
-            && let Some(held) = self.hold(&node.table, header.index)
+            && let Some(held) = self.hold(node.table.get(state), header.index)
         {
             let is_new = held.reply.replace((session, header, body)).is_none();
             node.stats.replies_held += u64::from(is_new);
         } else {
-            self.reply(node, session, header, body);
+            self.reply(node, state, session, header, body);
         }
     }
 
@@ -50,15 +52,23 @@ impl Leader {
     }
 
     /// Sends a response, preceded by any events that the client must receive first (E5).
-    fn reply(&mut self, node: &mut Node, session: SessionId, header: ReplyHeader, body: Bytes) {
+    fn reply(
+        &mut self,
+        node: &mut Node,
+        state: HasState,
+        session: SessionId,
+        header: ReplyHeader,
+        body: Bytes,
+    ) {
         // Zero means that no event precedes the response, so there is no need to look for any.
         if header.event_index > Index::ZERO {
-            self.push_events(node, session, header.event_index);
+            self.push_events(node, state, session, header.event_index);
         }
         let Some(attachment) = self.attachments.get_mut(&session) else { return };
         let is_confined = attachment.confined.remove(&header.sequence);
         let Some(id) = attachment.link else { return };
-        let is_refused = is_confined && node.machine.access().is_some_and(|access| access.is_refusal(&body));
+        let is_refused =
+            is_confined && node.machine.get(state).access().is_some_and(|access| access.is_refusal(&body));
         if !is_refused {
             let body = ReplyTooLarge::limit(body, node.options.reply_bytes);
             return node.send_reply(id, header, body);
@@ -76,10 +86,10 @@ impl Leader {
 
     /// Releases the responses and queries that were waiting only for `session` to acknowledge the events up
     /// to `through`.
-    fn release(&mut self, node: &mut Node, session: SessionId, through: Index) {
+    fn release(&mut self, node: &mut Node, state: HasState, session: SessionId, through: Index) {
         for held in self.held.release(session, through) {
             if let Some((session, header, body)) = held.reply {
-                self.reply(node, session, header, body);
+                self.reply(node, state, session, header, body);
             }
             self.released_reads.extend(held.reads);
         }
@@ -92,9 +102,9 @@ impl Leader {
 
     /// Sends a session all of its events up to `at_least`, and as many later ones as the limits on events in
     /// flight allow.
-    fn push_events(&mut self, node: &mut Node, session: SessionId, at_least: Index) {
+    fn push_events(&mut self, node: &mut Node, state: HasState, session: SessionId, at_least: Index) {
         let Some(id) = self.link_of(session) else { return };
-        for parcel in self.deliveries.send(&node.table, session, at_least) {
+        for parcel in self.deliveries.send(node.table.get(state), session, at_least) {
             self.event_bytes += parcel.bodies.len();
             node.stats.events_sent += 1;
             node.stats.events_resent += u64::from(parcel.again);
@@ -105,12 +115,12 @@ impl Leader {
 
     /// Sends events that didn't fit in earlier event loop iterations. Always serves at least one waiting
     /// session, and continues until this iteration's byte limit is reached.
-    pub(super) fn push_unsent(&mut self, node: &mut Node) {
+    pub(super) fn push_unsent(&mut self, node: &mut Node, state: HasState) {
         while let Some(session) = self.unsent.pop_front() {
             if let Some(attachment) = self.attachments.get_mut(&session) {
                 attachment.has_unsent = false;
             }
-            self.push_events(node, session, Index::ZERO);
+            self.push_events(node, state, session, Index::ZERO);
             if self.event_bytes >= node.options.event_bytes_per_iteration {
                 break;
             }
@@ -137,10 +147,16 @@ impl Leader {
 
     /// Resumes event delivery on a session's new connection. `last_event` is the last event that the client
     /// received (E4).
-    pub(super) fn resume_events(&mut self, node: &mut Node, session: SessionId, last_event: Index) {
-        self.deliveries.attached(&node.table, session, last_event);
+    pub(super) fn resume_events(
+        &mut self,
+        node: &mut Node,
+        state: HasState,
+        session: SessionId,
+        last_event: Index,
+    ) {
+        self.deliveries.attached(node.table.get(state), session, last_event);
         let acknowledged = self.deliveries.last_acknowledged(session);
-        self.on_acknowledged(node, session, acknowledged);
+        self.on_acknowledged(node, state, session, acknowledged);
         self.record_contact(node, session, None);
     }
 
@@ -152,10 +168,11 @@ impl Leader {
         event: Index,
         lowest_unanswered: Option<Sequence>,
     ) {
-        if node.is_lent() {
-            self.postpone_acknowledgement(node, session, event, lowest_unanswered);
-        } else if self.deliveries.acknowledged(&node.table, session, event, lowest_unanswered) {
-            self.on_acknowledged(node, session, event);
+        let Some(state) = node.has_state() else {
+            return self.postpone_acknowledgement(node, session, event, lowest_unanswered);
+        };
+        if self.deliveries.acknowledged(node.table.get(state), session, event, lowest_unanswered) {
+            self.on_acknowledged(node, state, session, event);
         }
     }
 
@@ -180,30 +197,30 @@ impl Leader {
     }
 
     /// Processes the acknowledgments that arrived during a state machine call.
-    pub(crate) fn take_acknowledgements(&mut self, node: &mut Node) {
+    pub(crate) fn take_acknowledgements(&mut self, node: &mut Node, state: HasState) {
         for (session, (event, lowest_unanswered)) in core::mem::take(&mut self.acknowledgements) {
             self.acknowledge(node, session, event, lowest_unanswered);
             // `postpone_acknowledgement` had to trust the client, which may have acknowledged an event that
             // doesn't exist. Recompute what the session owes from the session table.
-            self.await_events(node, session);
+            self.await_events(node, state, session);
         }
     }
 
-    fn on_acknowledged(&mut self, node: &mut Node, session: SessionId, event: Index) {
-        self.release(node, session, event);
-        self.await_events(node, session);
-        self.push_events(node, session, Index::ZERO);
+    fn on_acknowledged(&mut self, node: &mut Node, state: HasState, session: SessionId, event: Index) {
+        self.release(node, state, session, event);
+        self.await_events(node, state, session);
+        self.push_events(node, state, session, Index::ZERO);
     }
 
     /// Tells the liveness tracker which confirmed events a session must acknowledge before its keep-alives
     /// count again.
-    pub(super) fn await_events(&mut self, node: &Node, session: SessionId) {
-        let info = node.table.session(session).filter(|info| !info.given_up);
+    pub(super) fn await_events(&mut self, node: &Node, state: HasState, session: SessionId) {
+        let info = node.table.get(state).session(session).filter(|info| !info.given_up);
         let Some(info) = info.filter(|_| !self.housekeeping.giving_up.contains(&session)) else {
             return self.withhold(node, session);
         };
-        let first = self.deliveries.first_atomic(&node.table, session);
-        self.liveness.await_events(node.now, session, first, node.table.applied_number());
+        let first = self.deliveries.first_atomic(node.table.get(state), session);
+        self.liveness.await_events(node.now, session, first, node.table.get(state).applied_number());
         if let Some(attachment) = self.attachments.get_mut(&session) {
             attachment.owed = first.map(|_| info.event_index);
         }
@@ -220,15 +237,15 @@ impl Leader {
 
     /// Delivers the events that an applied entry added to a session's outbox, and checks the outbox for
     /// overflow.
-    pub(super) fn on_events(&mut self, node: &mut Node, session: SessionId, atomic: bool) {
+    pub(super) fn on_events(&mut self, node: &mut Node, state: HasState, session: SessionId, atomic: bool) {
         if atomic {
-            self.await_events(node, session);
-            self.await_readers(node);
+            self.await_events(node, state, session);
+            self.await_readers(node, state);
         }
         // One entry can produce hundreds of megabytes of events across all watchers. Spread them over several
         // event loop iterations so that they don't delay heartbeats.
         if self.event_bytes < node.options.event_bytes_per_iteration {
-            self.push_events(node, session, Index::ZERO);
+            self.push_events(node, state, session, Index::ZERO);
         } else if let Some(attachment) = self.attachments.get_mut(&session) {
             self.has_unsent_atomic |= atomic;
             if !core::mem::replace(&mut attachment.has_unsent, true) {
@@ -238,12 +255,13 @@ impl Leader {
         // If this client has a backlog of events, propose time entries more slowly, so that timers don't
         // publish events faster than the client can receive them.
         if self.housekeeping.time_entry.is_some() {
-            let unacknowledged = node.table.backlog(session, self.deliveries.last_acknowledged(session));
+            let unacknowledged =
+                node.table.get(state).backlog(session, self.deliveries.last_acknowledged(session));
             self.housekeeping.pace.note_outbox(unacknowledged.bytes);
         }
         if node.is_established()
             && !self.housekeeping.giving_up.contains(&session)
-            && self.deliveries.overflowing(&node.table, session)
+            && self.deliveries.overflowing(node.table.get(state), session)
         {
             self.housekeeping.overflowing.insert(session);
         }
@@ -255,34 +273,34 @@ impl Leader {
     ///
     /// The session's contacts no longer count, so it will expire. Writers stop waiting for its
     /// acknowledgments.
-    pub(super) fn on_given_up(&mut self, node: &mut Node, session: SessionId) {
-        node.stats.overflows += u64::from(node.machine.expulsion(session).is_none());
+    pub(super) fn on_given_up(&mut self, node: &mut Node, state: HasState, session: SessionId) {
+        node.stats.overflows += u64::from(node.machine.get(state).expulsion(session).is_none());
         self.housekeeping.giving_up.remove(&session);
         self.withhold(node, session);
         if let Some(id) = self.link_of(session)
-            && !expulsions::tell(node, id, session)
+            && !expulsions::tell(node, state, id, session)
         {
-            readers::dismiss(node, id, session);
+            readers::dismiss(node, state, id, session);
         }
-        self.release(node, session, Index(u64::MAX));
+        self.release(node, state, session, Index(u64::MAX));
     }
 
     /// Discards the records of a session that ended, and stops writers from waiting for its acknowledgments.
-    pub(super) fn forget_session(&mut self, node: &mut Node, session: SessionId) {
+    pub(super) fn forget_session(&mut self, node: &mut Node, state: HasState, session: SessionId) {
         self.liveness.ended(session);
         self.invitations.sessions.remove(&session);
         self.deliveries.ended(session);
         self.housekeeping.overflowing.remove(&session);
         self.housekeeping.giving_up.remove(&session);
-        self.release(node, session, Index(u64::MAX));
+        self.release(node, state, session, Index(u64::MAX));
     }
 
     /// Proposes `Overflow` entries to abandon the sessions whose outboxes are full. Each entry takes effect
     /// only if it is logged in this leader's term (E3).
-    pub(super) fn give_up_overflowing(&mut self, node: &mut Node) -> Result<(), Refused> {
+    pub(super) fn give_up_overflowing(&mut self, node: &mut Node, state: HasState) -> Result<(), Refused> {
         while let Some(&session) = self.housekeeping.overflowing.first() {
             // Check again, because the session may have acknowledged events since it overflowed.
-            if self.deliveries.overflowing(&node.table, session) {
+            if self.deliveries.overflowing(node.table.get(state), session) {
                 self.propose_in_term(
                     node,
                     &SessionEntry::Overflow(Overflow { session, decided_in: self.term }),
@@ -295,18 +313,18 @@ impl Leader {
     }
 
     /// Proposes an `Acknowledge` entry if enough unlogged acknowledgments have accumulated (E2).
-    pub(super) fn fold_if_wanted(&mut self, node: &mut Node) -> Result<(), Refused> {
-        if self.housekeeping.fold.is_none() && self.deliveries.wants_fold(&node.table) {
-            self.fold(node)?;
+    pub(super) fn fold_if_wanted(&mut self, node: &mut Node, state: HasState) -> Result<(), Refused> {
+        if self.housekeeping.fold.is_none() && self.deliveries.wants_fold(node.table.get(state)) {
+            self.fold(node, state)?;
         }
         Ok(())
     }
 
-    fn fold(&mut self, node: &mut Node) -> Result<(), Refused> {
+    fn fold(&mut self, node: &mut Node, state: HasState) -> Result<(), Refused> {
         if !node.is_established() || self.housekeeping.fold.is_some() {
             return Ok(());
         }
-        let acknowledged = self.deliveries.fold(&node.table);
+        let acknowledged = self.deliveries.fold(node.table.get(state));
         if !acknowledged.is_empty() {
             self.housekeeping.fold =
                 Some(self.propose_in_term(node, &SessionEntry::Acknowledge(acknowledged))?);
@@ -319,8 +337,8 @@ impl Leader {
     ///
     /// Returns whether the snapshot must wait for an `Acknowledge` entry to be applied. It doesn't wait if
     /// the proposal is rejected.
-    pub(crate) fn fold_before_snapshot(&mut self, node: &mut Node, first: bool) -> bool {
-        if first && self.fold(node).is_err() {
+    pub(crate) fn fold_before_snapshot(&mut self, node: &mut Node, state: HasState, first: bool) -> bool {
+        if first && self.fold(node, state).is_err() {
             return false;
         }
         self.housekeeping.fold.is_some()

@@ -9,20 +9,21 @@ use atomix_protocol::expulsion::Expelled;
 use atomix_protocol::{LinkId, SessionId};
 
 use crate::node::Node;
+use crate::node::lending::HasState;
 use crate::output::Output;
 
 /// If the session was expelled, sends its client the reason, closes the connection and returns `true`.
-pub(super) fn tell(node: &mut Node, id: LinkId, session: SessionId) -> bool {
-    let Some(reason) = node.machine.expulsion(session) else { return false };
+pub(super) fn tell(node: &mut Node, state: HasState, id: LinkId, session: SessionId) -> bool {
+    let Some(reason) = node.machine.get(state).expulsion(session) else { return false };
     node.push(Output::Send(id, Expelled::new(session, reason).encode()));
     node.close(id);
     true
 }
 
 /// Like [`tell`], but for a client that is trying to attach to the session, which may already have ended.
-pub(super) fn tell_late(node: &mut Node, id: LinkId, attach: &Attach) -> bool {
+pub(super) fn tell_late(node: &mut Node, state: HasState, id: LinkId, attach: &Attach) -> bool {
     let session = attach.session;
     let may_be_expelled =
-        node.table.session(session).is_none_or(|info| info.given_up && info.key == attach.key);
-    may_be_expelled && tell(node, id, session)
+        node.table.get(state).session(session).is_none_or(|info| info.given_up && info.key == attach.key);
+    may_be_expelled && tell(node, state, id, session)
 }

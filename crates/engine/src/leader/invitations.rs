@@ -8,6 +8,7 @@ use bytes::Bytes;
 
 use super::Leader;
 use crate::node::Node;
+use crate::node::lending::HasState;
 use crate::node::links::LinkStage;
 use crate::output::Output;
 
@@ -30,10 +31,11 @@ pub(super) struct Invitations {
 }
 
 impl Invitations {
-    pub(super) fn new(node: &Node) -> Self {
-        let all = node.table.sessions().map(|(session, _)| session);
-        let sessions =
-            all.filter(|session| node.machine.last_delegated_request(*session).is_none()).collect();
+    pub(super) fn new(node: &Node, state: HasState) -> Self {
+        let all = node.table.get(state).sessions().map(|(session, _)| session);
+        let sessions = all
+            .filter(|session| node.machine.get(state).last_delegated_request(*session).is_none())
+            .collect();
         Invitations { sessions, ..Invitations::default() }
     }
 }

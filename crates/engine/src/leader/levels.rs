@@ -11,6 +11,7 @@ use atomix_protocol::upgrade::Hold;
 use atomix_protocol::{Address, LinkId, Member, MemberKind, ServerId};
 use atomix_session::KindLevel;
 
+use crate::node::lending::HasState;
 use crate::node::{Node, holds};
 
 /// Describes which feature versions (*levels*) the members support beyond those that the cluster has enabled.
@@ -32,7 +33,7 @@ pub(super) struct Comparison {
     pub(super) doubtful: Vec<LinkId>,
 }
 
-pub(super) fn compare(node: &Node) -> Comparison {
+pub(super) fn compare(node: &Node, state: HasState) -> Comparison {
     let Some(raft) = &node.raft else { return Comparison::default() };
     let own = raft.server();
     let members = &raft.configuration().members;
@@ -68,7 +69,9 @@ pub(super) fn compare(node: &Node) -> Comparison {
 
     let programs = connected().map(|other| &other.levels).chain([&node.levels.own]);
     let mut highest = BTreeMap::new();
-    for (name, level) in programs.flatten().filter(|(name, level)| **level > node.table.levels().of(name)) {
+    for (name, level) in
+        programs.flatten().filter(|(name, level)| **level > node.table.get(state).levels().of(name))
+    {
         highest.entry(name).and_modify(|highest: &mut u16| *highest = *level.max(highest)).or_insert(*level);
     }
     let is_behind = |member: &&Member| {
@@ -85,8 +88,8 @@ pub(super) fn compare(node: &Node) -> Comparison {
         others().filter(|member| announced(member).is_some()).map(|member| member.id).collect();
     let behind = members.iter().filter(holds_state).filter(is_behind);
     Comparison {
-        common: shared_by(node, &all_others),
-        is_shared: !shared_by(node, &connected_others).is_empty(),
+        common: shared_by(node, state, &all_others),
+        is_shared: !shared_by(node, state, &connected_others).is_empty(),
         pending: highest.keys().map(|name| (*name).clone()).collect(),
         waiting_for: behind.map(|member| member.peer_address.clone()).collect(),
         setting: settings.max_by_key(|hold| holds::millis(*hold).unwrap_or(u64::MAX)),
@@ -96,11 +99,11 @@ pub(super) fn compare(node: &Node) -> Comparison {
 }
 
 /// Returns the new levels that this server and all of `others` support.
-fn shared_by(node: &Node, others: &BTreeSet<ServerId>) -> Vec<KindLevel> {
+fn shared_by(node: &Node, state: HasState, others: &BTreeSet<ServerId>) -> Vec<KindLevel> {
     let mut shared = Vec::new();
     for (kind, own) in &node.levels.own {
         let level = node.levels.common(kind, *own, others.iter().copied());
-        if level > node.table.levels().of(kind) {
+        if level > node.table.get(state).levels().of(kind) {
             shared.push(KindLevel { kind: kind.clone(), level });
         }
     }

@@ -52,6 +52,7 @@ use self::readers::AwaitedEvents;
 use crate::admission::quotas::PendingMemory;
 use crate::node::Node;
 use crate::node::accounts::Amounts;
+use crate::node::lending::HasState;
 
 /// The state that a leader keeps for the duration of its term.
 #[derive(Debug)]
@@ -165,12 +166,12 @@ struct Attachment {
 
 impl Leader {
     /// Creates the leader's state after this server wins the election for `term`.
-    pub(crate) fn elected(node: &mut Node, term: Term) -> Self {
+    pub(crate) fn elected(node: &mut Node, state: HasState, term: Term) -> Self {
         node.leads_in = Some(term);
         let mut liveness = Liveness::new(node.options.raft.heartbeat);
         // A new leader doesn't know when each client was last heard from, so every session gets a full
         // timeout.
-        liveness.elected(node.now, &mut node.table.sessions());
+        liveness.elected(node.now, &mut node.table.get(state).sessions());
         let outbox = Backlog { events: node.options.outbox_events, bytes: node.options.outbox_bytes };
         let mut leader = Leader {
             term,
@@ -189,16 +190,16 @@ impl Leader {
             unsent: VecDeque::new(),
             has_unsent_atomic: false,
             held: HeldReplies::default(),
-            awaited: AwaitedEvents::inherited(&node.table, node.now),
+            awaited: AwaitedEvents::inherited(node.table.get(state), node.now),
             released_reads: VecDeque::new(),
             divergence: DivergenceDetector::default(),
             comparison: Comparison::new(node),
             announcements: announcements::Announcements::new(node),
-            invitations: invitations::Invitations::new(node),
+            invitations: invitations::Invitations::new(node, state),
             housekeeping: Housekeeping { last_entry: node.now, ..Housekeeping::default() },
         };
-        for session in node.table.withheld() {
-            leader.await_events(node, session);
+        for session in node.table.get(state).withheld() {
+            leader.await_events(node, state, session);
         }
         leader
     }
@@ -214,7 +215,7 @@ impl Leader {
         let mut waited = !self.opening.is_empty() || !self.held.is_empty();
         let response = node.referral_to_successor();
         for (session, attachment) in self.attachments {
-            let info = if node.is_lent() { None } else { node.table.session(session) };
+            let info = node.has_state().and_then(|state| node.table.get(state).session(session));
             let applied = info.map_or(attachment.logged, |info| info.last_sequence);
             waited |= attachment.logged > applied || attachment.closing;
             let Some(id) = attachment.link else { continue };

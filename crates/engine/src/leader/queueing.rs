@@ -21,6 +21,7 @@ use super::Leader;
 use crate::admission::conditions::Conditions;
 use crate::admission::limits;
 use crate::node::Node;
+use crate::node::lending::HasState;
 
 /// The maximum estimated time to apply the unapplied commands of one session, or of one timed operation. If the
 /// state machine is otherwise idle, the limit is extended by the time that two commits take.
@@ -101,11 +102,11 @@ fn smoothed(typical: Duration, latest: Duration) -> Duration {
     Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
 }
 
-fn timed_operation(node: &Node, command: &Command) -> Option<Operation> {
+fn timed_operation(node: &Node, state: HasState, command: &Command) -> Option<Operation> {
     // Most commands are small and for built-in resources, so avoid decoding them.
     let body =
         command.body.as_ref().filter(|body| body.len() >= LARGE_BYTES || node.levels.has_own_kinds())?;
-    node.machine.timed_operation(command.header.session, body)
+    node.machine.get(state).timed_operation(command.header.session, body)
 }
 
 impl Queueing {
@@ -114,6 +115,7 @@ impl Queueing {
     fn has_room(
         &self,
         node: &Node,
+        state: HasState,
         header: CommandHeader,
         typical: Duration,
         operation: Option<Operation>,
@@ -132,6 +134,7 @@ impl Queueing {
         fits(node.options.window)
             || node
                 .table
+                .get(state)
                 .session(header.session)
                 .is_none_or(|info| fits(header.sequence.0.saturating_sub(info.last_sequence.next().0)))
     }
@@ -159,10 +162,12 @@ impl Leader {
         if queue.used.replace(node.now).is_none_or(|used| node.now.since(used) >= IDLE) {
             queue.cost = queue.cost.max(START_COST);
         }
-        if queue.commands.is_empty() && !node.is_lent() {
-            let operation = timed_operation(node, &command);
-            if self.queueing.has_room(node, command.header, queue.cost, operation) {
-                return self.log_timed(node, conditions, command, operation);
+        if queue.commands.is_empty()
+            && let Some(state) = node.has_state()
+        {
+            let operation = timed_operation(node, state, &command);
+            if self.queueing.has_room(node, state, command.header, queue.cost, operation) {
+                return self.log_timed(node, state, conditions, command, operation);
             }
         }
         let size = command.size();
@@ -180,14 +185,14 @@ impl Leader {
     }
 
     /// Logs as many queued commands as each session's limit allows.
-    pub(super) fn log_queued(&mut self, node: &mut Node) {
+    pub(super) fn log_queued(&mut self, node: &mut Node, state: HasState) {
         // An entry has no measured cost if its session ended first, but it must not hold up its operation.
-        while self.queueing.pop_applied(node.table.applied().0).is_some() {}
+        while self.queueing.pop_applied(node.table.get(state).applied().0).is_some() {}
         let mut line =
             Vec::from_iter(self.queueing.sessions.iter().map(|(session, place)| (*place, *session)));
         line.sort_unstable();
         for (_, session) in line {
-            if self.log_queue(node, session, false) {
+            if self.log_queue(node, state, session, false) {
                 self.queueing.sessions.remove(&session);
             } else {
                 self.queueing.line_up(session);
@@ -197,19 +202,26 @@ impl Leader {
 
     /// Logs a session's queued commands up to its limit, or all of them if `is_closing`. Returns `false` if
     /// some commands have to keep waiting.
-    pub(super) fn log_queue(&mut self, node: &mut Node, session: SessionId, is_closing: bool) -> bool {
+    pub(super) fn log_queue(
+        &mut self,
+        node: &mut Node,
+        state: HasState,
+        session: SessionId,
+        is_closing: bool,
+    ) -> bool {
         while let Some(attachment) = self.attachments.get_mut(&session)
             && let Some(id) = attachment.link.filter(|id| node.links.client(*id).is_some())
             && let Some(first) = attachment.queue.commands.front()
         {
-            let operation = attachment.queue.first_operation.take().or_else(|| timed_operation(node, first));
+            let operation =
+                attachment.queue.first_operation.take().or_else(|| timed_operation(node, state, first));
             // Make a command wait only if it is the next in sequence. A command that follows a gap needs a
             // response now, because it would still exceed the limit after the whole log was applied.
             let is_next = first.header.sequence == attachment.logged.next();
             let queue = &mut attachment.queue;
             if is_next
                 && !is_closing
-                && !self.queueing.has_room(node, queue.commands[0].header, queue.cost, operation)
+                && !self.queueing.has_room(node, state, queue.commands[0].header, queue.cost, operation)
             {
                 queue.first_operation = operation;
                 return false;
@@ -219,7 +231,7 @@ impl Leader {
             self.queueing.bytes -= command.size();
             // The session has had its turn.
             self.queueing.sessions.remove(&session);
-            self.log_timed(node, &Conditions::of(node, id), command, operation);
+            self.log_timed(node, state, &Conditions::of(node, id), command, operation);
         }
         true
     }
@@ -236,13 +248,14 @@ impl Leader {
     fn log_timed(
         &mut self,
         node: &mut Node,
+        state: HasState,
         conditions: &Conditions,
         command: Command,
         operation: Option<Operation>,
     ) {
         let last = |node: &Node| node.raft.as_ref().map_or(Index::ZERO, |raft| raft.last().index);
         let before = last(node);
-        self.log_or_answer(node, conditions, command);
+        self.log_or_answer(node, state, conditions, command);
         let index = last(node);
         if index > before {
             self.queueing.sample.get_or_insert((index, node.now));

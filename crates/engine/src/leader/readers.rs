@@ -27,6 +27,7 @@ use bytes::Bytes;
 use super::Leader;
 use crate::admission::access;
 use crate::node::Node;
+use crate::node::lending::HasState;
 
 /// The log indexes of the events that writers may be waiting for, oldest first, each with the time when the
 /// wait started. The times come from the clock for session timeouts, which excludes stalls of this process.
@@ -69,9 +70,9 @@ pub(super) fn max_timeout(node: &Node, id: LinkId) -> Duration {
 ///
 /// Returns whether the client was told and its connection closed. The session keeps its locks until it really
 /// expires.
-pub(super) fn dismiss(node: &mut Node, id: LinkId, session: SessionId) -> bool {
+pub(super) fn dismiss(node: &mut Node, state: HasState, id: LinkId, session: SessionId) -> bool {
     let lingers = |info: SessionInfo| info.given_up && info.timeout > reader_timeout(node);
-    let is_dismissed = node.rules().is_some() && node.table.session(session).is_some_and(lingers);
+    let is_dismissed = node.rules().is_some() && node.table.get(state).session(session).is_some_and(lingers);
     if is_dismissed {
         node.respond(id, ClientResponse::Ended { session, reason: EndReason::Expired });
         node.close(id);
@@ -138,8 +139,8 @@ impl Leader {
     }
 
     /// Starts the reader timeout for the confirmed events of the entry that was just applied.
-    pub(super) fn await_readers(&mut self, node: &Node) {
-        let index = node.table.applied_number();
+    pub(super) fn await_readers(&mut self, node: &Node, state: HasState) {
+        let index = node.table.get(state).applied_number();
         // This is called for each session that gets the entry's events, but the entry is recorded only once.
         let is_noted = self.awaited.0.back().is_some_and(|(_, last)| *last == index);
         if !is_noted && let Some(now) = self.liveness.read_clock(node.now) {
@@ -152,7 +153,7 @@ impl Leader {
     ///
     /// Each event is timed separately, so a reader can't extend the wait by acknowledging events one at a
     /// time.
-    pub(super) fn give_up_readers(&mut self, node: &mut Node) -> Result<(), Refused> {
+    pub(super) fn give_up_readers(&mut self, node: &mut Node, state: HasState) -> Result<(), Refused> {
         let Some(now) = self.liveness.read_clock(node.now) else { return Ok(()) };
         if !node.is_established() {
             return Ok(());
@@ -160,10 +161,10 @@ impl Leader {
         while let Some(&(since, index)) = self.awaited.0.front()
             && since + reader_timeout(node) <= now
         {
-            let late: Vec<SessionId> = self.deliveries.holding(&node.table, index).collect();
+            let late: Vec<SessionId> = self.deliveries.holding(node.table.get(state), index).collect();
             for &session in &late {
                 if !self.housekeeping.giving_up.contains(&session)
-                    && self.owes_as_reader(node, session, index)
+                    && self.owes_as_reader(node, state, session, index)
                 {
                     self.propose_in_term(
                         node,
@@ -183,13 +184,19 @@ impl Leader {
     }
 
     /// Returns whether the session has an event at `index` from a resource that its client can't modify.
-    fn owes_as_reader(&self, node: &Node, session: SessionId, index: Index) -> bool {
+    fn owes_as_reader(&self, node: &Node, state: HasState, session: SessionId, index: Index) -> bool {
         // If the client hasn't attached in this term, use the name under which the session was opened.
         let attached = self.attachments.get(&session).and_then(|attachment| attachment.client.as_deref());
-        let principal = node.table.session(session).and_then(|info| node.table.principal(info.client));
+        let principal = node
+            .table
+            .get(state)
+            .session(session)
+            .and_then(|info| node.table.get(state).principal(info.client));
         let named = principal.filter(|name| !name.is_empty() && !name.starts_with('@'));
         let client = attached.or(named).unwrap_or(ANONYMOUS);
-        let Some((_, event)) = node.table.events(session, index.previous()).next() else { return false };
+        let Some((_, event)) = node.table.get(state).events(session, index.previous()).next() else {
+            return false;
+        };
         event.parts.iter().any(|(instance, _)| only_reads(node, client, Scope::Instance(*instance)))
     }
 }

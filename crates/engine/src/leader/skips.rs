@@ -13,6 +13,7 @@ use atomix_session::KindLevel;
 use super::Leader;
 use crate::admission::sessions::millis;
 use crate::node::Node;
+use crate::node::lending::HasState;
 use crate::output::Output;
 use crate::reports::audit;
 
@@ -22,23 +23,23 @@ use crate::reports::audit;
 ///
 /// A cluster is new until it enables a resource type, because it can't issue IDs or tokens before then. If a
 /// leader fails before that, its successor therefore logs the skip.
-pub(super) fn first_number(node: &Node, raised: &[KindLevel]) -> Option<Index> {
-    let is_new = node.table.levels().iter().all(|(name, _)| is_feature(name) || is_record(name));
-    let can_skip = is_enabled(node) || raised.iter().any(|level| level.kind == Feature::Skips.name());
+pub(super) fn first_number(node: &Node, state: HasState, raised: &[KindLevel]) -> Option<Index> {
+    let is_new = node.table.get(state).levels().iter().all(|(name, _)| is_feature(name) || is_record(name));
+    let can_skip = is_enabled(node, state) || raised.iter().any(|level| level.kind == Feature::Skips.name());
     let (number, read_at) = node.options.clock_number.filter(|_| is_new && can_skip)?;
     Some(number.plus(millis(node.now.since(read_at))).min(skip::HIGHEST))
 }
 
-fn is_enabled(node: &Node) -> bool {
-    node.table.levels().of(Feature::Skips.name()) > 0
+fn is_enabled(node: &Node, state: HasState) -> bool {
+    node.table.get(state).levels().of(Feature::Skips.name()) > 0
 }
 
 impl Leader {
     /// Handles an operator's request to give all later entries numbers above `past`.
-    pub(crate) fn on_skip_request(&mut self, node: &mut Node, link: LinkId, past: Index) {
-        let is_possible = is_enabled(node) && past <= skip::HIGHEST;
-        if is_possible && past > node.table.applied_number() {
-            if self.skip_past(node, past).is_err() {
+    pub(crate) fn on_skip_request(&mut self, node: &mut Node, state: HasState, link: LinkId, past: Index) {
+        let is_possible = is_enabled(node, state) && past <= skip::HIGHEST;
+        if is_possible && past > node.table.get(state).applied_number() {
+            if self.skip_past(node, state, past).is_err() {
                 // The redirect makes the client retry.
                 return node.respond(link, node.not_leader());
             }
@@ -48,9 +49,9 @@ impl Leader {
     }
 
     /// Proposes an entry after which all numbers are above `past`, unless they will be anyway.
-    pub(super) fn skip_past(&mut self, node: &mut Node, past: Index) -> Result<(), Refused> {
+    pub(super) fn skip_past(&mut self, node: &mut Node, state: HasState, past: Index) -> Result<(), Refused> {
         let after = node.raft.as_ref().ok_or(Refused::NotLeader { leader: None })?.last().index.next();
-        if past > node.table.number_of(after) {
+        if past > node.table.get(state).number_of(after) {
             let skip = Skip { after, ahead: past.since(after) };
             self.housekeeping.last_skip = node.propose_level(skip.name(), 1)?;
         }
@@ -58,7 +59,7 @@ impl Leader {
     }
 
     /// Returns whether this leader has proposed a skip that isn't applied yet.
-    pub(super) fn is_skipping(&self, node: &Node) -> bool {
-        self.housekeeping.last_skip > node.table.applied().0
+    pub(super) fn is_skipping(&self, node: &Node, state: HasState) -> bool {
+        self.housekeeping.last_skip > node.table.get(state).applied().0
     }
 }

@@ -16,6 +16,7 @@ use super::levels::{Comparison, compare};
 use super::{Leader, skips};
 use crate::node::Node;
 use crate::node::holds::{self, BEGUN, ENDED, LoggedHold};
+use crate::node::lending::HasState;
 use crate::output::{Notice, Output};
 use crate::reports::audit;
 
@@ -58,24 +59,24 @@ impl Leader {
 
     /// Handles operators' upgrade requests, and enables the levels that all members with a copy of the state
     /// now support, unless the upgrade is held.
-    pub(super) fn raise_levels(&mut self, node: &mut Node) -> Result<(), Refused> {
+    pub(super) fn raise_levels(&mut self, node: &mut Node, state: HasState) -> Result<(), Refused> {
         // Wait until the entries of earlier leaders are applied, because they may contain an upgrade hold. A
         // cluster's first leader has no such entries.
         if !node.is_established() && self.since > Index(1) {
             return Ok(());
         }
-        while self.housekeeping.upgrade.entry <= node.table.applied().0 {
-            self.report(node);
-            let (_, time) = node.table.applied();
+        while self.housekeeping.upgrade.entry <= node.table.get(state).applied().0 {
+            self.report(node, state);
+            let (_, time) = node.table.get(state).applied();
             let is_over = node.levels.hold.and_then(|hold| hold.end()).is_some_and(|end| end <= time);
             let situation = Some((node.levels.changes, is_over));
             if let Some(&(link, action)) = self.housekeeping.upgrade.requests.front() {
-                self.carry_out(node, link, action)?;
+                self.carry_out(node, state, link, action)?;
                 self.housekeeping.upgrade.requests.pop_front();
                 self.housekeeping.upgrade.served = Some(link);
             } else if self.housekeeping.upgrade.decided_for != situation {
-                let comparison = compare(node);
-                self.decide(node, &comparison, is_over)?;
+                let comparison = compare(node, state);
+                self.decide(node, state, &comparison, is_over)?;
                 self.housekeeping.upgrade.decided_for = situation;
                 // Probe the members that appear to have been replaced, to close the connections of dead
                 // processes.
@@ -89,18 +90,18 @@ impl Leader {
 
     /// Returns the cluster time when the current upgrade hold runs out, or `None` if the applied log has
     /// already reached that time.
-    pub(super) fn end_of_hold(node: &Node) -> Option<ClusterTime> {
-        node.levels.hold?.end().filter(|end| *end > node.table.applied().1)
+    pub(super) fn end_of_hold(node: &Node, state: HasState) -> Option<ClusterTime> {
+        node.levels.hold?.end().filter(|end| *end > node.table.get(state).applied().1)
     }
 
     /// Reports the outcome of the last upgrade decision once its entries are applied. Logs a notice and
     /// responds to the waiting operator, if there is one.
-    fn report(&mut self, node: &mut Node) {
+    fn report(&mut self, node: &mut Node, state: HasState) {
         let notice = self.housekeeping.upgrade.notice.take();
         if let Some(link) =
             self.housekeeping.upgrade.served.take().filter(|link| node.links.link(*link).is_some())
         {
-            let Comparison { pending, waiting_for, setting, .. } = compare(node);
+            let Comparison { pending, waiting_for, setting, .. } = compare(node, state);
             let mut status = UpgradeStatus::default();
             status.pending = pending;
             status.waiting_for = waiting_for;
@@ -116,7 +117,13 @@ impl Leader {
         }
     }
 
-    fn carry_out(&mut self, node: &mut Node, link: LinkId, action: UpgradeAction) -> Result<(), Refused> {
+    fn carry_out(
+        &mut self,
+        node: &mut Node,
+        state: HasState,
+        link: LinkId,
+        action: UpgradeAction,
+    ) -> Result<(), Refused> {
         match action {
             UpgradeAction::Hold(hold) => {
                 let millis = holds::millis(hold);
@@ -126,14 +133,14 @@ impl Leader {
                 audit::report(node, link, "upgrade-hold", object, "begun".into());
             }
             UpgradeAction::Finish => {
-                let comparison = compare(node);
+                let comparison = compare(node, state);
                 let result = if comparison.waiting_for.is_empty() {
-                    self.finish(node, &comparison)?;
+                    self.finish(node, state, &comparison)?;
                     "begun"
                 } else {
                     // Enable the levels that all members support. Keep the hold in place for the newer
                     // release that only some members are running.
-                    self.raise(node, &comparison)?;
+                    self.raise(node, state, &comparison)?;
                     "begun: the upgrade is still on hold because some members aren't running the new \
                      release or aren't responding"
                 };
@@ -146,8 +153,14 @@ impl Leader {
 
     /// Starts, renews or ends a hold, or enables new levels, depending on what the members support. `is_over`
     /// says whether the current hold has run out.
-    fn decide(&mut self, node: &mut Node, comparison: &Comparison, is_over: bool) -> Result<(), Refused> {
-        let has_levels = has_levels(node);
+    fn decide(
+        &mut self,
+        node: &mut Node,
+        state: HasState,
+        comparison: &Comparison,
+        is_over: bool,
+    ) -> Result<(), Refused> {
+        let has_levels = has_levels(node, state);
         // An automatic hold applies to one particular upgrade, which is identified by the sum of its new
         // levels.
         let upgrade = comparison.common.iter().map(|level| u64::from(level.level)).sum();
@@ -158,18 +171,18 @@ impl Leader {
                 // Hold the upgrade unless the cluster is new, in which case there is no earlier release to
                 // roll back to.
                 Some(millis) if has_levels => self.begin_hold(node, millis, Some(upgrade)),
-                _ => self.finish(node, comparison),
+                _ => self.finish(node, state, comparison),
             };
         };
         let Some(end) = hold.end() else {
-            return if has_levels { Ok(()) } else { self.raise(node, comparison) };
+            return if has_levels { Ok(()) } else { self.raise(node, state, comparison) };
         };
         let is_of_other_upgrade = hold.upgrade.is_some_and(|held| held != upgrade);
         if comparison.common.is_empty() {
             return match comparison.is_shared {
                 // All connected members support a new level, and the others may just be restarting.
                 true => Ok(()),
-                false if is_over => self.finish(node, comparison),
+                false if is_over => self.finish(node, state, comparison),
                 // A member was rolled back. Log a new hold to record that, so that the next attempt to
                 // upgrade counts as a different upgrade and is held for the full time.
                 false if is_of_other_upgrade => self.begin_hold(node, hold.millis, Some(upgrade)),
@@ -178,11 +191,11 @@ impl Leader {
         }
         // If the hold ran out long ago, the servers may have been running an older release that ignores holds
         // in the meantime. The elapsed time then doesn't show that the new release works.
-        let is_stale = hold.millis != FINISHING && node.table.applied().1.since(end) > OVERDUE;
+        let is_stale = hold.millis != FINISHING && node.table.get(state).applied().1.since(end) > OVERDUE;
         let renewal = setting.or(hold.upgrade.map(|_| hold.millis));
         match renewal {
             Some(millis) if is_stale || is_of_other_upgrade => self.begin_hold(node, millis, Some(upgrade)),
-            _ if is_over || !has_levels => self.finish(node, comparison),
+            _ if is_over || !has_levels => self.finish(node, state, comparison),
             _ => Ok(()),
         }
     }
@@ -211,14 +224,14 @@ impl Leader {
     }
 
     /// Enables the levels that all members support, and ends the hold if there is one.
-    fn finish(&mut self, node: &mut Node, comparison: &Comparison) -> Result<(), Refused> {
+    fn finish(&mut self, node: &mut Node, state: HasState, comparison: &Comparison) -> Result<(), Refused> {
         let mut hold = node.levels.hold;
         // Log the decision to finish first. If this leader fails after logging only some of the levels, its
         // successor must log the rest instead of holding them.
         if comparison.common.len() > 1 && (hold.is_some() || comparison.setting.is_some()) {
             hold = Some(self.log_hold(node, FINISHING, None)?);
         }
-        self.raise(node, comparison)?;
+        self.raise(node, state, comparison)?;
         let Some(hold) = hold else { return Ok(()) };
         self.log_level(node, hold.name(), ENDED)?;
         if comparison.common.is_empty() {
@@ -227,15 +240,15 @@ impl Leader {
         Ok(())
     }
 
-    fn raise(&mut self, node: &mut Node, comparison: &Comparison) -> Result<(), Refused> {
-        let mut first_number = skips::first_number(node, &comparison.common);
+    fn raise(&mut self, node: &mut Node, state: HasState, comparison: &Comparison) -> Result<(), Refused> {
+        let mut first_number = skips::first_number(node, state, &comparison.common);
         for level in &comparison.common {
             if let Some(number) = first_number.take_if(|_| !is_feature(&level.kind)) {
-                self.skip_past(node, number)?;
+                self.skip_past(node, state, number)?;
             }
             self.log_level(node, level.kind.clone(), level.level)?;
         }
-        if has_levels(node) && !comparison.common.is_empty() {
+        if has_levels(node, state) && !comparison.common.is_empty() {
             let names = comparison.common.iter().map(|level| level.kind.clone());
             self.housekeeping.upgrade.notice = Some(Notice::UpgradeFinished(names.collect()));
         }
@@ -249,6 +262,6 @@ impl Leader {
 }
 
 /// Returns whether the cluster has enabled any feature version yet. This is `false` for a new cluster.
-fn has_levels(node: &Node) -> bool {
-    node.table.levels().iter().any(|(name, _)| !is_record(name))
+fn has_levels(node: &Node, state: HasState) -> bool {
+    node.table.get(state).levels().iter().any(|(name, _)| !is_record(name))
 }

@@ -16,6 +16,7 @@ use super::{Members, fitness, mixed_disks, moved};
 use crate::admission::access;
 use crate::autopilot;
 use crate::node::Node;
+use crate::node::lending::HasState;
 use crate::node::links::LinkStage;
 use crate::output::Notice;
 
@@ -25,12 +26,12 @@ impl Members {
     ///
     /// Only the leader changes the configuration, but followers also act on a new address. A request that
     /// can't be granted yet is dropped, because the sender repeats it.
-    pub(crate) fn on_join(&mut self, node: &mut Node, id: LinkId, mut joining: NewMember) {
+    pub(crate) fn on_join(&mut self, node: &mut Node, state: HasState, id: LinkId, mut joining: NewMember) {
         let has_seeds = node.links.link(id).is_some_and(|link| link.has_profile);
         if has_seeds && let Some(kind) = autopilot::role_of_newcomer(node, &self.presences) {
             joining.kind = kind;
         }
-        let Some(change) = requested_change(node, &self.presences, id, &joining) else { return };
+        let Some(change) = requested_change(node, state, &self.presences, id, &joining) else { return };
         let members = node.configuration().map_or(0, |configuration| configuration.members.len());
         let is_full = members + change.add.len() > limits::MEMBERS + change.remove.len();
         let avoids_persistent = node.links.link(id).is_some_and(|link| link.avoids_persistent);
@@ -48,6 +49,7 @@ impl Members {
 /// Validates a join request, and returns the membership change that this server can make for it now, if any.
 fn requested_change(
     node: &mut Node,
+    state: HasState,
     presences: &Presences,
     id: LinkId,
     joining: &NewMember,
@@ -88,7 +90,7 @@ fn requested_change(
     if removed || !node.is_established() || node.unnoted_configuration().is_some() {
         return None;
     }
-    if server.is_none() && !fitness::admits(node, id) {
+    if server.is_none() && !fitness::admits(node, state, id) {
         return None;
     }
     let raft = node.raft.as_ref()?;

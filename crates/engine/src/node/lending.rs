@@ -3,17 +3,19 @@
 //! While the state is lent, the engine relies on an *outline*, which is a small summary that was taken just
 //! before the call.
 
-use core::ops::{Deref, DerefMut};
-
 use atomix_protocol::{ClusterTime, Index};
 use atomix_session::table::Table;
 use atomix_session::{Access, Sizes, StandIn, StateMachine};
 
 use super::Node;
 
-const LENT: &str = "the engine accessed the replicated state while a resource call was using it";
+const LENT: &str = "a `HasState` was kept until the replicated state was lent again";
 
-/// A part of the replicated state that can be lent to a call. Using it while it is lent is a bug, and panics.
+/// Proof that no call has the replicated state. Pass it down, and never store it.
+#[derive(Clone, Copy)]
+pub(crate) struct HasState(());
+
+/// A part of the replicated state that can be lent to a call.
 pub(crate) struct Lendable<T: ?Sized>(Option<Box<T>>);
 
 impl<T: ?Sized> Lendable<T> {
@@ -21,24 +23,16 @@ impl<T: ?Sized> Lendable<T> {
         Lendable(Some(value))
     }
 
-    pub(crate) fn replace(&mut self, value: Box<T>) -> Box<T> {
-        self.0.replace(value).expect(LENT)
-    }
-}
-
-impl<T: ?Sized> Deref for Lendable<T> {
-    type Target = T;
-
-    #[track_caller]
-    fn deref(&self) -> &T {
+    pub(crate) fn get(&self, _: HasState) -> &T {
         self.0.as_deref().expect(LENT)
     }
-}
 
-impl<T: ?Sized> DerefMut for Lendable<T> {
-    #[track_caller]
-    fn deref_mut(&mut self) -> &mut T {
+    pub(crate) fn get_mut(&mut self, _: HasState) -> &mut T {
         self.0.as_deref_mut().expect(LENT)
+    }
+
+    pub(crate) fn replace(&mut self, _: HasState, value: Box<T>) -> Box<T> {
+        self.0.replace(value).expect(LENT)
     }
 }
 
@@ -69,7 +63,12 @@ impl Node {
         self.table.0.is_none()
     }
 
-    pub(crate) fn lend(&mut self) -> LentState {
+    /// Returns the proof that is needed to use the replicated state, unless a call has that state.
+    pub(crate) fn has_state(&self) -> Option<HasState> {
+        self.table.0.as_ref().map(|_| HasState(()))
+    }
+
+    pub(crate) fn lend(&mut self, _: HasState) -> LentState {
         let table = self.table.0.take().expect(LENT);
         let machine = self.machine.0.take().expect(LENT);
         let outline = &mut self.outline;
@@ -88,42 +87,43 @@ impl Node {
         LentState { table, machine }
     }
 
-    pub(crate) fn take_back(&mut self, state: LentState) {
+    pub(crate) fn take_back(&mut self, state: LentState) -> HasState {
         self.table = Lendable::new(state.table);
         self.machine = Lendable::new(state.machine);
+        HasState(())
     }
 
     /// Returns the index and cluster time of the last applied entry.
     pub(crate) fn applied(&self) -> (Index, ClusterTime) {
-        if self.is_lent() { self.outline.applied } else { self.table.applied() }
+        self.table.0.as_deref().map_or(self.outline.applied, Table::applied)
     }
 
     /// See [`Table::applied_number`].
     pub(crate) fn applied_number(&self) -> Index {
-        if self.is_lent() { self.outline.applied_number } else { self.table.applied_number() }
+        self.table.0.as_deref().map_or(self.outline.applied_number, Table::applied_number)
     }
 
     pub(crate) fn open_sessions(&self) -> usize {
-        if self.is_lent() { self.outline.sessions } else { self.table.len() }
+        self.table.0.as_deref().map_or(self.outline.sessions, Table::len)
     }
 
     /// Returns the size of the applied state, if the state machine reports sizes.
     pub(crate) fn state_bytes(&self) -> Option<u64> {
-        if self.is_lent() { self.outline.state_bytes } else { self.machine.sizes().map(Sizes::state_bytes) }
+        let Some(state) = self.has_state() else { return self.outline.state_bytes };
+        self.machine.get(state).sizes().map(Sizes::state_bytes)
     }
 
     /// Returns the estimated memory usage of the applied state, if the state machine reports sizes.
     pub(crate) fn state_memory(&self) -> Option<u64> {
-        if self.is_lent() {
-            return self.outline.state_memory;
-        }
-        self.machine.sizes().map(|sizes| sizes.state_memory(self.table.applied().1))
+        let Some(state) = self.has_state() else { return self.outline.state_memory };
+        self.machine.get(state).sizes().map(|sizes| sizes.state_memory(self.applied().1))
     }
 
     /// Returns the ACL rules and access tokens. While the state is lent, the result can only check tokens and
     /// actions that don't involve a session.
     pub(crate) fn access(&self) -> Option<&dyn Access> {
-        if self.is_lent() { self.outline.stand_in.as_ref()?.access() } else { self.machine.access() }
+        let Some(state) = self.has_state() else { return self.outline.stand_in.as_ref()?.access() };
+        self.machine.get(state).access()
     }
 
     /// Returns whether there are ACL rules that the engine can't read right now. If so, it must not admit any

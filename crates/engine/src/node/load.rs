@@ -102,8 +102,10 @@ impl Node {
     fn sample(&mut self, link: LinkId, session: Option<SessionId>, frame: &Bytes, requests: u64) {
         let Some((session, mut client)) = session.zip(self.client_at(link)) else { return };
         client.session = session;
-        let body = body_of(frame).filter(|_| !self.is_lent());
-        let path = body.and_then(|body| self.machine.path_of(session, &body));
+        let path = self
+            .has_state()
+            .zip(body_of(frame))
+            .and_then(|(state, body)| self.machine.get(state).path_of(session, &body));
         // The path in a request to open a resource hasn't been validated yet, so it can have any length.
         let path = path.filter(|path| path.len() <= atomix_protocol::limits::PATH_BYTES);
         self.sampler.add(self.now, requests, client, path);

@@ -46,6 +46,7 @@ use crate::connections::old_peers::OldPeers;
 use crate::connections::survey::Survey;
 use crate::disk::storage::{Disk, Recovered};
 use crate::disk::watch::DiskWatch;
+use crate::node::lending::HasState;
 use crate::options::Options;
 use crate::output::{Notice, Output, StopReason};
 use crate::reports::elections::Elections;
@@ -201,16 +202,16 @@ impl Node {
     ///
     /// The server doesn't wait until the feature is used, so that an impossible rollback fails on the first
     /// server.
-    pub(crate) fn stop_if_outdated(&mut self) -> bool {
-        let Err(reason) = self.levels.follow(self.table.levels()) else { return false };
+    pub(crate) fn stop_if_outdated(&mut self, state: HasState) -> bool {
+        let Err(reason) = self.levels.follow(self.table.get(state).levels()) else { return false };
         self.stop(StopReason::Outdated(reason));
         true
     }
 
     /// Stops this server if `entry` uses a resource type or operation that this binary doesn't support (M2).
     /// Returns whether the server stopped.
-    pub(crate) fn stop_if_unsupported(&mut self, entry: &Entry) -> bool {
-        let Err(reason) = self.levels.check_entry(&*self.machine, entry) else { return false };
+    pub(crate) fn stop_if_unsupported(&mut self, state: HasState, entry: &Entry) -> bool {
+        let Err(reason) = self.levels.check_entry(self.machine.get(state), entry) else { return false };
         self.stop(StopReason::Outdated(reason));
         true
     }

@@ -114,8 +114,8 @@ impl Node {
     /// Describes the client of a session. While the state is lent, the description can only come from the
     /// session's connection.
     pub(crate) fn client_of(&self, session: SessionId, link: Option<LinkId>) -> Option<ClientInfo> {
-        if !self.is_lent() {
-            return self.table.client(session);
+        if let Some(state) = self.has_state() {
+            return self.table.get(state).client(session);
         }
         let mut client = self.client_at(link?)?;
         client.session = session;

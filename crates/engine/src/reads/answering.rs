@@ -15,6 +15,7 @@ use super::{Reads, refuse};
 use crate::admission::access;
 use crate::leader::{Leader, logged_time};
 use crate::node::Node;
+use crate::node::lending::HasState;
 use crate::output::Output;
 use crate::reports::overview;
 
@@ -35,11 +36,12 @@ impl Reads {
     pub(crate) fn begin(
         &mut self,
         node: &mut Node,
+        state: HasState,
         leader: Option<&mut Leader>,
         waiting: WaitingRead,
     ) -> Option<Query> {
         let Read { link, session, header: asked, .. } = waiting.read;
-        let Some(info) = node.table.session(session) else {
+        let Some(info) = node.table.get(state).session(session) else {
             self.end(node, waiting);
             node.respond(link, ClientResponse::Ended { session, reason: EndReason::Unknown });
             return None;
@@ -63,8 +65,8 @@ impl Reads {
             refuse(node, link, asked.ticket, NotAnswered::Forbidden);
             return None;
         }
-        let (waiting, body) = self.prepare(node, leader, waiting)?;
-        let index = node.table.applied_number();
+        let (waiting, body) = self.prepare(node, state, leader, waiting)?;
+        let index = node.table.get(state).applied_number();
         let header = AnswerHeader { ticket: asked.ticket, index, event_index: info.needed_event };
         let lease = not_after.map(|until| (node.leads_in, until));
         let query = Query { read: self.end(node, waiting), header, lease };
@@ -78,6 +80,7 @@ impl Reads {
     fn prepare(
         &mut self,
         node: &mut Node,
+        state: HasState,
         leader: Option<&mut Leader>,
         waiting: WaitingRead,
     ) -> Option<(WaitingRead, Option<Bytes>)> {
@@ -87,10 +90,10 @@ impl Reads {
                 Some(FindKind::answer(node.levels.state_of(&kind)))
             }
             (Some(EngineQuery::Overview(query)), Some(leader)) => {
-                Some(query.answer(node, leader, link, session))
+                Some(query.answer(node, state, leader, link, session))
             }
             (Some(EngineQuery::Delivered(Delivered { index })), Some(leader)) => {
-                if let Some(held) = leader.hold(&node.table, index) {
+                if let Some(held) = leader.hold(node.table.get(state), index) {
                     // Remove queries that timed out, so that retries don't keep growing the list.
                     held.reads.retain(|other| self.waiting.held.contains_key(other));
                     held.reads.push(waiting.number);

@@ -166,14 +166,15 @@ impl Reads {
     /// Marks reads as ready if the log index, command or time entry that they were waiting for has been
     /// applied.
     pub(crate) fn serve_all(&mut self, node: &mut Node, leader: Option<&mut Leader>) {
-        if node.is_lent() {
+        let Some(state) = node.has_state() else {
             return;
-        }
-        self.tell_readers(node);
+        };
+        self.tell_readers(node, state);
         let waiting = &mut self.waiting;
-        waiting.take_reached(node.table.applied().0, node.table.applied_number());
+        waiting.take_reached(node.table.get(state).applied().0, node.table.get(state).applied_number());
         let has_command = |WaitingRead { read, .. }: &mut WaitingRead| {
             node.table
+                .get(state)
                 .session(read.session)
                 .is_none_or(|info| info.last_sequence >= read.header.after_sequence)
         };

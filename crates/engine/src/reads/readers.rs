@@ -12,6 +12,7 @@ use atomix_protocol::{Index, LinkId};
 use super::Reads;
 use crate::admission::sessions;
 use crate::node::Node;
+use crate::node::lending::HasState;
 
 /// How long a read-only `Attach` request waits for this server to apply the entries that the client has seen,
 /// including the one that opened its session.
@@ -43,12 +44,12 @@ impl Reads {
 
     /// Returns the next confirmed `Attach` request that may proceed. If a client has seen entries that this
     /// server still doesn't have, tells it that its session ended because of a restore (S12).
-    pub(crate) fn next_attachment(&mut self, node: &mut Node) -> Option<(LinkId, Attach)> {
+    pub(crate) fn next_attachment(&mut self, node: &mut Node, state: HasState) -> Option<(LinkId, Attach)> {
         // The session table can be compared with what the client saw only once the confirmed index is
         // applied.
-        let (applied, _) = node.table.applied();
+        let (applied, _) = node.table.get(state).applied();
         while let Some((_, id, attach)) = self.confirmed.pop_front_if(|(index, ..)| *index <= applied) {
-            if sessions::is_ahead(node, id) {
+            if sessions::is_ahead(node, state, id) {
                 node.respond(
                     id,
                     ClientResponse::Ended { session: attach.session, reason: EndReason::Restored },
@@ -73,8 +74,8 @@ impl Reads {
 
     /// Tells read-only connections about a new leader's no-op entry. This must happen before they get any
     /// response that reflects that leader's entries (S12).
-    pub(crate) fn tell_readers(&mut self, node: &mut Node) {
-        let latest = node.table.leadership();
+    pub(crate) fn tell_readers(&mut self, node: &mut Node, state: HasState) {
+        let latest = node.table.get(state).leadership();
         if self.reported == latest {
             return;
         }
@@ -82,7 +83,7 @@ impl Reads {
         let readers = node.links.clients().filter(|(_, client)| client.reads_as.is_some());
         let readers: Vec<LinkId> = readers.map(|(id, _)| id).collect();
         for id in readers {
-            sessions::tell_history(node, id);
+            sessions::tell_history(node, state, id);
         }
     }
 }
@@ -97,21 +98,22 @@ pub(crate) fn attach_to_read(node: &mut Node, id: LinkId, attach: Attach) {
     }
     let session = attach.session;
     let seen = node.links.client(id).and_then(|client| client.seen).unwrap_or_default();
-    if node.is_lent() || node.table.applied_number() < seen.index.max(Index(session.0)) {
+    let is_applied = node.applied_number() >= seen.index.max(Index(session.0));
+    let Some(state) = node.has_state().filter(|_| is_applied) else {
         // A parked request is retried here repeatedly, and must keep its original deadline.
         if node.links.link(id).is_some_and(|link| !link.has_deadline()) {
             node.links.set_deadline(id, Some(node.now + ATTACH_WAIT));
         }
         node.park(id, ClientRequest::Attach(attach));
         return;
-    }
+    };
     node.links.set_deadline(id, None);
-    if sessions::is_ahead(node, id) {
+    if sessions::is_ahead(node, state, id) {
         // Only the leader can decide that the session was lost in a restore.
         return node.respond(id, node.not_leader());
     }
-    let Some(info) = sessions::find(node, id, &attach) else { return };
-    sessions::tell_history(node, id);
+    let Some(info) = sessions::find(node, state, id, &attach) else { return };
+    sessions::tell_history(node, state, id);
     if let Some(client) = node.links.client_mut(id) {
         client.reads_as = Some(session);
     }

@@ -8,6 +8,7 @@ use atomix_raft::Role;
 use atomix_session::Intervention;
 
 use crate::node::Node;
+use crate::node::lending::HasState;
 use crate::output::Notice;
 use crate::reports::audit::AuditRecord;
 
@@ -33,10 +34,10 @@ pub struct InterventionReport {
 }
 
 /// Reports the interventions of the entry that was just applied.
-pub(crate) fn report(node: &mut Node, index: Index) {
+pub(crate) fn report(node: &mut Node, state: HasState, index: Index) {
     let is_replayed = index <= node.stats.recovered_index || has_arrived_late(node, index);
-    for intervention in node.table.interventions().to_vec() {
-        let operator = intervention.operator().and_then(|session| node.table.client(session));
+    for intervention in node.table.get(state).interventions().to_vec() {
+        let operator = intervention.operator().and_then(|session| node.table.get(state).client(session));
         if let Intervention::Audited { act, object, result, .. } = intervention {
             // Skip old entries. Otherwise, every restart and every new member would repeat the audit record
             // with the wrong time.
@@ -52,7 +53,7 @@ pub(crate) fn report(node: &mut Node, index: Index) {
             }
             continue;
         }
-        let client = node.table.client(intervention.session());
+        let client = node.table.get(state).client(intervention.session());
         let report = InterventionReport { index, is_replayed, intervention, operator, client };
         node.notice(Notice::Intervention(Box::new(report)));
     }

@@ -19,6 +19,7 @@ use bytes::Bytes;
 use crate::admission::access;
 use crate::leader::Leader;
 use crate::node::Node;
+use crate::node::lending::HasState;
 use crate::output::Output;
 
 /// The size at which a page of results ends, in bytes.
@@ -45,16 +46,23 @@ impl Query {
 
     /// Answers the query for the session on `link`. The caller must have checked that the client may read the
     /// query's path.
-    pub(crate) fn answer(&self, node: &Node, leader: &Leader, link: LinkId, session: SessionId) -> Bytes {
-        let (_, applied) = node.table.applied();
+    pub(crate) fn answer(
+        &self,
+        node: &Node,
+        state: HasState,
+        leader: &Leader,
+        link: LinkId,
+        session: SessionId,
+    ) -> Bytes {
+        let (_, applied) = node.table.get(state).applied();
         let now = node.raft.as_ref().map_or(applied, |raft| raft.cluster_time(node.now));
         let name = access::name_at(node, link);
         let sees_all_sessions =
             access::rules_for(node, name).is_none_or(|rules| rules.allows(name, Action::Manage));
         let viewer = Viewer { node, leader, session, name, sees_all_sessions, now };
         match self {
-            Query::Sessions(query) => viewer.sessions(query).encode(),
-            Query::Participants(query) => viewer.participants(query).encode(),
+            Query::Sessions(query) => viewer.sessions(state, query).encode(),
+            Query::Participants(query) => viewer.participants(state, query).encode(),
         }
     }
 }
@@ -71,8 +79,8 @@ struct Viewer<'a> {
 
 impl Viewer<'_> {
     /// Returns the client of an open session, if the viewer may see that session.
-    fn visible_client(&self, session: SessionId) -> Option<ClientInfo> {
-        let client = self.leader.client(self.node, session)?;
+    fn visible_client(&self, state: HasState, session: SessionId) -> Option<ClientInfo> {
+        let client = self.leader.client(self.node, state, session)?;
         // Anonymous clients share a name, but that doesn't let them see each other's sessions.
         let is_own =
             session == self.session || self.name != ANONYMOUS && client.name.as_deref() == Some(self.name);
@@ -84,16 +92,16 @@ impl Viewer<'_> {
         PAGE_BYTES.min(self.node.options.reply_bytes / 2)
     }
 
-    fn sessions(&self, query: &ListSessions) -> Page<SessionSummary, SessionId> {
+    fn sessions(&self, state: HasState, query: &ListSessions) -> Page<SessionSummary, SessionId> {
         let mut page = Page::default();
         page.is_filtered = !self.sees_all_sessions;
         let mut bytes = 0;
-        for session in self.node.table.sessions_in(query.first..=query.last) {
+        for session in self.node.table.get(state).sessions_in(query.first..=query.last) {
             if bytes > self.page_bytes() {
                 page.next = Some(session);
                 break;
             }
-            if let Some(summary) = self.summary(session) {
+            if let Some(summary) = self.summary(state, session) {
                 bytes += row_bytes(&summary.client);
                 page.rows.push(summary);
             }
@@ -101,38 +109,38 @@ impl Viewer<'_> {
         page
     }
 
-    fn summary(&self, session: SessionId) -> Option<SessionSummary> {
-        let info = self.node.table.session(session)?;
+    fn summary(&self, state: HasState, session: SessionId) -> Option<SessionSummary> {
+        let info = self.node.table.get(state).session(session)?;
         let mut summary = SessionSummary::default();
-        summary.client = self.visible_client(session)?;
-        summary.age = self.node.table.elapsed(Index(session.0), self.now);
+        summary.client = self.visible_client(state, session)?;
+        summary.age = self.node.table.get(state).elapsed(Index(session.0), self.now);
         summary.timeout = info.timeout;
         summary.commands = info.last_sequence.0;
         summary.is_ending = info.given_up;
         if let Some(traffic) = self.leader.traffic(self.node, session) {
             summary.silence = Some(self.node.now.since(traffic.heard));
             summary.requests_per_second = traffic.rate(self.node.now);
-        } else if let Some(last_request) = self.node.machine.last_delegated_request(session) {
+        } else if let Some(last_request) = self.node.machine.get(state).last_delegated_request(session) {
             summary.silence = Some(self.now.since(last_request));
         }
         Some(summary)
     }
 
-    fn participants(&self, query: &ListParticipants) -> Page<Participant, Position> {
+    fn participants(&self, state: HasState, query: &ListParticipants) -> Page<Participant, Position> {
         let mut page = Page::default();
         page.rows = match &query.selection {
-            Selection::Session(session) if self.visible_client(*session).is_none() => Vec::new(),
-            Selection::Awaited(path) => self.awaited(path).unwrap_or_default(),
-            Selection::LateWatchers(path) => self.late_watchers(path).unwrap_or_default(),
-            _ => return self.page(self.node.machine.participants(query), &query.from),
+            Selection::Session(session) if self.visible_client(state, *session).is_none() => Vec::new(),
+            Selection::Awaited(path) => self.awaited(state, path).unwrap_or_default(),
+            Selection::LateWatchers(path) => self.late_watchers(state, path).unwrap_or_default(),
+            _ => return self.page(state, self.node.machine.get(state).participants(query), &query.from),
         };
         page
     }
 
     /// Returns the holders and waiters of one resource.
-    fn resource_at(&self, path: &str) -> Option<ResourceParticipants<'_>> {
+    fn resource_at(&self, state: HasState, path: &str) -> Option<ResourceParticipants<'_>> {
         let query = ListParticipants::new(Selection::At(path.into()), Position::default());
-        self.node.machine.participants(&query).next()
+        self.node.machine.get(state).participants(&query).next()
     }
 
     /// Builds a page of participants, starting at `from`.
@@ -141,6 +149,7 @@ impl Viewer<'_> {
     /// resources, each resource's participants therefore reflect a single point in time.
     fn page<'a>(
         &self,
+        state: HasState,
         resources: impl Iterator<Item = ResourceParticipants<'a>>,
         from: &Position,
     ) -> Page<Participant, Position> {
@@ -164,7 +173,7 @@ impl Viewer<'_> {
                     }
                     return page;
                 }
-                if let Some(row) = self.row(&found, entry) {
+                if let Some(row) = self.row(state, &found, entry) {
                     bytes += row.path.len() + row.kind.len() + row.detail.len() + row_bytes(&row.client);
                     page.rows.push(row);
                 }
@@ -175,41 +184,55 @@ impl Viewer<'_> {
 
     /// Lists who is ahead of the querying client in the queue for the resource at `path`. The list contains
     /// the first few holders and waiters from other sessions, followed by the client's own request.
-    fn awaited(&self, path: &str) -> Option<Vec<Participant>> {
-        let found = &self.resource_at(path)?;
+    fn awaited(&self, state: HasState, path: &str) -> Option<Vec<Participant>> {
+        let found = &self.resource_at(state, path)?;
         let is_own = |entry: &Participation| entry.session == self.session;
         let place = found.entries.iter().position(|entry| is_own(entry) && entry.role == Role::Waiter)?;
         let own = &found.entries[place];
         let others = found.entries[..place].iter().filter(|entry| !is_own(entry) && entry.item == own.item);
-        let others = others.filter_map(|entry| self.row(found, entry)).take(MOST_AWAITED);
-        Some(others.chain(self.row(found, own)).collect())
+        let others = others.filter_map(|entry| self.row(state, found, entry)).take(MOST_AWAITED);
+        Some(others.chain(self.row(state, found, own)).collect())
     }
 
     /// Lists the first few watchers of a resource whose late acknowledgments are keeping writers waiting.
-    fn late_watchers(&self, path: &str) -> Option<Vec<Participant>> {
-        let resource = self.resource_at(path)?.resource;
+    fn late_watchers(&self, state: HasState, path: &str) -> Option<Vec<Participant>> {
+        let resource = self.resource_at(state, path)?.resource;
         let late = |session| {
-            let duration = self.node.table.elapsed(self.leader.owed_event(self.node, session)?, self.now);
+            let duration = self
+                .node
+                .table
+                .get(state)
+                .elapsed(self.leader.owed_event(self.node, state, session)?, self.now);
             if duration.time < LATE {
                 return None;
             }
             let query = ListParticipants::new(Selection::Session(session), Position::new(path, resource, 0));
-            let found =
-                self.node.machine.participants(&query).next().filter(|found| found.resource == resource)?;
+            let found = self
+                .node
+                .machine
+                .get(state)
+                .participants(&query)
+                .next()
+                .filter(|found| found.resource == resource)?;
             let watch = found.entries.iter().find(|entry| entry.role == Role::Watcher)?;
-            let mut row = self.row(&found, watch)?;
+            let mut row = self.row(state, &found, watch)?;
             row.detail = "an unacknowledged event".into();
             row.duration = duration;
             Some(row)
         };
-        Some(self.node.table.withheld().filter_map(late).take(MOST_AWAITED).collect())
+        Some(self.node.table.get(state).withheld().filter_map(late).take(MOST_AWAITED).collect())
     }
 
     /// Builds the row for one participant. Returns `None` if its session ended but hasn't been cleaned up
     /// from the resource yet.
-    fn row(&self, found: &ResourceParticipants<'_>, entry: &Participation) -> Option<Participant> {
+    fn row(
+        &self,
+        state: HasState,
+        found: &ResourceParticipants<'_>,
+        entry: &Participation,
+    ) -> Option<Participant> {
         let mut row = Participant::default();
-        row.client = self.leader.client(self.node, entry.session)?;
+        row.client = self.leader.client(self.node, state, entry.session)?;
         row.path = found.path.into();
         row.kind = found.kind.into();
         row.role = entry.role;
@@ -217,7 +240,7 @@ impl Viewer<'_> {
         row.token = entry.token;
         row.is_revoked = entry.is_revoked;
         row.duration = match entry.since {
-            Some(Since::Entry(index)) => self.node.table.elapsed(index, self.now),
+            Some(Since::Entry(index)) => self.node.table.get(state).elapsed(index, self.now),
             Some(Since::Time(time)) => Elapsed::known(self.now - time),
             _ => Elapsed::default(),
         };

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use super::Snapshots;
 use crate::leader::Leader;
 use crate::node::Node;
+use crate::node::lending::HasState;
 use crate::output::Output;
 use crate::reports::audit;
 
@@ -46,7 +47,7 @@ impl Backups {
 
     /// Starts encoding a snapshot in memory, once the state has reached `index`. Memory holds only one
     /// snapshot at a time, so this does nothing while another is being encoded or read.
-    fn encode(&mut self, node: &mut Node, index: Index) {
+    fn encode(&mut self, node: &mut Node, state: HasState, index: Index) {
         let Some(raft) = &node.raft else { return };
         let is_taken = self.is_encoding || (self.in_memory.is_some() && self.is_read(node.now));
         if is_taken || raft.is_installing() || raft.applied_index() < index {
@@ -54,7 +55,10 @@ impl Backups {
         }
         self.is_encoding = true;
         self.in_memory = None;
-        let output = Output::EncodeBackup(raft.snapshot_point(), node.table.snapshot(&*node.machine));
+        let output = Output::EncodeBackup(
+            raft.snapshot_point(),
+            node.table.get(state).snapshot(node.machine.get(state)),
+        );
         node.push(output);
     }
 
@@ -83,6 +87,7 @@ impl Snapshots {
     pub(crate) fn on_backup(
         &mut self,
         node: &mut Node,
+        state: HasState,
         leader: Option<&mut Leader>,
         link: LinkId,
         asked: BackupRequest,
@@ -107,7 +112,7 @@ impl Snapshots {
         match asked {
             BackupRequest::Begin(position) => {
                 // If this server has yet to apply a skip, the index is too high. The client then asks again.
-                let index = node.table.index_for(position);
+                let index = node.table.get(state).index_for(position);
                 let in_memory = self.backups.in_memory.as_ref().map(|(meta, ..)| meta);
                 let repair = &node.disk.repair;
                 let on_disk = self.newest.iter().filter(|_| !repair.distrusts_snapshot());
@@ -117,7 +122,7 @@ impl Snapshots {
                 if answer != BackupAnswer::NotYet {
                     self.note_read(node.now);
                 } else if disk_has_none {
-                    self.backups.encode(node, index);
+                    self.backups.encode(node, state, index);
                 } else {
                     self.wanted = Some((index, node.now + REQUEST_TIMEOUT));
                     self.begin(node, leader);

@@ -14,7 +14,7 @@ use core::time::Duration;
 use atomix_protocol::peer::SnapshotMeta;
 use atomix_protocol::{EntryId, Index, LocalTime};
 use atomix_session::RestoreError;
-use atomix_session::table::{HistoryScan, Table};
+use atomix_session::table::HistoryScan;
 use bytes::Bytes;
 
 use self::backups::Backups;
@@ -22,6 +22,7 @@ use self::reclaiming::Reclaiming;
 use crate::disk::repair;
 use crate::leader::Leader;
 use crate::node::Node;
+use crate::node::lending::HasState;
 use crate::output::{Notice, Output, StopReason};
 use crate::snapshots::restore::{LoadedState, RetiredState, StateLoader};
 
@@ -81,13 +82,13 @@ pub(crate) struct Snapshots {
 }
 
 impl Snapshots {
-    pub(crate) fn new(node: &mut Node, newest: Option<SnapshotMeta>) -> Self {
+    pub(crate) fn new(node: &mut Node, state: HasState, newest: Option<SnapshotMeta>) -> Self {
         let mut reclaiming = Reclaiming::default();
-        reclaiming.on_restored(node, newest.as_ref().map_or(0, |meta| meta.size));
+        reclaiming.on_restored(node, state, newest.as_ref().map_or(0, |meta| meta.size));
         Snapshots { newest, reclaiming, ..Snapshots::default() }
     }
 
-    pub(crate) fn on_time(&mut self, node: &mut Node, leader: Option<&mut Leader>) {
+    pub(crate) fn on_time(&mut self, node: &mut Node, state: HasState, leader: Option<&mut Leader>) {
         self.backups.expire(node.now);
         if let Work::Received(meta) = &self.work {
             self.install(node, meta.clone());
@@ -100,7 +101,7 @@ impl Snapshots {
                 raft.abandon_install(last);
             }
         }
-        release_panic(node);
+        release_panic(node, state);
         self.begin(node, leader);
     }
 
@@ -126,11 +127,11 @@ impl Snapshots {
     /// shorter log frees space. A panic, a backup, a repair or the need to reclaim space can also trigger a
     /// snapshot.
     pub(crate) fn begin(&mut self, node: &mut Node, leader: Option<&mut Leader>) {
-        if node.is_lent() {
+        let Some(state) = node.has_state() else {
             return;
-        }
-        self.reclaiming.observe(node);
-        let has_panic = has_panic_in_log(node);
+        };
+        self.reclaiming.observe(node, state);
+        let has_panic = has_panic_in_log(node, state);
         let Some(raft) = &node.raft else { return };
         let limit = node.options.snapshot_log_bytes;
         let size = self.newest.as_ref().map_or(0, |meta| meta.size);
@@ -163,7 +164,7 @@ impl Snapshots {
         if !node.disk.full
             && !repairs
             && let Some(leader) = leader
-            && leader.fold_before_snapshot(node, first)
+            && leader.fold_before_snapshot(node, state, first)
         {
             return;
         }
@@ -171,7 +172,7 @@ impl Snapshots {
         let Some(raft) = &node.raft else { return };
         let meta = raft.snapshot_point();
         assert!(
-            meta.last.index == node.table.applied().0,
+            meta.last.index == node.table.get(state).applied().0,
             "server {} term {} index {}: the snapshot's index doesn't match the last applied index",
             raft.server(),
             raft.term(),
@@ -180,7 +181,7 @@ impl Snapshots {
         self.work = Work::Taking(meta.last);
         self.reclaiming.on_begun(node);
         node.disk.repair.on_snapshot_begun();
-        let source = node.table.snapshot(&*node.machine);
+        let source = node.table.get(state).snapshot(node.machine.get(state));
         node.push(Output::TakeSnapshot(meta, source));
     }
 
@@ -189,10 +190,12 @@ impl Snapshots {
     ///
     /// The answer isn't known during a state machine call, so this returns `true` unless the call is hung.
     pub(crate) fn is_owed(&self, node: &mut Node) -> bool {
-        if node.is_lent() {
+        let Some(state) = node.has_state() else {
             return !node.call_watch.hangs();
-        }
-        (has_panic_in_log(node) || node.disk.repair.is_pending()) && self.can_be_written() && !node.disk.full
+        };
+        (has_panic_in_log(node, state) || node.disk.repair.is_pending())
+            && self.can_be_written()
+            && !node.disk.full
     }
 
     /// Publishes a local snapshot that was written successfully.
@@ -260,13 +263,13 @@ impl Snapshots {
             self.work = Work::Nothing;
             return;
         }
-        if node.is_lent() {
+        let Some(state) = node.has_state() else {
             self.work = Work::Received(meta);
             return;
-        }
-        let (applied, _) = node.table.applied();
-        if let Some(theirs) = self.received.leadership_at(node.table.applied_number())
-            && node.table.leadership() != Some(theirs)
+        };
+        let (applied, _) = node.table.get(state).applied();
+        if let Some(theirs) = self.received.leadership_at(node.table.get(state).applied_number())
+            && node.table.get(state).leadership() != Some(theirs)
             && let Some(raft) = &mut node.raft
         {
             self.work = Work::Nothing;
@@ -278,7 +281,7 @@ impl Snapshots {
 
     /// Continues after a snapshot was durably published: compacts the log for a local snapshot, or starts
     /// loading a received one.
-    pub(crate) fn on_published(&mut self, node: &mut Node, last: EntryId) {
+    pub(crate) fn on_published(&mut self, node: &mut Node, state: HasState, last: EntryId) {
         match core::mem::take(&mut self.work) {
             Work::Publishing(meta) if meta.last == last => {
                 self.newest = Some(meta.clone());
@@ -302,7 +305,7 @@ impl Snapshots {
                 }
             }
             Work::Installing(meta) if meta.last == last => {
-                node.push(match node.machine.fresh() {
+                node.push(match node.machine.get(state).fresh() {
                     Some(machine) => Output::Restore(meta.clone(), StateLoader(machine)),
                     None => Output::LoadSnapshot(meta.clone()),
                 });
@@ -324,16 +327,30 @@ impl Snapshots {
 
     /// Restores a received snapshot directly into the existing state machine, for state machines that can't
     /// create a fresh instance. Returns whether the state was replaced.
-    pub(crate) fn on_loaded(&mut self, node: &mut Node, last: EntryId, bytes: &Bytes) -> bool {
-        self.replace_state(node, last, |node| node.table.restore(bytes, &mut *node.machine))
+    pub(crate) fn on_loaded(
+        &mut self,
+        node: &mut Node,
+        state: HasState,
+        last: EntryId,
+        bytes: &Bytes,
+    ) -> bool {
+        self.replace_state(node, state, last, |node| {
+            node.table.get_mut(state).restore(bytes, node.machine.get_mut(state))
+        })
     }
 
     /// Swaps in the state that was loaded from a received snapshot. Returns whether the state was replaced.
-    pub(crate) fn on_restored(&mut self, node: &mut Node, last: EntryId, restored: LoadedState) -> bool {
-        self.replace_state(node, last, |node| {
+    pub(crate) fn on_restored(
+        &mut self,
+        node: &mut Node,
+        state: HasState,
+        last: EntryId,
+        restored: LoadedState,
+    ) -> bool {
+        self.replace_state(node, state, last, |node| {
             let (sessions, machine) = restored.0?;
-            let old_sessions = Table::replace(&mut node.table, *sessions);
-            let old_machine = node.machine.replace(machine);
+            let old_sessions = node.table.get_mut(state).replace(*sessions);
+            let old_machine = node.machine.replace(state, machine);
             node.push(Output::Retire(RetiredState(Box::new((old_sessions, old_machine)))));
             node.push(Output::ReleaseMemory);
             Ok(())
@@ -343,6 +360,7 @@ impl Snapshots {
     fn replace_state(
         &mut self,
         node: &mut Node,
+        state: HasState,
         last: EntryId,
         replace: impl FnOnce(&mut Node) -> Result<(), RestoreError>,
     ) -> bool {
@@ -354,7 +372,7 @@ impl Snapshots {
             node.stop(StopReason::Restore(error.to_string()));
             return false;
         }
-        if node.stop_if_outdated() {
+        if node.stop_if_outdated(state) {
             return false;
         }
         self.work = Work::Nothing;
@@ -366,21 +384,22 @@ impl Snapshots {
         node.notice(Notice::SnapshotInstalled(last.index));
         node.consensus(atomix_raft::Input::Installed { last });
         compact(node);
-        self.reclaiming.on_restored(node, size);
+        self.reclaiming.on_restored(node, state, size);
         true
     }
 }
 
 /// Returns the log index of the last entry that made a resource panic, or zero if there is none.
-fn last_panic(node: &mut Node) -> Index {
-    let number = node.machine.digests().map(|digests| digests.last_panic()).unwrap_or_default();
-    node.table.index_of(number)
+fn last_panic(node: &mut Node, state: HasState) -> Index {
+    let number =
+        node.machine.get_mut(state).digests().map(|digests| digests.last_panic()).unwrap_or_default();
+    node.table.get(state).index_of(number)
 }
 
 /// Returns whether a resource panicked at an entry that no snapshot covers yet. If the server restarted with
 /// fixed code, it would replay that entry without the panic, and its state would diverge (M5).
-fn has_panic_in_log(node: &mut Node) -> bool {
-    let panicked = last_panic(node);
+fn has_panic_in_log(node: &mut Node, state: HasState) -> bool {
+    let panicked = last_panic(node, state);
     node.raft
         .as_ref()
         .is_some_and(|raft| raft.snapshot_index() < panicked && panicked <= raft.applied_index())
@@ -392,8 +411,8 @@ fn has_panic_in_log(node: &mut Node) -> bool {
 /// A follower that was down may come back with fixed code, and would then apply the entry differently.
 /// Discarding the entry ensures that the follower gets the snapshot instead. Servers that already have the
 /// entry keep their own state.
-fn release_panic(node: &mut Node) {
-    let panicked = last_panic(node);
+fn release_panic(node: &mut Node, state: HasState) {
+    let panicked = last_panic(node, state);
     if panicked > Index::ZERO
         && let Some(raft) = &mut node.raft
     {

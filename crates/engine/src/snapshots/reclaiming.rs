@@ -13,6 +13,7 @@ use super::compact;
 use crate::admission::sizes;
 use crate::disk::storage::Taken;
 use crate::node::Node;
+use crate::node::lending::HasState;
 use crate::output::{Output, SpaceTask};
 
 /// How long the state must remain smaller before space is reclaimed, so that a queue that keeps filling and
@@ -76,13 +77,12 @@ enum Stage {
 impl Reclaiming {
     /// Tracks the size of the state, tells storage how much space the next snapshot needs, and resumes any
     /// postponed deletion.
-    pub(super) fn observe(&mut self, node: &mut Node) {
-        let state = sizes::state_bytes(node);
-        self.peak = self.peak.max(state);
+    pub(super) fn observe(&mut self, node: &mut Node, state: HasState) {
+        self.peak = self.peak.max(sizes::state_bytes(node));
         self.shrunk_since = self.has_shrunk(node).then(|| self.shrunk_since.unwrap_or(node.now));
         // A storage backend that doesn't report its space has no use for the estimate.
         if node.disk.space.is_some() {
-            let needed = sizes::projected_bytes(node) + self.other_bytes;
+            let needed = sizes::projected_bytes(node, state) + self.other_bytes;
             let margin = needed / MARGIN_SHARE + node.options.snapshot_log_bytes / (8 * MARGIN_SHARE);
             if self.kept_free.is_none_or(|kept| kept < needed || kept > needed + 2 * margin) {
                 self.kept_free = Some(needed + margin);
@@ -202,13 +202,13 @@ impl Reclaiming {
 
     /// Records that the state was restored from a snapshot of `size` bytes, either at startup or from the
     /// leader.
-    pub(super) fn on_restored(&mut self, node: &mut Node, size: u64) {
-        let state = sizes::state_bytes(node);
+    pub(super) fn on_restored(&mut self, node: &mut Node, state: HasState, size: u64) {
+        let state_bytes = sizes::state_bytes(node);
         self.on_given_up(node);
-        self.other_bytes = size.saturating_sub(state);
-        self.observe(node);
+        self.other_bytes = size.saturating_sub(state_bytes);
+        self.observe(node, state);
         if self.is_needed(node) {
-            self.peak = state;
+            self.peak = state_bytes;
             self.shrunk_since = None;
             self.reclaim(node);
         }

@@ -18,6 +18,7 @@ use self::verdict::Verdict;
 use super::Leader;
 use crate::copies::checksums::Checksums;
 use crate::node::Node;
+use crate::node::lending::HasState;
 use crate::output::{Notice, Output};
 
 /// The maximum delay between an election and the new leader's first pass.
@@ -77,7 +78,13 @@ impl Leader {
 
     /// Starts or finishes a round if one is due. `since` is the index of the snapshot from which this server
     /// built its state.
-    pub(crate) fn compare_copies(&mut self, node: &mut Node, checksums: &mut Checksums, since: Index) {
+    pub(crate) fn compare_copies(
+        &mut self,
+        node: &mut Node,
+        state: HasState,
+        checksums: &mut Checksums,
+        since: Index,
+    ) {
         if let Some(((report, took), own)) = checksums.own.take().zip(node.server())
             && self.on_checksums(own, report)
             && let Some(pass) = &mut self.comparison.pass
@@ -90,14 +97,14 @@ impl Leader {
             Some(Pass { members, round: Some((_, reports)), .. })
                 if is_due || reports.len() == members.len() =>
             {
-                self.end_round(node);
+                self.end_round(node, state);
             }
-            _ if is_due => self.begin_round(node, checksums, since),
+            _ if is_due => self.begin_round(node, state, checksums, since),
             _ => {}
         }
     }
 
-    fn begin_round(&mut self, node: &mut Node, checksums: &mut Checksums, since: Index) {
+    fn begin_round(&mut self, node: &mut Node, state: HasState, checksums: &mut Checksums, since: Index) {
         let Some(raft) = &node.raft else { return self.end_pass(node, Duration::ZERO) };
         let own = raft.server();
         let with_state =
@@ -125,10 +132,10 @@ impl Leader {
         }
         pass.round = Some((index, BTreeMap::new()));
         self.comparison.due = None;
-        checksums.on_request(node, own, request, since);
+        checksums.on_request(node, state, own, request, since);
     }
 
-    fn end_round(&mut self, node: &mut Node) {
+    fn end_round(&mut self, node: &mut Node, state: HasState) {
         let (Some(pass), Some(raft)) = (&mut self.comparison.pass, &node.raft) else {
             return self.end_pass(node, Duration::ZERO);
         };
@@ -143,7 +150,7 @@ impl Leader {
         let is_majority = |servers: &[ServerId]| raft.is_majority(|server| servers.contains(&server));
         let next = pass.verdict.add_round(&reports, own, &is_majority);
         for (resource, split) in pass.verdict.take_findings() {
-            let path = node.machine.digests().and_then(|digests| digests.path_of(resource));
+            let path = node.machine.get_mut(state).digests().and_then(|digests| digests.path_of(resource));
             let path = path.unwrap_or_else(|| format!("resource {}, which the leader lacks", resource.0));
             if node.differences.record(node.now, &path, &split) {
                 node.notice(Notice::CopyDiffers { path, split });
